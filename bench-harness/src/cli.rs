@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::registry::{journal, load, replay};
 use crate::{compare, floor, registry, report, run};
 
@@ -72,7 +72,7 @@ struct Replaced {
 }
 
 /// Does what the command line says.
-pub fn execute(arguments: Arguments) -> Result<(), Failure> {
+pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
     match arguments.command {
         Command::List => {
             print!("{}", registry::listing());

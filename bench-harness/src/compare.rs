@@ -25,7 +25,7 @@ use std::path::Path;
 
 use itertools::Itertools;
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::noise::Noise;
 use crate::record::output::CellState;
@@ -65,7 +65,7 @@ struct Compared {
 ///
 /// # Errors
 /// Folders without a run; a regression.
-pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> {
+pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), ExperimentError> {
     let is_paired = pairs::are_paired(before, after);
     let mut before = Run::load(before)?;
     let mut after = Run::load(after)?;
@@ -73,7 +73,7 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> 
     forget_new_parameters(&mut after.figures, &before.figures);
     let names = |text: &String, it: &Figure| it.figure.contains(text);
     if let Some(text) = only.iter().find(|text| !before.figures.iter().any(|it| names(text, it))) {
-        return Err(Failure::Usage(format!("--only {text}: A has no such figure")));
+        return Err(ExperimentError::Usage(format!("--only {text}: A has no such figure")));
     }
     for run in [&mut before, &mut after] {
         run.figures.retain(|it| only.is_empty() || only.iter().any(|text| names(text, it)));
@@ -112,7 +112,7 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> 
     }
     match worse {
         0 => Ok(()),
-        _ => Err(Failure::Wrong(format!("{worse} figures are worse beyond the noise"))),
+        _ => Err(ExperimentError::Wrong(format!("{worse} figures are worse beyond the noise"))),
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// Why an experiment could not be carried out.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum ExperimentError {
     /// The command line asks for something that there isn't.
     #[error("{0}")]
     Usage(String),
@@ -40,24 +40,28 @@ pub enum Failure {
 
 /// Names what was being done when a call failed.
 pub trait Doing<T> {
-    /// Turns the error into a [`Failure::Io`].
-    fn doing(self, doing: &'static str) -> Result<T, Failure>;
+    /// Turns the error into a [`ExperimentError::Io`].
+    fn doing(self, doing: &'static str) -> Result<T, ExperimentError>;
 }
 
 impl<T, E: Into<io::Error>> Doing<T> for Result<T, E> {
-    fn doing(self, doing: &'static str) -> Result<T, Failure> {
-        self.map_err(|source| Failure::Io { doing, source: source.into() })
+    fn doing(self, doing: &'static str) -> Result<T, ExperimentError> {
+        self.map_err(|source| ExperimentError::Io { doing, source: source.into() })
     }
 }
 
 /// Names the file or folder that a call was about.
 pub trait DoingTo<T> {
-    /// Turns the error into a [`Failure::Path`].
-    fn doing_to(self, doing: &'static str, path: &Path) -> Result<T, Failure>;
+    /// Turns the error into a [`ExperimentError::Path`].
+    fn doing_to(self, doing: &'static str, path: &Path) -> Result<T, ExperimentError>;
 }
 
 impl<T, E: Into<io::Error>> DoingTo<T> for Result<T, E> {
-    fn doing_to(self, doing: &'static str, path: &Path) -> Result<T, Failure> {
-        self.map_err(|source| Failure::Path { doing, path: path.into(), source: source.into() })
+    fn doing_to(self, doing: &'static str, path: &Path) -> Result<T, ExperimentError> {
+        self.map_err(|source| ExperimentError::Path {
+            doing,
+            path: path.into(),
+            source: source.into(),
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure;
 
 /// A folder on a file system, and what to call it.
@@ -47,12 +47,13 @@ pub struct FileSystem {
 
 impl FileSystem {
     /// Looks where a folder lies.
-    pub fn of(path: &Path, label: &str) -> Result<FileSystem, Failure> {
+    pub fn of(path: &Path, label: &str) -> Result<FileSystem, ExperimentError> {
         let path = path.canonicalize().doing("find the folder")?;
         let mounts = fs::read_to_string("/proc/self/mountinfo").doing("read the mounts")?;
         let mount = mounts.lines().filter_map(Mount::parse).filter(|it| path.starts_with(&it.at));
         let mount = mount.max_by_key(|it| it.at.as_os_str().len());
-        let mount = mount.ok_or_else(|| Failure::Wrong("no mount holds the folder".to_owned()))?;
+        let mount =
+            mount.ok_or_else(|| ExperimentError::Wrong("no mount holds the folder".to_owned()))?;
         Ok(FileSystem {
             label: label.to_owned(),
             kind: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::sys::TraceCount;
 
 pub use uringlog::units::{u64_of, usize_of};
@@ -84,14 +84,14 @@ fn cpu(clock: ClockId) -> Duration {
 }
 
 /// Pins the calling thread to one core.
-pub fn pin(core: usize) -> Result<(), Failure> {
+pub fn pin(core: usize) -> Result<(), ExperimentError> {
     let mut cores = CpuSet::new();
     cores.set(core);
     sched_setaffinity(None, &cores).doing("pin a thread to its core")
 }
 
 /// Type of the file system that holds the folder.
-pub fn file_system(folder: &Path) -> Result<String, Failure> {
+pub fn file_system(folder: &Path) -> Result<String, ExperimentError> {
     let magic = rustix::fs::statfs(folder).doing("ask for the file system")?.f_type;
     Ok(match magic {
         0xef53 => "ext4".to_owned(),

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 /// Rounds of arithmetic: some milliseconds on a processor of today.
 const ROUNDS: u64 = 2_000_000;
@@ -33,7 +33,7 @@ pub struct Noise {
 }
 
 /// One pass in a folder on the file system under test.
-pub fn measure(folder: &Path) -> Result<(u64, u64), Failure> {
+pub fn measure(folder: &Path) -> Result<(u64, u64), ExperimentError> {
     let started = Instant::now();
     let mut state = 1u64;
     for round in 0..ROUNDS {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use itertools::Itertools;
 use serde_json::Value;
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// A value for each size of run.
 #[derive(Clone, Copy, Debug)]
@@ -195,7 +195,7 @@ impl Parameter {
         scales.iter().all(|scale| self.parse(&shown(&self.default(*scale))).is_ok())
     }
 
-    fn parse(&self, text: &str) -> Result<Value, Failure> {
+    fn parse(&self, text: &str) -> Result<Value, ExperimentError> {
         let parsed = match self.kind {
             Kind::Number { min, max, .. } => bounded(text, min, max).map(Value::from),
             Kind::Decimal { min, max, .. } => bounded(text, min, max).map(Value::from),
@@ -212,7 +212,7 @@ impl Parameter {
         parsed.ok_or_else(|| {
             let name = self.name;
             let bounds = self.bounds();
-            Failure::Usage(format!("--set {name}={text}: {name} must be {bounds}"))
+            ExperimentError::Usage(format!("--set {name}={text}: {name} must be {bounds}"))
         })
     }
 }
@@ -283,7 +283,7 @@ impl Parameters {
         experiment: Declared,
         scale: Scale,
         settings: &[Setting],
-    ) -> Result<Parameters, Failure> {
+    ) -> Result<Parameters, ExperimentError> {
         let mut parameters = Parameters::default();
         for parameter in experiment.parameters {
             let mut value = parameter.default(scale);
@@ -356,7 +356,7 @@ impl Parameters {
 ///
 /// # Errors
 /// An unknown parameter, with the known ones.
-pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), Failure> {
+pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), ExperimentError> {
     for setting in settings {
         let has = |it: &Declared| it.parameters.iter().any(|of| setting.names(*it, of));
         if experiments.iter().any(has) {
@@ -366,7 +366,9 @@ pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), 
         let known =
             experiments.iter().map(|it| format!("for {}: {}", it.name, names(it))).join("; ");
         let key = &setting.key;
-        return Err(Failure::Usage(format!("--set {key}: no such parameter; there are, {known}")));
+        return Err(ExperimentError::Usage(format!(
+            "--set {key}: no such parameter; there are, {known}"
+        )));
     }
     Ok(())
 }
@@ -380,9 +382,9 @@ mod tests {
     const SWEEP: Parameter = numbers("sweep", POINTS, 1..=1000, "", "points");
     const EXPERIMENT: Declared = Declared { name: "test", parameters: &[SIZE, SWEEP] };
 
-    fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, Failure> {
+    fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, ExperimentError> {
         let settings: Result<Vec<Setting>, String> = settings.iter().map(|it| it.parse()).collect();
-        let settings = settings.map_err(Failure::Usage)?;
+        let settings = settings.map_err(ExperimentError::Usage)?;
         check_keys(&[EXPERIMENT], &settings)?;
         Parameters::new(EXPERIMENT, scale, &settings)
     }

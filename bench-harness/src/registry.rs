@@ -16,7 +16,7 @@
 //!     run,
 //! };
 //!
-//! fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> { .. }
+//! fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> { .. }
 //! ```
 //!
 //! 2. Add it to [`EXPERIMENTS`], in the order of the reports. Nothing else is to be touched.
@@ -45,8 +45,8 @@
 //! back from names and sizes, and `measure` has clocks and cores. A `Latency` is filled by
 //! `record(took)`, or `record_at(at, took)` where the schedule counts.
 //!
-//! A [`Failure`] ends the cell, not the run; what was recorded before it stays, marked as partial.
-//! `Failure::Skipped` says why a cell can't be had here, which is no failure.
+//! A [`ExperimentError`] ends the cell, not the run; what was recorded before it stays, marked as
+//! partial. `ExperimentError::Skipped` says why a cell can't be had here, which is no failure.
 //!
 //! [`Context`]: crate::cell::Context
 //! [`Recorder`]: crate::record::Recorder
@@ -55,7 +55,7 @@ use itertools::Itertools;
 
 use crate::cell::Experiment;
 use crate::experiments;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// Measurements that are commands, with options of their own.
 pub use experiments::{load, uring::journal, uring::replay};
@@ -92,12 +92,12 @@ pub const EXPERIMENTS: &[&Experiment] = &[
 ///
 /// # Errors
 /// An unknown name, with the known ones.
-pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, Failure> {
+pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, ExperimentError> {
     for name in names.iter().filter(|name| *name != "all") {
         if !EXPERIMENTS.iter().any(|it| it.name == name) {
             let known = EXPERIMENTS.iter().map(|it| it.name).join(", ");
             let text = format!("unknown experiment {name}; there are: all, {known}");
-            return Err(Failure::Usage(text));
+            return Err(ExperimentError::Usage(text));
         }
     }
     let is_chosen = |name: &str| names.iter().any(|it| it == "all" || it == name);

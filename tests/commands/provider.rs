@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use uringlog::security::http::{Endpoint, Failure, Post};
+use uringlog::security::http::{Endpoint, HttpFailure, Post};
 use uringlog::security::tls::TlsSettings;
 
 pub struct Provider {
@@ -36,7 +36,7 @@ impl Provider {
         self.requests.lock().expect("no panic").clone()
     }
 
-    fn fetch(&self, post: Option<&Post>) -> Result<String, Failure> {
+    fn fetch(&self, post: Option<&Post>) -> Result<String, HttpFailure> {
         Endpoint::new(&self.url, &TlsSettings::read(|_| None)).expect("a URL").fetch(post)
     }
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use quorum::{ADDRESSES, Entry, Quorum, Topics, topic_id};
 use uringlog::broker::cluster::observer::{Applier, ObserverError, Published};
 use uringlog::format::kraft::MetadataRecord;
-use uringlog::replica::observer::{Action, Answer, Fault, Observer, Request, Settings, Wanted};
+use uringlog::replica::observer::{
+    Action, Answer, Fault, FetchTarget, Observer, Request, Settings,
+};
 use uringlog::units::{LeaderEpoch, Offset};
 
 use crate::random::Random;
@@ -228,7 +230,9 @@ fn a_tail_that_the_next_leader_lacks_leaves_no_trace() {
     let (mut quorum, mut node) = following(1);
     quorum.create_topic();
     node.step(&quorum);
-    assert!(matches!(node.step(&quorum).wanted, Wanted::Log { from, .. } if from.offset.0 == 3));
+    assert!(
+        matches!(node.step(&quorum).wanted, FetchTarget::Log { from, .. } if from.offset.0 == 3)
+    );
     quorum.elect(0);
     quorum.deposed = None;
     let kept = quorum.create_topic();
@@ -262,7 +266,7 @@ fn a_commit_is_heard_of_without_waiting_for_the_next_record() {
     node.step(&quorum);
     let request = node.request();
     quorum.commit_all();
-    let Wanted::Log { high_watermark: Some(sent), .. } = request.wanted else {
+    let FetchTarget::Log { high_watermark: Some(sent), .. } = request.wanted else {
         panic!("the leader would answer every such Fetch at once: {request:?}");
     };
     assert!(Some(sent) < quorum.leader.high_watermark(), "the leader would hold it back");
@@ -301,7 +305,7 @@ fn a_snapshot_that_is_cut_anywhere_is_said_and_begun_anew() {
         piece.size = length as u64;
         node.take(&quorum, request.number, Answer::Piece(piece));
         assert!(node.troubles.concat().contains("cut short"), "{:?}", node.troubles);
-        assert!(matches!(node.step(&quorum).wanted, Wanted::Log { .. }));
+        assert!(matches!(node.step(&quorum).wanted, FetchTarget::Log { .. }));
         node.catch_up(&quorum);
         assert_eq!((node.count("load"), node.topics().len()), (1, 3));
     }

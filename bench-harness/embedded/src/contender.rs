@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::load::{Load, Until};
 
 /// Any failure ends the run, so nobody tells failures apart.
-pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What an instance is opened for. A peer's best settings depend on it.
 #[derive(Clone, Copy)]
@@ -22,13 +22,13 @@ pub trait Contender: Sized {
     const NAME: &'static str;
 
     /// Creates or reopens the instance. Every log accepts appends on return.
-    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, Failure>;
+    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError>;
 
     /// Runs the load's writers, and returns the number of acknowledged records.
-    fn append(&self, until: Until) -> Result<u64, Failure>;
+    fn append(&self, until: Until) -> Result<u64, AnyError>;
 
     /// Reads every record, and returns the bytes of all values together.
-    fn read_all(&mut self) -> Result<usize, Failure>;
+    fn read_all(&mut self) -> Result<usize, AnyError>;
 
-    fn close(self) -> Result<(), Failure>;
+    fn close(self) -> Result<(), AnyError>;
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::contender::{Contender, Failure};
+use crate::contender::{AnyError, Contender};
 use crate::load::{LOADS, Load};
 use crate::measure::{Sample, measure};
 use crate::okaywal_log::OkaywalLog;
@@ -45,7 +45,7 @@ struct Options {
     load: Vec<String>,
 }
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), AnyError> {
     let options = Options::parse();
     if cfg!(debug_assertions) {
         eprintln!("This is a debug build, whose figures say little.");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::contender::{Contender, Failure, Purpose};
+use crate::contender::{AnyError, Contender, Purpose};
 use crate::load::{Load, Until};
 
 const WARM_UP: Duration = Duration::from_millis(250);
@@ -27,7 +27,7 @@ pub fn measure<C: Contender>(
     load: Load,
     duration: Duration,
     round: u32,
-) -> Result<Sample, Failure> {
+) -> Result<Sample, AnyError> {
     let appends_per_second = append_rate::<C>(parent, load, duration)?;
 
     // Every contender reopens and reads the same number of records, however fast it appends.
@@ -55,7 +55,7 @@ fn append_rate<C: Contender>(
     parent: &Path,
     load: Load,
     duration: Duration,
-) -> Result<f64, Failure> {
+) -> Result<f64, AnyError> {
     let directory = TempDir::new_in(parent)?;
     let contender = C::open(directory.path(), load, Purpose::Append(WARM_UP + duration))?;
     sync_file_system(parent)?;
@@ -69,6 +69,6 @@ fn append_rate<C: Contender>(
 }
 
 /// Finishes earlier writes and deletions, which would otherwise slow the next measurement.
-fn sync_file_system(directory: &Path) -> Result<(), Failure> {
+fn sync_file_system(directory: &Path) -> Result<(), AnyError> {
     Ok(rustix::fs::syncfs(File::open(directory)?)?)
 }

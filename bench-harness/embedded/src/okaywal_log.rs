@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use okaywal::{Configuration, Entry, EntryId, LogManager, SegmentReader, WriteAheadLog};
 
-use crate::contender::{Contender, Failure, Purpose};
+use crate::contender::{AnyError, Contender, Purpose};
 use crate::load::{Load, Until};
 use crate::threads::run_writers;
 
@@ -27,7 +27,7 @@ pub struct OkaywalLog {
 impl Contender for OkaywalLog {
     const NAME: &'static str = "okaywal";
 
-    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, Failure> {
+    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError> {
         let common = Configuration::default_for(directory).buffer_bytes(BUFFER_BYTES);
         let configuration = match purpose {
             Purpose::Append(_) => {
@@ -45,25 +45,25 @@ impl Contender for OkaywalLog {
         Ok(OkaywalLog { wal, configuration, load })
     }
 
-    fn append(&self, until: Until) -> Result<u64, Failure> {
+    fn append(&self, until: Until) -> Result<u64, AnyError> {
         let value = self.load.value();
         run_writers(self.load.writers, until, |_| append_one(&self.wal, &value))
     }
 
     /// okaywal hands out its records in order only while it opens.
-    fn read_all(&mut self) -> Result<usize, Failure> {
+    fn read_all(&mut self) -> Result<usize, AnyError> {
         self.wal.clone().shutdown()?;
         let bytes = Arc::new(AtomicUsize::new(0));
         self.wal = self.configuration.clone().open(Recovery { bytes: bytes.clone() })?;
         Ok(bytes.load(Ordering::Relaxed))
     }
 
-    fn close(self) -> Result<(), Failure> {
+    fn close(self) -> Result<(), AnyError> {
         Ok(self.wal.shutdown()?)
     }
 }
 
-fn append_one(wal: &WriteAheadLog, value: &[u8]) -> Result<(), Failure> {
+fn append_one(wal: &WriteAheadLog, value: &[u8]) -> Result<(), AnyError> {
     let mut entry = wal.begin_entry()?;
     entry.write_chunk(value)?;
     entry.commit()?;

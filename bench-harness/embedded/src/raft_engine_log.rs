@@ -9,7 +9,7 @@ use std::time::Duration;
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use crate::contender::{Contender, Failure, Purpose};
+use crate::contender::{AnyError, Contender, Purpose};
 use crate::load::{Load, Until};
 use crate::threads::run_writers;
 
@@ -28,7 +28,7 @@ pub struct RaftEngineLog {
 impl Contender for RaftEngineLog {
     const NAME: &'static str = "raft-engine";
 
-    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, Failure> {
+    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError> {
         let mut config = Config {
             dir: directory.to_str().ok_or("raft-engine needs a path in UTF-8")?.to_owned(),
             batch_compression_threshold: ReadableSize(0),
@@ -50,13 +50,13 @@ impl Contender for RaftEngineLog {
         Ok(RaftEngineLog { engine, load })
     }
 
-    fn append(&self, until: Until) -> Result<u64, Failure> {
+    fn append(&self, until: Until) -> Result<u64, AnyError> {
         let value = self.load.value();
         let append = |writer| append_one(&self.engine, writer as u64 + 1, value.clone());
         run_writers(self.load.writers, until, append)
     }
 
-    fn read_all(&mut self) -> Result<usize, Failure> {
+    fn read_all(&mut self) -> Result<usize, AnyError> {
         let step = self.load.records_per_read();
         let mut bytes = 0;
         let mut entries = Vec::new();
@@ -71,7 +71,7 @@ impl Contender for RaftEngineLog {
         Ok(bytes)
     }
 
-    fn close(self) -> Result<(), Failure> {
+    fn close(self) -> Result<(), AnyError> {
         drop(self.engine);
         Ok(())
     }
@@ -87,7 +87,7 @@ fn next_index(engine: &Engine, group: u64) -> u64 {
     engine.last_index(group).unwrap_or(0) + 1
 }
 
-fn append_one(engine: &Engine, group: u64, mut value: Vec<u8>) -> Result<(), Failure> {
+fn append_one(engine: &Engine, group: u64, mut value: Vec<u8>) -> Result<(), AnyError> {
     let index = next_index(engine, group).to_le_bytes();
     value[..index.len()].copy_from_slice(&index);
     let entry = BytesValue { value, ..BytesValue::default() };

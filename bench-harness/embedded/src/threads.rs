@@ -2,16 +2,16 @@
 
 use std::thread;
 
-use crate::contender::Failure;
+use crate::contender::AnyError;
 use crate::load::Until;
 
 /// Calls `append` with each writer's number, and returns the number of all calls.
 pub fn run_writers(
     writers: usize,
     until: Until,
-    append: impl Fn(usize) -> Result<(), Failure> + Sync,
-) -> Result<u64, Failure> {
-    let write = &|writer| -> Result<u64, Failure> {
+    append: impl Fn(usize) -> Result<(), AnyError> + Sync,
+) -> Result<u64, AnyError> {
+    let write = &|writer| -> Result<u64, AnyError> {
         let mut appended = 0;
         while !until.is_reached(appended) {
             append(writer)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::runtime::Builder;
 use uringlog_engine::{Log, LogOptions, Record, Store};
 
-use crate::contender::{Contender, Failure, Purpose};
+use crate::contender::{AnyError, Contender, Purpose};
 use crate::load::{Load, Until};
 
 pub struct UringlogStore {
@@ -17,7 +17,7 @@ pub struct UringlogStore {
 impl Contender for UringlogStore {
     const NAME: &'static str = "uringlog";
 
-    fn open(directory: &Path, load: Load, _: Purpose) -> Result<Self, Failure> {
+    fn open(directory: &Path, load: Load, _: Purpose) -> Result<Self, AnyError> {
         let store = Store::open(directory).wait()?;
         let open = |number| store.open_or_create(format!("log-{number}"), LogOptions::new());
         let openings: Vec<_> = (0..load.logs).map(open).collect();
@@ -25,7 +25,7 @@ impl Contender for UringlogStore {
         Ok(UringlogStore { store, logs, load })
     }
 
-    fn append(&self, until: Until) -> Result<u64, Failure> {
+    fn append(&self, until: Until) -> Result<u64, AnyError> {
         let runtime = Builder::new_multi_thread().build()?;
         let value = self.load.value();
         let logs = self.logs.iter().cycle().take(self.load.writers);
@@ -34,7 +34,7 @@ impl Contender for UringlogStore {
         tasks.into_iter().map(|task| runtime.block_on(task)?).sum()
     }
 
-    fn read_all(&mut self) -> Result<usize, Failure> {
+    fn read_all(&mut self) -> Result<usize, AnyError> {
         let mut bytes = 0;
         for log in &self.logs {
             let mut offset = log.start();
@@ -48,12 +48,12 @@ impl Contender for UringlogStore {
         Ok(bytes)
     }
 
-    fn close(self) -> Result<(), Failure> {
+    fn close(self) -> Result<(), AnyError> {
         Ok(self.store.close().wait()?)
     }
 }
 
-async fn write(log: Log, value: Vec<u8>, until: Until) -> Result<u64, Failure> {
+async fn write(log: Log, value: Vec<u8>, until: Until) -> Result<u64, AnyError> {
     let mut appended = 0;
     while !until.is_reached(appended) {
         log.append(Record::new(&value)).await?;

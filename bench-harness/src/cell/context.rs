@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use uringlog::Durability;
 
 use super::{EngineName, Tier};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::parameters::{Parameters, Scale};
 use crate::record::output::file_name;
 use crate::terminal::{Task, Terminal};
@@ -18,7 +18,7 @@ pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// From now on signals are caught.
-    pub fn listen() -> Result<Interrupt, Failure> {
+    pub fn listen() -> Result<Interrupt, ExperimentError> {
         let interrupt = Interrupt::default();
         for signal in [libc::SIGINT, libc::SIGTERM] {
             // In this order: the first signal finds the flag unset, and sets it.
@@ -47,11 +47,13 @@ impl Endings {
     }
 
     /// The failure with its cause, when a server's end is that and the failure doesn't say so.
-    pub fn explain(&self, failure: Failure) -> Failure {
+    pub fn explain(&self, failure: ExperimentError) -> ExperimentError {
         let endings = self.0.lock().expect("nobody panics with it");
         let said = failure.to_string();
         match endings.first() {
-            Some(how) if !said.contains(how.as_str()) => Failure::Wrong(format!("{how} ({said})")),
+            Some(how) if !said.contains(how.as_str()) => {
+                ExperimentError::Wrong(format!("{how} ({said})"))
+            }
             _ => failure,
         }
     }
@@ -116,9 +118,9 @@ impl Context {
     /// To be asked in every loop, at least once a second.
     ///
     /// # Errors
-    /// [`Failure::Interrupted`] after Ctrl-C.
-    pub fn check(&self) -> Result<(), Failure> {
-        if self.interrupt.is_set() { Err(Failure::Interrupted) } else { Ok(()) }
+    /// [`ExperimentError::Interrupted`] after Ctrl-C.
+    pub fn check(&self) -> Result<(), ExperimentError> {
+        if self.interrupt.is_set() { Err(ExperimentError::Interrupted) } else { Ok(()) }
     }
 
     /// A bar that shows itself when the task takes longer than two seconds.
@@ -138,13 +140,13 @@ mod tests {
 
     #[test]
     fn a_servers_end_is_the_cause_of_what_fails_then() {
-        let lost = || Failure::Wrong("the connection is lost".to_owned());
+        let lost = || ExperimentError::Wrong("the connection is lost".to_owned());
         let endings = Endings::default();
         assert_eq!(endings.explain(lost()).to_string(), "wrong: the connection is lost");
         endings.add("the server has ended".to_owned());
         let text = endings.explain(lost()).to_string();
         assert_eq!(text, "wrong: the server has ended (wrong: the connection is lost)");
-        let said = endings.explain(Failure::Wrong("the server has ended".to_owned()));
+        let said = endings.explain(ExperimentError::Wrong("the server has ended".to_owned()));
         assert_eq!(said.to_string(), "wrong: the server has ended");
     }
 }

@@ -1,7 +1,7 @@
 //! What an experiment declares about itself.
 
 use super::{Context, EngineName, Tier};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Declared, Parameter, Scaled};
 use crate::record::Recorder;
 
@@ -22,7 +22,7 @@ pub struct Experiment {
     /// How long a cell takes, roughly, in seconds.
     pub seconds: Scaled<u64>,
     /// Carries out one cell.
-    pub run: fn(&Context, &mut Recorder) -> Result<(), Failure>,
+    pub run: fn(&Context, &mut Recorder) -> Result<(), ExperimentError>,
 }
 
 impl Experiment {

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use crate::cell::Interrupt;
 use crate::clock;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::record::Output;
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, State, json_line};
 use crate::report::load::Run;
@@ -52,7 +52,7 @@ pub fn are_paired(before: &Path, after: &Path) -> bool {
 ///
 /// # Errors
 /// Bad options, a turn that fails, a regression.
-pub fn run(options: &Options) -> Result<(), Failure> {
+pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let stamp = clock::stamp();
     let out = options.out.clone().unwrap_or_else(|| format!("results/run-{stamp}").into());
     check(options, &out)?;
@@ -64,7 +64,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         let of_round = |side: usize| folders[side].join(format!("round-{round}"));
         for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
             if interrupt.is_set() {
-                return Err(Failure::Interrupted);
+                return Err(ExperimentError::Interrupted);
             }
             eprintln!("pair {} of {}: {}", round + 1, options.rounds, SIDES[side]);
             turn([&options.before, &options.after][side], &options.run, &of_round(side))?;
@@ -77,20 +77,23 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     super::run(&folders[0], &folders[1], &options.only)
 }
 
-fn check(options: &Options, out: &Path) -> Result<(), Failure> {
+fn check(options: &Options, out: &Path) -> Result<(), ExperimentError> {
     let mut names = options.run.iter().filter_map(|it| it.split('=').next());
     if let Some(name) = names.find(|it| ["--rounds", "--out", "--resume"].contains(it)) {
         let text = format!("{name} can't follow `--`: each turn is a new run of one round");
-        return Err(Failure::Usage(text));
+        return Err(ExperimentError::Usage(text));
     }
     if fs::read_dir(out).is_ok_and(|mut it| it.next().is_some()) {
         let text = format!("{} holds files; name a new folder with --out", out.display());
-        return Err(Failure::Usage(text));
+        return Err(ExperimentError::Usage(text));
     }
     for program in [&options.before, &options.after] {
         let said = command(program).arg("--version").output().doing_to("start", program)?;
         if !said.stdout.starts_with(b"bench-harness") {
-            return Err(Failure::Usage(format!("{} is no bench-harness", program.display())));
+            return Err(ExperimentError::Usage(format!(
+                "{} is no bench-harness",
+                program.display()
+            )));
         }
     }
     Ok(())
@@ -101,12 +104,12 @@ fn command(program: &Path) -> Command {
     Command::new(Path::new(".").join(program))
 }
 
-fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), Failure> {
+fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), ExperimentError> {
     let mut command = command(program);
     command.arg("run").args(run).args(["--rounds", "1", "--out"]).arg(out).stdout(Stdio::null());
     match command.status().doing_to("start", program)? {
         status if status.success() => Ok(()),
-        status => Err(Failure::Wrong(format!(
+        status => Err(ExperimentError::Wrong(format!(
             "{} ended with {status}; `compare` takes the pairs before this one, if any",
             program.display()
         ))),
@@ -133,7 +136,7 @@ fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
     all
 }
 
-fn write(run: &Run, output: &Output, mark: &str) -> Result<(), Failure> {
+fn write(run: &Run, output: &Output, mark: &str) -> Result<(), ExperimentError> {
     output.write(NOISE_FILE, &run.noise.iter().map(json_line).collect::<String>())?;
     output.write_json(MACHINE_FILE, &run.machine)?;
     output.write(PAIRS_FILE, mark)?;

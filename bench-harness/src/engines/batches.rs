@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp};
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// Bytes for values: not zeros, and the same for the same seed.
 pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
@@ -50,11 +50,11 @@ pub fn first_time(
     count: u64,
     gap_ms: u64,
     gap: &str,
-) -> Result<Timestamp, Failure> {
+) -> Result<Timestamp, ExperimentError> {
     let span = count.saturating_sub(1).saturating_mul(gap_ms);
     match i64::try_from(span) {
         Ok(span) if span <= last.0 => Ok(Timestamp(last.0 - span)),
-        _ => Err(Failure::Usage(format!(
+        _ => Err(ExperimentError::Usage(format!(
             "{gap}={gap_ms}: of {count} records so far apart, the last one now, the first would \
              be older than 1970; lower {gap}, or take fewer records"
         ))),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// A killed server's last threads keep its cgroup busy for a moment.
@@ -28,7 +28,7 @@ impl Parent {
     /// # Errors
     /// Without a memory controller or the permission. In version 2 also when the harness shares its
     /// cgroup with other processes.
-    pub fn find() -> Result<Parent, Failure> {
+    pub fn find() -> Result<Parent, ExperimentError> {
         let own = Path::new("/proc/self/cgroup");
         let membership = fs::read_to_string(own).doing_to("read", own)?;
         let (mount, path, is_v2) = place(&membership);
@@ -45,7 +45,7 @@ impl Parent {
     }
 
     /// A child whose processes and their page cache may take so many bytes.
-    pub fn capped(&self, name: &str, bytes: u64) -> Result<Cgroup, Failure> {
+    pub fn capped(&self, name: &str, bytes: u64) -> Result<Cgroup, ExperimentError> {
         let child = self.child(name)?;
         write(&child.folder, child.file("memory.limit_in_bytes", "memory.max"), bytes)?;
         // A kernel without swap has no such file.
@@ -53,7 +53,7 @@ impl Parent {
         Ok(child)
     }
 
-    fn child(&self, name: &str) -> Result<Cgroup, Failure> {
+    fn child(&self, name: &str) -> Result<Cgroup, ExperimentError> {
         let folder = self.folder.join(format!("bench-harness-{}-{name}", std::process::id()));
         fs::create_dir(&folder).doing_to("make the cgroup", &folder)?;
         Ok(Cgroup { folder, is_v2: self.is_v2 })
@@ -121,7 +121,7 @@ fn read(folder: &Path, name: &str) -> String {
 }
 
 /// Never creates a file, so that a folder that is no cgroup doesn't pass for one.
-fn write(folder: &Path, name: &str, value: impl ToString) -> Result<(), Failure> {
+fn write(folder: &Path, name: &str, value: impl ToString) -> Result<(), ExperimentError> {
     use std::io::Write;
     let path = folder.join(name);
     let file = fs::OpenOptions::new().write(true).open(&path);

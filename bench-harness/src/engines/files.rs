@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 /// What the kernel counts `st_blocks` in, whatever the file system's blocks are.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -37,7 +37,7 @@ pub struct Segment {
 }
 
 /// The segments of a partition by base offset. Files with a suffix (`.deleted`) are left out.
-pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
+pub fn segments(directory: &Path) -> Result<Vec<Segment>, ExperimentError> {
     let mut segments = BTreeMap::new();
     for (name, size) in listing(directory)? {
         let file = SegmentFile::parse(&name).filter(|it| it.suffix == Suffix::None);
@@ -56,7 +56,7 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
 
 /// A partition's segments, once its rolls are complete. After two seconds it returns them as they
 /// are, and the caller's checks say what is missing.
-pub async fn settled_segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
+pub async fn settled_segments(directory: &Path) -> Result<Vec<Segment>, ExperimentError> {
     let deadline = Instant::now() + Duration::from_secs(2);
     while !are_rolls_complete(directory)? && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -66,7 +66,7 @@ pub async fn settled_segments(directory: &Path) -> Result<Vec<Segment>, Failure>
 
 /// Whether the snapshots and the new indexes are there, which follow a roll's acknowledgement. A
 /// snapshot is written after the indexes of the segment that it ends.
-fn are_rolls_complete(directory: &Path) -> Result<bool, Failure> {
+fn are_rolls_complete(directory: &Path) -> Result<bool, ExperimentError> {
     let files = listing(directory)?;
     let segments = segments(directory)?;
     let has_snapshot = |segment: &Segment| {
@@ -79,7 +79,7 @@ fn are_rolls_complete(directory: &Path) -> Result<bool, Failure> {
 }
 
 /// Names and sizes of all files, as `ls -l` lists them.
-pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, Failure> {
+pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, ExperimentError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).doing_to("list", directory)? {
         let entry = entry.doing_to("list", directory)?;

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use uringlog::{Engine, EngineOptions, LogConfig, PartitionId, PartitionSpec, TopicName, runtime};
 
 use crate::cell::Context;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 /// Options of the cell's engine on the folder `data` of the cell.
 ///
 /// # Errors
-/// [`Failure::Skipped`] for an engine that is no library.
-pub fn options(context: &Context) -> Result<EngineOptions, Failure> {
+/// [`ExperimentError::Skipped`] for an engine that is no library.
+pub fn options(context: &Context) -> Result<EngineOptions, ExperimentError> {
     let (kind, _) = of_library(context)?;
     Ok(EngineOptions::new(directory(context), kind))
 }
@@ -21,9 +21,11 @@ pub fn directory(context: &Context) -> PathBuf {
     context.folder.join("data")
 }
 
-fn of_library(context: &Context) -> Result<(uringlog::EngineKind, uringlog::RuntimeKind), Failure> {
+fn of_library(
+    context: &Context,
+) -> Result<(uringlog::EngineKind, uringlog::RuntimeKind), ExperimentError> {
     let engine = context.engine().expect("an experiment on the library has cells for its engines");
-    let skipped = || Failure::Skipped(format!("{engine} is no library"));
+    let skipped = || ExperimentError::Skipped(format!("{engine} is no library"));
     engine.of_library().ok_or_else(skipped)
 }
 
@@ -35,8 +37,8 @@ fn of_library(context: &Context) -> Result<(uringlog::EngineKind, uringlog::Runt
 pub fn with_engine<T>(
     context: &Context,
     options: EngineOptions,
-    work: impl AsyncFnOnce(&Engine) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+    work: impl AsyncFnOnce(&Engine) -> Result<T, ExperimentError>,
+) -> Result<T, ExperimentError> {
     let (_, runtime) = of_library(context)?;
     let folder = context.folder.clone();
     let done = runtime::run(runtime, async {
@@ -47,9 +49,10 @@ pub fn with_engine<T>(
         let done = done?;
         match failed.first() {
             None => Ok(done),
-            Some((path, why)) => {
-                Err(Failure::Wrong(format!("{} could not be closed: {why}", path.display())))
-            }
+            Some((path, why)) => Err(ExperimentError::Wrong(format!(
+                "{} could not be closed: {why}",
+                path.display()
+            ))),
         }
     });
     done.doing_to("start an event loop for the engine in", &folder)?

@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use super::server::script;
 use crate::cell::Context;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::parameters::Scale;
 
 const SCRIPT: &str = "scripts/dev/rdkafka-performance";
@@ -43,8 +43,8 @@ impl Librdkafka {
     /// Builds it the first time, which takes minutes, and so not in a quick run.
     ///
     /// # Errors
-    /// [`Failure::Skipped`] when it can't be had, with the reason.
-    pub fn find(context: &Context) -> Result<Librdkafka, Failure> {
+    /// [`ExperimentError::Skipped`] when it can't be had, with the reason.
+    pub fn find(context: &Context) -> Result<Librdkafka, ExperimentError> {
         let path = script(SCRIPT)?;
         let mut command = Command::new(&path);
         if context.scale == Scale::Quick {
@@ -56,7 +56,7 @@ impl Librdkafka {
         }
         let said = String::from_utf8_lossy(&output.stderr);
         let said = Vec::from_iter(said.split_whitespace()).join(" ");
-        Err(Failure::Skipped(format!("{SCRIPT} does not run ({}): {said}", output.status)))
+        Err(ExperimentError::Skipped(format!("{SCRIPT} does not run ({}): {said}", output.status)))
     }
 
     /// Starts a producer with `acks=all`. `options` are the example's, separated by spaces, as in
@@ -67,7 +67,7 @@ impl Librdkafka {
         topic: &str,
         records: u64,
         options: &str,
-    ) -> Result<Running, Failure> {
+    ) -> Result<Running, ExperimentError> {
         self.start(&format!("-P -a -1 -b {address} -t {topic} {options}"), records)
     }
 
@@ -79,14 +79,14 @@ impl Librdkafka {
         offset: u64,
         records: u64,
         options: &str,
-    ) -> Result<Running, Failure> {
+    ) -> Result<Running, ExperimentError> {
         // By default it rests for a second whenever its queue is full.
         let waits = "-X fetch.wait.max.ms=100 -X fetch.queue.backoff.ms=1";
         let place = format!("-b {address} -t {topic} -p 0 -o {offset}");
         self.start(&format!("-C {place} {waits} {options}"), records)
     }
 
-    fn start(&self, options: &str, records: u64) -> Result<Running, Failure> {
+    fn start(&self, options: &str, records: u64) -> Result<Running, ExperimentError> {
         let said = NamedTempFile::new().doing("make a file for librdkafka's output")?;
         let file = || said.as_file().try_clone().doing("open librdkafka's output");
         let mut command = Command::new(&self.0);
@@ -99,7 +99,7 @@ impl Librdkafka {
 
 impl Running {
     /// From now on it gets only the CPU time that nobody else wants.
-    pub fn lower_priority(&self) -> Result<(), Failure> {
+    pub fn lower_priority(&self) -> Result<(), ExperimentError> {
         setpriority_pgrp(Some(Pid::from_child(&self.child)), 19).doing("lower a client's priority")
     }
 
@@ -115,7 +115,7 @@ impl Running {
     ///
     /// # Errors
     /// When it has not delivered, or received, all its records.
-    pub fn finish(self, context: &Context) -> Result<Finished, Failure> {
+    pub fn finish(self, context: &Context) -> Result<Finished, ExperimentError> {
         while !self.is_over() {
             context.check()?;
             std::thread::sleep(LOOK_EVERY);
@@ -127,7 +127,9 @@ impl Running {
             _ => {
                 let last = Vec::from_iter(said.lines().rev().take(3)).join(" / ");
                 let wanted = self.records;
-                Err(Failure::Wrong(format!("librdkafka did not move {wanted} records: {last}")))
+                Err(ExperimentError::Wrong(format!(
+                    "librdkafka did not move {wanted} records: {last}"
+                )))
             }
         }
     }

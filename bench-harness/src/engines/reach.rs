@@ -6,7 +6,7 @@ use super::library;
 use super::server::{self, Server};
 use super::sink::Sink;
 use crate::cell::Context;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::record::Recorder;
 
 /// Any setting without a limit, as Kafka writes it where -1 isn't allowed.
@@ -33,7 +33,7 @@ impl Reach<'_> {
         topic: &str,
         partitions: u32,
         settings: Settings<'_>,
-    ) -> Result<Sink, Failure> {
+    ) -> Result<Sink, ExperimentError> {
         match self {
             Reach::Library(context, engine) => {
                 let change = |config: &mut LogConfig| {
@@ -79,8 +79,8 @@ pub(super) fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
 pub fn by_each(
     context: &Context,
     recorder: &mut Recorder,
-    mut work: impl AsyncFnMut(&Reach<'_>, &mut Recorder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut work: impl AsyncFnMut(&Reach<'_>, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
     if is_library && through != "wire" {

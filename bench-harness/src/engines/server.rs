@@ -18,7 +18,7 @@ use uringlog::client::{Client, ClientOptions};
 use uringlog::ring::affinity::allowed_cores;
 
 use crate::cell::{Context, Endings, EngineName, Tier};
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::Scale;
 
 /// The setting for more shards than one; with an empty value, as many as the server chooses.
@@ -87,7 +87,7 @@ impl Server {
         context: &Context,
         name: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         Server::start_on(context, name, ANY_PORT, settings)
     }
 
@@ -97,7 +97,7 @@ impl Server {
         context: &Context,
         name: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         let is_ours = context.engine() != Some(EngineName::Kafka);
         let own = is_ours.then_some(("uringlog.write.cache.bytes.max", "0"));
         Server::start(context, name, &[settings, own.as_slice()].concat())
@@ -109,7 +109,7 @@ impl Server {
         name: &str,
         address: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
         Server::launch(context, engine, &Confinement::default(), name, address, settings)
     }
@@ -120,7 +120,7 @@ impl Server {
         engine: EngineName,
         name: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         Server::launch(context, engine, &Confinement::default(), name, ANY_PORT, settings)
     }
 
@@ -130,12 +130,12 @@ impl Server {
         engine: EngineName,
         settings: &[(&str, &str)],
         confinement: &Confinement,
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         Server::launch(context, engine, confinement, engine.name(), ANY_PORT, settings)
     }
 
     /// Starts the [floor](crate::floor), whose data is one `NUMBER.log` for each partition.
-    pub fn start_floor(context: &Context, partitions: i32) -> Result<Server, Failure> {
+    pub fn start_floor(context: &Context, partitions: i32) -> Result<Server, ExperimentError> {
         let journal_bytes = if context.scale == Scale::Quick { 4 << 20 } else { 64 << 20 };
         let data = context.folder.join(FLOOR).join("data");
         let log = context.logs.join(context.file_name(FLOOR)).with_added_extension("server.log");
@@ -154,7 +154,7 @@ impl Server {
         name: &str,
         address: &str,
         settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
+    ) -> Result<Server, ExperimentError> {
         let folder = context.folder.join(name);
         let folder = folder.as_path();
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
@@ -173,7 +173,7 @@ impl Server {
     }
 
     /// A client of it.
-    pub async fn client(&self) -> Result<Client, Failure> {
+    pub async fn client(&self) -> Result<Client, ExperimentError> {
         Ok(Client::connect(&self.address, ClientOptions::default()).await?)
     }
 
@@ -192,7 +192,7 @@ impl Server {
 
     /// Puts a paused uringlog that was started on one core as if it had had these: only its shard,
     /// and the threads that keep to a shard's core, stay. New threads take after the main one.
-    pub fn spread_over(&self, cores: &[usize]) -> Result<(), Failure> {
+    pub fn spread_over(&self, cores: &[usize]) -> Result<(), ExperimentError> {
         let mut set = CpuSet::new();
         cores.iter().for_each(|it| set.set(*it));
         let threads = PathBuf::from(format!("/proc/{}/task", self.pid().as_raw_nonzero()));
@@ -212,7 +212,7 @@ impl Server {
 
     /// It does nothing until [`Server::resume`]. uringlog's system calls under way, such as a sync,
     /// are waited for.
-    pub fn pause(&self) -> Result<(), Failure> {
+    pub fn pause(&self) -> Result<(), ExperimentError> {
         kill_process(self.pid(), Signal::STOP).doing("pause the server")?;
         if matches!(self.process, Process::Kafka { .. }) {
             return Ok(());
@@ -223,7 +223,7 @@ impl Server {
     }
 
     /// It goes on after [`Server::pause`].
-    pub fn resume(&self) -> Result<(), Failure> {
+    pub fn resume(&self) -> Result<(), ExperimentError> {
         kill_process(self.pid(), Signal::CONT).doing("resume the server")
     }
 
@@ -250,31 +250,35 @@ impl Server {
     ///
     /// # Errors
     /// When it doesn't end, or says that something was wrong.
-    pub fn stop(mut self) -> Result<(), Failure> {
+    pub fn stop(mut self) -> Result<(), ExperimentError> {
         self.is_told = true;
         if let Some(how) = self.ending(Duration::ZERO) {
-            return Err(Failure::Wrong(how));
+            return Err(ExperimentError::Wrong(how));
         }
         kill_process(self.pid(), Signal::TERM).doing("stop the server")?;
         if !ends_within(self.pid(), STOP_MAX) {
             let seconds = STOP_MAX.as_secs();
-            return Err(Failure::Wrong(format!("the server did not stop within {seconds} s")));
+            return Err(ExperimentError::Wrong(format!(
+                "the server did not stop within {seconds} s"
+            )));
         }
         let Process::Child(child) = &mut self.process else { return Ok(()) };
         match child.wait().doing("wait for the server")? {
             status if status.success() => Ok(()),
-            status => Err(Failure::Wrong(format!("the server's stop was not clean: {status}"))),
+            status => {
+                Err(ExperimentError::Wrong(format!("the server's stop was not clean: {status}")))
+            }
         }
     }
 
     /// SIGKILL, and its end is awaited: what it had only in its memory is gone.
-    pub fn kill(mut self) -> Result<(), Failure> {
+    pub fn kill(mut self) -> Result<(), ExperimentError> {
         self.is_told = true;
         self.end().doing("kill the server")
     }
 
     /// Kills it, and removes its folder with all that it has stored.
-    pub fn discard(self) -> Result<(), Failure> {
+    pub fn discard(self) -> Result<(), ExperimentError> {
         let folder = self.data.parent().expect("the data is in the server's folder").to_owned();
         self.kill()?;
         fs::remove_dir_all(&folder).doing_to("remove", &folder)
@@ -357,7 +361,7 @@ fn start_uringlog(
     place: &Place<'_>,
     listen: &str,
     settings: &[(&str, &str)],
-) -> Result<Server, Failure> {
+) -> Result<Server, ExperimentError> {
     let Place { engine, tier, folder, log, confinement, .. } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
@@ -375,7 +379,11 @@ fn start_uringlog(
 }
 
 /// Starts a child, and waits for the line that names its address.
-fn spawn(mut command: Command, engine: &str, log: &Path) -> Result<(String, Process), Failure> {
+fn spawn(
+    mut command: Command,
+    engine: &str,
+    log: &Path,
+) -> Result<(String, Process), ExperimentError> {
     let errors = File::create(log).doing_to("write", log)?;
     // A group of its own: Ctrl-C is the harness's, which then stops its servers.
     command.stdout(Stdio::piped()).stderr(errors).stdin(Stdio::null()).process_group(0);
@@ -394,10 +402,10 @@ fn spawn(mut command: Command, engine: &str, log: &Path) -> Result<(String, Proc
         "" => String::new(),
         said => format!(": {said}"),
     };
-    Err(Failure::Wrong(format!("{engine} did not start: {status}{said}")))
+    Err(ExperimentError::Wrong(format!("{engine} did not start: {status}{said}")))
 }
 
-fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, Failure> {
+fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, ExperimentError> {
     let Place { tier, folder, log, .. } = place;
     let script = script(KAFKA_SCRIPT)?;
     // A folder that was used before has its port in it.
@@ -421,7 +429,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, F
     let status = command.status().doing("start scripts/kafka")?;
     let failed = |what: &str| {
         let said = fs::read_to_string(log).unwrap_or_default();
-        Failure::Wrong(format!("kafka did not start: {what}: {}", said.trim()))
+        ExperimentError::Wrong(format!("kafka did not start: {what}: {}", said.trim()))
     };
     if !status.success() {
         return Err(failed(&status.to_string()));
@@ -436,8 +444,8 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, F
 /// above it, or above the program, or where it was built.
 ///
 /// # Errors
-/// [`Failure::Skipped`] when it is in none of them.
-pub fn script(path: &str) -> Result<PathBuf, Failure> {
+/// [`ExperimentError::Skipped`] when it is in none of them.
+pub fn script(path: &str) -> Result<PathBuf, ExperimentError> {
     let here = std::env::current_dir().ok();
     let program = std::env::current_exe().ok();
     let built = Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")));
@@ -447,7 +455,7 @@ pub fn script(path: &str) -> Result<PathBuf, Failure> {
         .flatten()
         .find_map(|start| start.ancestors().map(|it| it.join(path)).find(|it| it.is_file()))
         .ok_or_else(|| {
-            Failure::Skipped(format!("{path} is not found; run in the project's folder"))
+            ExperimentError::Skipped(format!("{path} is not found; run in the project's folder"))
         })
 }
 
@@ -458,13 +466,15 @@ fn port_of(properties: &str) -> Option<u16> {
 }
 
 /// A port of the loopback device that nobody has now.
-pub fn free_port() -> Result<u16, Failure> {
+pub fn free_port() -> Result<u16, ExperimentError> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
     Ok(listener.local_addr().doing("find a free port")?.port())
 }
 
 /// Runs client work to its end, on this thread.
-pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn block_on<T>(
+    work: impl Future<Output = Result<T, ExperimentError>>,
+) -> Result<T, ExperimentError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.doing("make a runtime for the client")?;
     tokio::task::LocalSet::new().block_on(&runtime, work)
@@ -472,7 +482,9 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 
 /// Like [`block_on`], on the last core. A server's only shard takes the first, and a round trip
 /// differs by half between a client that shares that core and one that does not.
-pub fn block_on_last_core<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn block_on_last_core<T>(
+    work: impl Future<Output = Result<T, ExperimentError>>,
+) -> Result<T, ExperimentError> {
     let cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
     allowed_cores().pop().map_or(Ok(()), crate::measure::pin)?;
     let done = block_on(work);
@@ -507,7 +519,7 @@ mod tests {
         let how = server.ending(STOP_MAX).expect("it ends at once");
         assert!(how.ends_with("exit status: 3; it last said: its last words"), "{how}");
         assert_eq!(server.stop().expect_err("it had ended").to_string(), format!("wrong: {how}"));
-        let lost = || Failure::Wrong("lost".to_owned());
+        let lost = || ExperimentError::Wrong("lost".to_owned());
         assert_eq!(endings.explain(lost()).to_string(), "wrong: lost");
         drop(one_that_ends(folder.path(), &endings));
         let text = endings.explain(lost()).to_string();

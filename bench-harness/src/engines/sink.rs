@@ -13,7 +13,7 @@ use super::files::{self, Segment};
 use super::server::Server;
 use super::{library, reach};
 use crate::cell::Context;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// A topic that takes batches.
 pub enum Sink {
@@ -39,7 +39,7 @@ impl Sink {
         topic: &str,
         partitions: u32,
         change: impl Fn(&mut LogConfig),
-    ) -> Result<Sink, Failure> {
+    ) -> Result<Sink, ExperimentError> {
         let mut opened = Vec::new();
         for number in 0..partitions {
             let spec = library::spec(context, topic, number, &change);
@@ -54,7 +54,7 @@ impl Sink {
         topic: &str,
         partitions: u32,
         settings: &[(&str, u64)],
-    ) -> Result<Sink, Failure> {
+    ) -> Result<Sink, ExperimentError> {
         let client = server.client().await?;
         let configs = settings.iter().map(|(name, value)| ((*name).to_owned(), value.to_string()));
         let new = NewTopic {
@@ -72,7 +72,11 @@ impl Sink {
     }
 
     /// A topic that the server has already.
-    pub async fn attach(server: &Server, topic: &str, partitions: u32) -> Result<Sink, Failure> {
+    pub async fn attach(
+        server: &Server,
+        topic: &str,
+        partitions: u32,
+    ) -> Result<Sink, ExperimentError> {
         let client = server.client().await?;
         let topic = topic.to_owned();
         let data = server.data.clone();
@@ -96,7 +100,7 @@ impl Sink {
     }
 
     /// Changes a setting of the topic, given by Kafka's name.
-    pub async fn set(&self, name: &str, value: u64) -> Result<(), Failure> {
+    pub async fn set(&self, name: &str, value: u64) -> Result<(), ExperimentError> {
         if let Sink::Wire(Remote { client, topic, .. }) = self {
             let set = Alteration::Set(name.to_owned(), value.to_string());
             client.alter_settings(&Resource::Topic(topic.clone()), &[set], false).await?;
@@ -110,7 +114,7 @@ impl Sink {
     }
 
     /// Appends a batch and awaits its acknowledgement.
-    pub async fn append(&self, partition: u32, batch: RecordBatch) -> Result<(), Failure> {
+    pub async fn append(&self, partition: u32, batch: RecordBatch) -> Result<(), ExperimentError> {
         match self {
             Sink::Library(partitions) => {
                 let partition = &partitions[index(partition)];
@@ -128,7 +132,7 @@ impl Sink {
     }
 
     /// Where a partition begins: the first offset that can still be read.
-    pub async fn start(&self, partition: u32) -> Result<u64, Failure> {
+    pub async fn start(&self, partition: u32) -> Result<u64, ExperimentError> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_start.0),
             Sink::Wire(remote) => remote.listed(partition, timestamp::EARLIEST).await,
@@ -136,7 +140,7 @@ impl Sink {
     }
 
     /// Where a partition ends.
-    pub async fn end(&self, partition: u32) -> Result<u64, Failure> {
+    pub async fn end(&self, partition: u32) -> Result<u64, ExperimentError> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_end.0),
             Sink::Wire(remote) => remote.listed(partition, timestamp::LATEST).await,
@@ -144,7 +148,7 @@ impl Sink {
     }
 
     /// The records that were ever appended to all its partitions.
-    pub async fn appended(&self) -> Result<u64, Failure> {
+    pub async fn appended(&self) -> Result<u64, ExperimentError> {
         let mut records = 0;
         for partition in 0..self.partitions() {
             records += self.end(partition).await?;
@@ -161,7 +165,7 @@ impl Sink {
         partition: u32,
         offset: u64,
         bytes_max: u32,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, ExperimentError> {
         match self {
             Sink::Library(partitions) => {
                 let bytes_max = ByteCount(u64::from(bytes_max));
@@ -185,7 +189,7 @@ impl Sink {
         &self,
         partition: u32,
         at: Timestamp,
-    ) -> Result<Option<u64>, Failure> {
+    ) -> Result<Option<u64>, ExperimentError> {
         match self {
             Sink::Library(partitions) => {
                 let found = partitions[index(partition)].offset_for_timestamp(at).await?;
@@ -201,7 +205,7 @@ impl Sink {
     }
 
     /// A partition's segments, as [`files::settled_segments`] returns them.
-    pub async fn settled_segments(&self, partition: u32) -> Result<Vec<Segment>, Failure> {
+    pub async fn settled_segments(&self, partition: u32) -> Result<Vec<Segment>, ExperimentError> {
         files::settled_segments(&self.directory(partition)).await
     }
 
@@ -216,11 +220,12 @@ impl Sink {
 
 impl Remote {
     /// What ListOffsets says to one of its special times.
-    async fn listed(&self, partition: u32, time: i64) -> Result<u64, Failure> {
+    async fn listed(&self, partition: u32, time: i64) -> Result<u64, ExperimentError> {
         let Remote { client, topic, .. } = self;
         let partition = i32::try_from(partition).expect("partitions are few");
         let found = client.list_offsets(topic, partition, time).await?;
-        let negative = |_| Failure::Wrong(format!("{topic} has an offset of {}", found.offset));
+        let negative =
+            |_| ExperimentError::Wrong(format!("{topic} has an offset of {}", found.offset));
         u64::try_from(found.offset).map_err(negative)
     }
 }

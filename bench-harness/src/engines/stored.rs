@@ -12,7 +12,7 @@ use uringlog::units::{Position, byte_count, usize_of};
 use uringlog::{ByteCount, Offset, RecordView, RecordsIter};
 
 use super::files;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 /// No batch of an experiment unpacks to more.
 const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 30);
@@ -43,31 +43,36 @@ impl StoredBatch {
     }
 
     /// Name of its codec.
-    pub fn codec(&self) -> Result<&'static str, Failure> {
-        let codec = self.header.codec().map_err(|error| Failure::Wrong(error.to_string()))?;
+    pub fn codec(&self) -> Result<&'static str, ExperimentError> {
+        let codec =
+            self.header.codec().map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         Ok(codec.name())
     }
 
     /// Its records, unpacked.
-    pub fn records(&self) -> Result<Vec<u8>, Failure> {
-        let codec = self.header.codec().map_err(|error| Failure::Wrong(error.to_string()))?;
+    pub fn records(&self) -> Result<Vec<u8>, ExperimentError> {
+        let codec =
+            self.header.codec().map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         let payload = &self.bytes[HEADER_BYTES..];
         let unpacked = codec::decompress(codec, payload, UNPACKED_BYTES_MAX);
-        let wrong = |error: codec::CodecError| Failure::Wrong(error.to_string());
+        let wrong = |error: codec::CodecError| ExperimentError::Wrong(error.to_string());
         Ok(unpacked.map_err(wrong)?.into_owned())
     }
 
     /// Has each of its records looked at.
-    pub fn each_record(&self, mut look: impl FnMut(&RecordView<'_>)) -> Result<(), Failure> {
+    pub fn each_record(
+        &self,
+        mut look: impl FnMut(&RecordView<'_>),
+    ) -> Result<(), ExperimentError> {
         for record in RecordsIter::new(&self.header, &self.records()?) {
-            look(&record.map_err(|error| Failure::Wrong(error.to_string()))?);
+            look(&record.map_err(|error| ExperimentError::Wrong(error.to_string()))?);
         }
         Ok(())
     }
 }
 
 /// All batches of a partition, segment after segment.
-pub fn batches(directory: &Path) -> Result<Vec<StoredBatch>, Failure> {
+pub fn batches(directory: &Path) -> Result<Vec<StoredBatch>, ExperimentError> {
     let mut found = Vec::new();
     for segment in files::segments(directory)? {
         let name = SegmentFile::new(Offset(segment.base), FileKind::Log).to_string();
@@ -78,7 +83,11 @@ pub fn batches(directory: &Path) -> Result<Vec<StoredBatch>, Failure> {
     Ok(found)
 }
 
-fn in_file(path: &Path, bytes: &Bytes, found: &mut Vec<StoredBatch>) -> Result<(), Failure> {
+fn in_file(
+    path: &Path,
+    bytes: &Bytes,
+    found: &mut Vec<StoredBatch>,
+) -> Result<(), ExperimentError> {
     let window = Window { bytes, at: Position(0) };
     let end = Position(0) + byte_count(bytes.len());
     let mut at = Position(0);
@@ -93,7 +102,7 @@ fn in_file(path: &Path, bytes: &Bytes, found: &mut Vec<StoredBatch>) -> Result<(
             Scan::NeedMore { .. } => unreachable!("the window is the whole file"),
             Scan::Invalid(fault) => {
                 let path = path.display();
-                return Err(Failure::Wrong(format!("{path} at byte {}: {fault}", at.0)));
+                return Err(ExperimentError::Wrong(format!("{path} at byte {}: {fault}", at.0)));
             }
         }
     }

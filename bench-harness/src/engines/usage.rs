@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{proc_bytes, proc_field, u64_of};
 
 /// What a process takes at a time.
@@ -58,7 +58,7 @@ impl<T: Send + 'static> Watcher<T> {
     pub fn start(
         every: Duration,
         look: impl Fn() -> Option<T> + Send + 'static,
-    ) -> Result<Watcher<T>, Failure> {
+    ) -> Result<Watcher<T>, ExperimentError> {
         let (stop, stopped) = mpsc::channel::<()>();
         let (sender, samples) = mpsc::channel();
         let work = move || {

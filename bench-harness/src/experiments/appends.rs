@@ -7,7 +7,7 @@ use uringlog::RecordBatch;
 use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::record::Latency;
 
 /// So many copies of a batch to partition 0, each acknowledged before the next.
@@ -16,7 +16,7 @@ pub async fn timed(
     sink: &Sink,
     batch: &RecordBatch,
     count: u64,
-) -> Result<Latency, Failure> {
+) -> Result<Latency, ExperimentError> {
     let progress = context.progress(count, &format!("appends of {} bytes", batch.size().0));
     let mut latency = Latency::new();
     for _ in 0..count {

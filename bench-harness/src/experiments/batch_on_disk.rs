@@ -37,7 +37,7 @@ mod overhead;
 use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach::{self, NO_LIMIT, Settings};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -105,7 +105,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     check(context)?;
     reach::by_each(context, recorder, async |reach, recorder| {
         layout::run(context, reach, recorder).await?;
@@ -118,7 +118,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 /// Every batch of the sweeps can be made and is let in.
-fn check(context: &Context) -> Result<(), Failure> {
+fn check(context: &Context) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let most = |name: &str| parameters.numbers(name).into_iter().max().unwrap_or_default();
     let size = most("record_sizes").max(parameters.number("cost_record_size"));
@@ -128,7 +128,7 @@ fn check(context: &Context) -> Result<(), Failure> {
     let packed = ("codec_records", count, "codec_record_size", size);
     for (records, count, sizes, size) in [swept, packed] {
         if VALUES_BYTES_MAX < count.saturating_mul(size) {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "{records}={count} with {sizes}={size} make batches of more than \
                  {VALUES_BYTES_MAX} bytes: lower one of the two"
             )));

@@ -32,7 +32,7 @@ use crate::engines::server::cluster::Cluster;
 use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::stored::{self, StoredBatch};
 use crate::engines::topic::await_partitions;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::{Parameter, Scaled, number, scaled};
 use crate::record::{Better, Recorder, Unit, unit};
@@ -93,9 +93,11 @@ struct Contender<'a> {
     setting: Option<(&'static str, &'static str)>,
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     if !context.engines.contains(&EngineName::Kafka) {
-        return Err(Failure::Skipped("it needs Kafka; add --engines uring,kafka".to_owned()));
+        return Err(ExperimentError::Skipped(
+            "it needs Kafka; add --engines uring,kafka".to_owned(),
+        ));
     }
     notes(context, recorder);
     let kafka = Cluster::start(context, EngineName::Kafka)?;
@@ -126,8 +128,8 @@ fn take_turns(
     context: &Context,
     recorder: &mut Recorder,
     contenders: &[Contender<'_>],
-    work: impl Fn(&Contender<'_>, u32, &mut Recorder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl Fn(&Contender<'_>, u32, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let turns = context.parameters.length("turns");
     let progress = context.progress(u64_of(turns), "turns");
     for turn in (0..).take(turns) {
@@ -144,7 +146,7 @@ fn take_turns(
     Ok(())
 }
 
-fn warm_up(kafka: [&Contender<'_>; 3]) -> Result<(), Failure> {
+fn warm_up(kafka: [&Contender<'_>; 3]) -> Result<(), ExperimentError> {
     let time = Duration::from_millis(kafka[0].number("kafka_warm_up_ms"));
     let started = Instant::now();
     for (number, it) in kafka.iter().cycle().enumerate().take_while(|_| started.elapsed() < time) {
@@ -161,8 +163,8 @@ impl Contender<'_> {
     fn with_topic(
         &self,
         name: &str,
-        work: impl FnOnce(&str) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        work: impl FnOnce(&str) -> Result<(), ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         let name = format!("{}-{name}", self.name);
         self.create_topic(&name)?;
         work(&name)?;
@@ -171,7 +173,7 @@ impl Contender<'_> {
         settle(self.context, &self.cluster.brokers)
     }
 
-    fn create_topic(&self, name: &str) -> Result<(), Failure> {
+    fn create_topic(&self, name: &str) -> Result<(), ExperimentError> {
         let partitions = self.context.parameters.small("partitions");
         // An acknowledgement then needs all three, whatever becomes of the ISR.
         let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
@@ -186,7 +188,7 @@ impl Contender<'_> {
         })
     }
 
-    fn at_full_speed(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+    fn at_full_speed(&self, topic: &str, recorder: &mut Recorder) -> Result<(), ExperimentError> {
         let context = self.context;
         let brokers = self.cluster.brokers.as_slice();
         warm::touch_and_free(3 * self.number("turn_bytes"));
@@ -201,13 +203,13 @@ impl Contender<'_> {
         record(recorder, &fast);
         let bytes = lead_in + fast.moved.bytes;
         let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
-        let stored = stored.collect::<Result<Vec<u64>, Failure>>()?;
+        let stored = stored.collect::<Result<Vec<u64>, ExperimentError>>()?;
         let source = "each broker's files have all that was acknowledged, with valid CRCs";
         recorder.expect("stored_bytes", stored, vec![bytes; brokers.len()], source);
         Ok(())
     }
 
-    fn at_rate(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+    fn at_rate(&self, topic: &str, recorder: &mut Recorder) -> Result<(), ExperimentError> {
         let mut paced = Spent::default();
         let mut reached = 0.0;
         let time = self.turn_time();
@@ -238,7 +240,7 @@ impl Contender<'_> {
     }
 
     /// For one part in so many of a turn.
-    fn flat_out(&self, topic: &str, parts: u32) -> Result<Measured, Failure> {
+    fn flat_out(&self, topic: &str, parts: u32) -> Result<Measured, ExperimentError> {
         let requests_max = self.number("turn_bytes") / BATCH_BYTES / u64::from(parts);
         self.load(topic, Pace::Closed { requests_max }, Duration::ZERO, self.turn_time() / parts)
     }
@@ -249,7 +251,7 @@ impl Contender<'_> {
         pace: Pace,
         warm_up: Duration,
         counted: Duration,
-    ) -> Result<Measured, Failure> {
+    ) -> Result<Measured, ExperimentError> {
         let plan = Plan {
             partitions: self.context.parameters.small("partitions"),
             pace,
@@ -266,14 +268,14 @@ impl Contender<'_> {
     }
 
     /// The bytes of the topic's batches in a broker's files, once they are as many as expected.
-    fn stored(&self, broker: &Server, topic: &str, expected: u64) -> Result<u64, Failure> {
+    fn stored(&self, broker: &Server, topic: &str, expected: u64) -> Result<u64, ExperimentError> {
         let until = Instant::now() + WRITTEN_AFTER_MAX;
-        let of_partition = |number| -> Result<u64, Failure> {
+        let of_partition = |number| -> Result<u64, ExperimentError> {
             let batches = stored::batches(&broker.data.join(format!("{topic}-{number}")))?;
             Ok(batches.iter().map(StoredBatch::bytes).sum())
         };
         loop {
-            let found: Result<u64, Failure> =
+            let found: Result<u64, ExperimentError> =
                 (0..self.context.parameters.small("partitions")).map(of_partition).sum();
             if found.as_ref().is_ok_and(|it| *it == expected) || until < Instant::now() {
                 return found;

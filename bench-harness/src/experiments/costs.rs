@@ -18,7 +18,7 @@ use super::page_cache::sync_file_system;
 use super::warm;
 use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
 use crate::engines::server::Server;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::parameters::{Parameter, Scale, choice, number, scaled};
 use crate::record::{Recorder, Table, Unit, unit};
 
@@ -78,7 +78,7 @@ struct Part {
     method: &'static str,
     tiers: &'static [Tier],
     columns: &'static [Column],
-    run: fn(&Context, &mut Rows<'_>) -> Result<(), Failure>,
+    run: fn(&Context, &mut Rows<'_>) -> Result<(), ExperimentError>,
 }
 
 /// A figure's name and unit, its head in the table, and how many of the unit are one of the head's.
@@ -113,7 +113,7 @@ impl Rows<'_> {
     }
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let asked = context.parameters.choice("part");
     let is_in_cell = |part: &&Part| {
@@ -123,7 +123,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     };
     let parts = Vec::from_iter(PARTS.iter().filter(is_in_cell));
     if parts.is_empty() {
-        return Err(Failure::Skipped(format!("{asked} is not measured in this cell")));
+        return Err(ExperimentError::Skipped(format!("{asked} is not measured in this cell")));
     }
     for part in parts {
         recorder.vary("part", part.name);
@@ -132,7 +132,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let mut rows = Rows { recorder: &mut *recorder, columns: part.columns, table };
         match (part.run)(context, &mut rows) {
             // A quick run builds no tool, and still checks the other parts.
-            Err(Failure::Skipped(why)) if asked == "all" && context.scale == Scale::Quick => {
+            Err(ExperimentError::Skipped(why))
+                if asked == "all" && context.scale == Scale::Quick =>
+            {
                 recorder.note(&format!("{}: left out, because {why}.", part.title));
             }
             outcome => {
@@ -155,8 +157,8 @@ fn in_turn<T: Copy>(context: &Context, cases: &[T]) -> Vec<T> {
 fn with_server(
     context: &Context,
     settings: &[(&str, &str)],
-    work: impl FnOnce(&Server) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl FnOnce(&Server) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     context.check()?;
     let cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
     // A new server writes its journals in full, which would be most of a quick run.
@@ -170,6 +172,6 @@ fn with_server(
 }
 
 /// Before latencies that count: waits until the disk has nothing left to do.
-fn settle(context: &Context) -> Result<(), Failure> {
+fn settle(context: &Context) -> Result<(), ExperimentError> {
     sync_file_system(&context.folder).map(|()| warm::rest(context))
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::cell::{Context, EngineName, Experiment};
 use crate::engines::reach::NO_LIMIT;
 use crate::engines::server::Server;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -81,8 +81,8 @@ pub fn each(
     context: &Context,
     recorder: &mut Recorder,
     name: &str,
-    mut point: impl FnMut(u64, &mut Recorder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut point: impl FnMut(u64, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let points = context.parameters.numbers(name);
     for value in &points {
         context.check()?;
@@ -93,7 +93,7 @@ pub fn each(
     Ok(())
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let server = Server::start(context, "server", &[])?;
     refusal::run(context, &server, recorder)?;
     flush::through_the_wire(context, &server, recorder)?;

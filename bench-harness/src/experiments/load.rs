@@ -22,7 +22,7 @@ use std::time::Duration;
 use uringlog::client::Acks;
 
 use crate::engines::server::block_on;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{self, f64_of};
 pub use drive::{Kind, Pace, Plan, Reach};
 pub use send::{STAMP_BYTES, due_at, keyed_batch};
@@ -100,7 +100,7 @@ pub fn acks(text: &str) -> Result<Acks, String> {
 }
 
 /// Carries the load out and prints what came of it.
-pub fn run(load: &Load) -> Result<(), Failure> {
+pub fn run(load: &Load) -> Result<(), ExperimentError> {
     let (kind, options) = match load {
         Load::Produce(options) => (Kind::Produce, options),
         Load::Fetch(options) => (Kind::Fetch, options),
@@ -113,7 +113,7 @@ pub fn run(load: &Load) -> Result<(), Failure> {
     if !positive {
         let text = "rate, times, connections, partitions and sizes are positive, and a record has \
                     16 bytes or more";
-        return Err(Failure::Wrong(text.to_owned()));
+        return Err(ExperimentError::Wrong(text.to_owned()));
     }
     if let Some(core) = options.core {
         measure::pin(core)?;

@@ -48,7 +48,7 @@ use crate::cell::rounds::{self, order};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::cgroup::{Cgroup, Parent};
 use crate::engines::librdkafka::Librdkafka;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled};
 use crate::record::{Recorder, unit};
@@ -136,7 +136,7 @@ const WARM_COMPILER_SHARE: f64 = 0.03;
 /// A server is not offered more than so many times its maximum: the answers would take too long.
 const OVERLOAD_MAX: f64 = 2.0;
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let chosen = context.parameters.choice("load");
     let loads = LOADS.iter().copied().filter(|it| ["all", it.0].contains(&chosen));
     let mut loads = Vec::from_iter(loads);
@@ -164,14 +164,15 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 fn cgroups(
     context: &Context,
     recorder: &mut Recorder,
-    parent: Result<&Parent, &Failure>,
+    parent: Result<&Parent, &ExperimentError>,
 ) -> Vec<Cgroup> {
     let cap = context.parameters.number("memory_cap");
-    let cgroups: Result<Vec<Cgroup>, String> = parent.map_err(Failure::to_string).and_then(|it| {
-        let capped = |engine: &EngineName| it.capped(engine.name(), cap);
-        let all: Result<_, Failure> = context.engines.iter().map(capped).collect();
-        all.map_err(|it| it.to_string())
-    });
+    let cgroups: Result<Vec<Cgroup>, String> =
+        parent.map_err(ExperimentError::to_string).and_then(|it| {
+            let capped = |engine: &EngineName| it.capped(engine.name(), cap);
+            let all: Result<_, ExperimentError> = context.engines.iter().map(capped).collect();
+            all.map_err(|it| it.to_string())
+        });
     recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
     match &cgroups {
         Ok(_) => recorder.note(&format!(
@@ -196,7 +197,7 @@ fn measure(
     cores: &Cores,
     cgroups: &[Cgroup],
     loads: &[(&str, Load)],
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let context = work.context;
     let progress = context.progress(u64_of(loads.len()), "loads");
     let mut findings = Findings::new(context, recorder)?;
@@ -248,7 +249,7 @@ fn ready<'a>(
     running: Option<Contender<'a>>,
     cores: &Cores,
     load: Load,
-) -> Result<Contender<'a>, Failure> {
+) -> Result<Contender<'a>, ExperimentError> {
     let is_new = running.is_none();
     let has_all = load == Load::KeyedOnAllShards;
     let start = || Contender::start(work.context, engine, cgroup, cores, has_all);
@@ -275,7 +276,7 @@ fn take_turns(
     work: &Work<'_>,
     contenders: &[&Contender<'_>],
     load: Load,
-) -> Result<Vec<Spent>, Failure> {
+) -> Result<Vec<Spent>, ExperimentError> {
     let mut all = Vec::from_iter(contenders.iter().map(|_| Spent::default()));
     let turns = work.context.parameters.length("turns");
     let count = match load {
@@ -290,7 +291,7 @@ fn take_turns(
 }
 
 /// Java compiles what it runs often, and does so sooner with a core to spare.
-fn warm_up(work: &Work<'_>, kafka: &Contender<'_>) -> Result<(), Failure> {
+fn warm_up(work: &Work<'_>, kafka: &Contender<'_>) -> Result<(), ExperimentError> {
     let time = Duration::from_millis(work.context.parameters.number("kafka_warm_up_ms"));
     let large = work.librdkafka.map(|_| (Load::Tail(1), time / 4));
     let started = Instant::now();

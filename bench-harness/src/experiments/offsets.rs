@@ -39,7 +39,7 @@ mod wire;
 
 use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::parameters::{Kind, Parameter, Parameters, Scaled, number, same, scaled};
 use crate::record::Recorder;
@@ -100,7 +100,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let workload = Workload::asked(&context.parameters)?;
     if uses_library(context) {
         recorder.vary("through", "library");
@@ -130,7 +130,7 @@ impl Workload {
     ///
     /// # Errors
     /// Numbers that contradict each other.
-    fn asked(parameters: &Parameters) -> Result<Workload, Failure> {
+    fn asked(parameters: &Parameters) -> Result<Workload, ExperimentError> {
         let within = |name: &str, most: u64| {
             let value = parameters.number(name);
             if parameters.is_any_set(&[name]) { value } else { value.min(most) }
@@ -150,11 +150,11 @@ impl Workload {
         Ok(workload)
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), ExperimentError> {
         const BATCH_BYTES_MAX: u64 = 1 << 20;
         let Workload { records, unsynced, consumed, deleted, .. } = *self;
         if records < unsynced || records - unsynced < consumed || consumed < deleted {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "records={records}, unsynced_records={unsynced}, consumed_records={consumed}, \
                  deleted_records={deleted}: only acknowledged records can be consumed \
                  ({} at most), and no more are deleted than were consumed",
@@ -164,7 +164,7 @@ impl Workload {
         // Around a record there are at most a few dozen bytes.
         let bytes = self.batch_records * (self.record_size + 32) + 64;
         if BATCH_BYTES_MAX < bytes {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "batch_records={} of record_size={} make batches of {bytes} bytes, and {} is the \
                  most: lower one of the two",
                 self.batch_records, self.record_size, BATCH_BYTES_MAX

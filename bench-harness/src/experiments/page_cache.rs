@@ -6,29 +6,29 @@ use std::path::Path;
 use rustix::fs::{Advice, fadvise};
 use rustix::process::Pid;
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{proc_bytes, proc_field};
 
 /// Drops what the page cache holds of a file, as far as nobody has it mapped. Bytes that are not on
 /// the device yet stay: sync them first. File systems that live in memory keep everything.
-pub fn drop_file(path: &Path) -> Result<(), Failure> {
+pub fn drop_file(path: &Path) -> Result<(), ExperimentError> {
     let file = File::open(path).doing_to("open", path)?;
     fadvise(&file, 0, None, Advice::DontNeed).doing_to("drop the page cache of", path)
 }
 
 /// Brings a file to the device, so that [`drop_file`] drops all of it.
-pub fn sync_file(path: &Path) -> Result<(), Failure> {
+pub fn sync_file(path: &Path) -> Result<(), ExperimentError> {
     File::open(path).and_then(|it| it.sync_all()).doing_to("sync", path)
 }
 
 /// Brings everything to the device that the folder's file system has left to write.
-pub fn sync_file_system(folder: &Path) -> Result<(), Failure> {
+pub fn sync_file_system(folder: &Path) -> Result<(), ExperimentError> {
     let opened = File::open(folder).doing_to("open", folder)?;
     rustix::fs::syncfs(opened).doing_to("sync the file system of", folder)
 }
 
 /// Syncs and drops every file below a folder.
-pub fn drop_folder(path: &Path) -> Result<(), Failure> {
+pub fn drop_folder(path: &Path) -> Result<(), ExperimentError> {
     if path.is_file() {
         return sync_file(path).and_then(|()| drop_file(path));
     }

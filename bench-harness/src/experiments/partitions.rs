@@ -39,7 +39,7 @@ mod sticky;
 use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -97,7 +97,7 @@ const PARAMETERS: &[Parameter] = &[
     flag("compacted", true, "take away all but the newest record of each key"),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     keys::check(context)?;
     reach::by_each(context, recorder, async |reach, recorder| {
         keys::run(context, reach, recorder).await?;

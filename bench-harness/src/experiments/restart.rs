@@ -55,7 +55,7 @@ mod syncs;
 
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
 use crate::cell::{Context, EngineName, Experiment, Tier};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -158,7 +158,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     match context.parameters.choice("part") {
         "all" => {}
         "segments" => return segments::run(context, recorder),

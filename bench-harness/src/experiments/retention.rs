@@ -50,7 +50,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::server::{self, Server};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::{Better, Recorder, Unit};
 
@@ -166,7 +166,7 @@ const CHECKS: [(&str, &str); 2] =
 const INT_MAX: u64 = (1 << 31) - 1;
 const HOUR_MS: u64 = 3_600_000;
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let runs = planned(context)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let parameters = &context.parameters;
@@ -202,7 +202,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 /// The workload that is set, by size and by time; unless one is set, a second one by size.
-fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, Failure> {
+fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, ExperimentError> {
     let parameters = &context.parameters;
     let asked = Workload::asked(parameters, &KIB_RECORDS_ONLY)?;
     if !parameters.flag("details") {
@@ -220,7 +220,7 @@ fn by_library(
     context: &Context,
     runs: &[(Rule, Workload)],
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
     options.retention_check_ms = CHECK_MS;
     options.first_retention_ms = CHECK_MS;
@@ -241,7 +241,7 @@ async fn all_stages(
     context: &Context,
     reach: &Reach<'_>,
     runs: &[(Rule, Workload)],
-) -> Result<Vec<Stages>, Failure> {
+) -> Result<Vec<Stages>, ExperimentError> {
     let all = runs.iter().enumerate().map(|(number, (rule, workload))| async move {
         stages::run(context, reach, &format!("stages-{number}"), *rule, workload).await
     });

@@ -11,7 +11,7 @@ pub mod workload;
 use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -92,7 +92,7 @@ const PARAMETERS: &[Parameter] = &[
     flag("preallocate", false, "Kafka's preallocate, where rolls are timed"),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let asked = Workload::asked(parameters, &KIB_RECORDS)?;
     let mut workloads = vec![asked.clone()];

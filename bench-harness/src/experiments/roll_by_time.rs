@@ -44,7 +44,7 @@ mod workload;
 use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -139,7 +139,7 @@ const PARAMETERS: &[Parameter] = &[
     number("jitter_record_size", same(1000), 0..=10_000, "bytes", "their values"),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let mut workloads = vec![workload::Workload::asked(parameters)];
     if !parameters.is_any_set(OF_THE_WORKLOAD) {

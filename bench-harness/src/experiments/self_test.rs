@@ -9,7 +9,7 @@ use uringlog::{Partition, now};
 
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::{batches, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::u64_of;
 use crate::parameters::{Parameter, Scaled, number, same, scaled};
 use crate::record::latency::{parse_log, total};
@@ -47,7 +47,7 @@ const PROBES: u64 = 300;
 /// probes, when others use it.
 const ATTEMPTS: u32 = 4;
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let hook = FaultHook::new();
     let mut options = library::options(context)?;
     options.faults = Some(hook.clone());
@@ -71,7 +71,7 @@ async fn standing_out(
     context: &Context,
     partition: &Partition,
     hook: &FaultHook,
-) -> Result<(Latency, Duration), Failure> {
+) -> Result<(Latency, Duration), ExperimentError> {
     let mut delay = Duration::from_millis(context.parameters.number("delay_ms"));
     if context.parameters.is_any_set(&["delay_ms"]) {
         return Ok((appends(context, partition, hook, delay).await?, delay));
@@ -99,7 +99,7 @@ async fn appends(
     partition: &Partition,
     hook: &FaultHook,
     delay: Duration,
-) -> Result<Latency, Failure> {
+) -> Result<Latency, ExperimentError> {
     let every = context.parameters.number("delay_every");
     let count = every * context.parameters.number("delays");
     hook.delay_syncs(every, delay);
@@ -113,7 +113,7 @@ async fn single_appends(
     context: &Context,
     partition: &Partition,
     count: u64,
-) -> Result<Latency, Failure> {
+) -> Result<Latency, ExperimentError> {
     let progress = context.progress(count, "appends with known delays");
     let value = batches::bytes(100, context.seed);
     let mut latency = Latency::new();
@@ -135,13 +135,14 @@ fn check(
     recorder: &mut Recorder,
     latency: &Latency,
     delay: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let every = parameters.number("delay_every");
     let delays = parameters.number("delays");
     let delay_ns = u64::try_from(delay.as_nanos()).expect("some seconds at most");
     let slices = parse_log(&latency.log("append"));
-    let slices = slices.ok_or_else(|| Failure::Wrong("the log can't be read back".to_owned()))?;
+    let slices =
+        slices.ok_or_else(|| ExperimentError::Wrong("the log can't be read back".to_owned()))?;
     let histogram = total(slices.iter().map(|it| &it.histogram));
     recorder.expect("appends", histogram.len(), every * delays, "as many as were made");
     let high = histogram.iter_recorded().filter(|it| delay_ns <= it.value_iterated_to());

@@ -43,7 +43,7 @@ use super::load::{Kind as Load, Pace, Plan, Tally};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, decimal, number, same, scaled};
 use crate::record::Recorder;
@@ -109,7 +109,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     pictures::declare(recorder);
     let check = context.parameters.number("retention_check_ms").to_string();
     let settings = [
@@ -148,7 +148,7 @@ fn soak(
     server: &mut Server,
     findings: &mut Findings,
     recorder: &mut Recorder,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     /// Looks in a slice.
     const LOOKS: u32 = 10;
     let plan = plan(context, server);
@@ -200,7 +200,7 @@ fn retention(
     server: &Server,
     written: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let most = parameters.number("partitions")
         * MIB

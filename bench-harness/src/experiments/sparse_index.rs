@@ -65,7 +65,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -162,7 +162,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let workload = Workload::asked(&context.parameters, &KIB_RECORDS)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
@@ -191,7 +191,7 @@ fn by_library(
     context: &Context,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
     // Nothing here is synced, so nothing would be written to it.
     options.journals.mode = JournalMode::Never;
@@ -215,7 +215,7 @@ fn through_the_wire(
     context: &Context,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let server = Server::start_writing_through(context, "server", &[])?;
     let first = server::block_on(async {
         let sink = Sink::wire(&server, TOPIC, 1, &workload.settings()).await?;
@@ -240,7 +240,7 @@ async fn both(
     times: &Sink,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<Timestamp, Failure> {
+) -> Result<Timestamp, ExperimentError> {
     workload.play(context, sink).await?;
     let offset = context.parameters.number("lookup_offset");
     phenomenon::record(sink, workload, offset, recorder).await?;

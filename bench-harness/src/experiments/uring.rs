@@ -73,7 +73,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::cell::{Context, Experiment, rounds};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::parameters::Scaled;
 use crate::record::{Picture, Recorder};
 use crate::sys::Ring;
@@ -92,21 +92,24 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-type Thread<T> = JoinHandle<Result<T, Failure>>;
+type Thread<T> = JoinHandle<Result<T, ExperimentError>>;
 
-fn join<T>(thread: Thread<T>) -> Result<T, Failure> {
-    thread.join().unwrap_or_else(|_| Err(Failure::Wrong("a thread panicked".to_owned())))
+fn join<T>(thread: Thread<T>) -> Result<T, ExperimentError> {
+    thread.join().unwrap_or_else(|_| Err(ExperimentError::Wrong("a thread panicked".to_owned())))
 }
 
 /// What a server tells once it is ready, or why it has ended before.
-fn when_ready<T, R>(server: Thread<T>, told: &Receiver<R>) -> Result<(Thread<T>, R), Failure> {
+fn when_ready<T, R>(
+    server: Thread<T>,
+    told: &Receiver<R>,
+) -> Result<(Thread<T>, R), ExperimentError> {
     match told.recv() {
         Ok(ready) => Ok((server, ready)),
-        Err(_) => join(server).and(Err(Failure::Wrong("the server left".to_owned()))),
+        Err(_) => join(server).and(Err(ExperimentError::Wrong("the server left".to_owned()))),
     }
 }
 
-type Part = fn(&Context, &mut Recorder) -> Result<(), Failure>;
+type Part = fn(&Context, &mut Recorder) -> Result<(), ExperimentError>;
 type Pictures = fn() -> Vec<Picture>;
 
 const PARTS: [(&str, Part, Pictures); 7] = [
@@ -119,7 +122,7 @@ const PARTS: [(&str, Part, Pictures); 7] = [
     ("index", index::run, pictures::index),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     uringlog::ring::limits::raise_nofile();
     let asked = context.parameters.choice("part");
     for (name, part, pictures) in PARTS.iter().filter(|it| asked == "all" || asked == it.0) {
@@ -138,8 +141,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 /// Skips the cell where io_uring is refused.
-fn need_ring() -> Result<(), Failure> {
-    let skipped = |error| Failure::Skipped(format!("io_uring is refused here: {error}"));
+fn need_ring() -> Result<(), ExperimentError> {
+    let skipped = |error| ExperimentError::Skipped(format!("io_uring is refused here: {error}"));
     Ring::new(8).map(drop).map_err(skipped)
 }
 
@@ -176,11 +179,11 @@ fn connection() -> std::io::Result<(TcpStream, TcpStream)> {
 }
 
 /// A new file to be read and written.
-fn new_file(path: &Path) -> Result<File, Failure> {
+fn new_file(path: &Path) -> Result<File, ExperimentError> {
     let opened = File::options().read(true).write(true).create_new(true).open(path);
     opened.doing_to("make", path)
 }
 
-fn remove(path: &Path) -> Result<(), Failure> {
+fn remove(path: &Path) -> Result<(), ExperimentError> {
     std::fs::remove_file(path).doing_to("remove", path)
 }

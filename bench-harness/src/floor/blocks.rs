@@ -7,7 +7,7 @@ use std::path::Path;
 
 use uringlog::disk::Aligned;
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::sys::{Finished, Op};
 
 /// A growing buffer that begins on a block boundary.
@@ -22,7 +22,7 @@ impl Blocks {
     }
 
     /// Checks that a chain has written all its bytes, and takes its buffer back, empty.
-    pub fn reclaim(chain: Finished) -> Result<Blocks, Failure> {
+    pub fn reclaim(chain: Finished) -> Result<Blocks, ExperimentError> {
         let mut memory = None;
         for (op, result) in chain.ops.into_iter().zip(chain.results) {
             let expected: usize = match op {
@@ -35,7 +35,7 @@ impl Blocks {
                 Ok(_) => io::Error::other("a short write"),
                 Err(_) => io::Error::from_raw_os_error(-result),
             };
-            return Err(Failure::Io { doing: "write the floor's files", source });
+            return Err(ExperimentError::Io { doing: "write the floor's files", source });
         }
         Ok(Blocks { memory: memory.expect("every chain has a direct write"), filled: 0 })
     }
@@ -58,7 +58,7 @@ impl Blocks {
 }
 
 /// Opens an existing file with `flags`, and with `O_DIRECT` unless its file system refuses that.
-pub fn open_direct(path: &Path, flags: i32) -> Result<File, Failure> {
+pub fn open_direct(path: &Path, flags: i32) -> Result<File, ExperimentError> {
     let open = |flags: i32| File::options().write(true).custom_flags(flags).open(path);
     match open(flags | libc::O_DIRECT) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => open(flags),

@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 
 use super::protocol::{self, Due, SIZE_BYTES};
 use super::store::Store;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 use crate::sys::{Finished, Op, Ring};
 
@@ -57,7 +57,7 @@ impl Connections {
         chain: Finished,
         store: &mut Store,
         ring: &mut Ring,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let at = usize_of(chain.tag);
         let (Op::Receive { buffer, .. }, Ok(length @ 1..)) =
             (&chain.ops[0], usize::try_from(chain.results[0]))
@@ -102,7 +102,7 @@ impl Connection {
         self.committing_bytes < self.responses.len()
     }
 
-    fn receive(&mut self, bytes: &[u8], store: &mut Store) -> Result<(), Failure> {
+    fn receive(&mut self, bytes: &[u8], store: &mut Store) -> Result<(), ExperimentError> {
         let mut partial = mem::take(&mut self.partial);
         if partial.is_empty() {
             let used = self.handle_frames(bytes, store)?;
@@ -117,7 +117,7 @@ impl Connection {
     }
 
     /// Returns how many bytes the complete frames had.
-    fn handle_frames(&mut self, bytes: &[u8], store: &mut Store) -> Result<usize, Failure> {
+    fn handle_frames(&mut self, bytes: &[u8], store: &mut Store) -> Result<usize, ExperimentError> {
         let mut used = 0;
         while let Some((size, rest)) = bytes[used..].split_first_chunk::<SIZE_BYTES>()
             && let Some(request) = rest.get(..usize_of(u64::from(u32::from_be_bytes(*size))))
@@ -126,7 +126,8 @@ impl Connection {
             let due = protocol::respond(request, &mut self.responses, |partition, batch| {
                 store.append(partition, batch)
             });
-            let due = due.ok_or_else(|| Failure::Wrong("a request is invalid".to_owned()))?;
+            let due =
+                due.ok_or_else(|| ExperimentError::Wrong("a request is invalid".to_owned()))?;
             if due == Due::Now && is_first {
                 self.send(self.responses.len());
             }

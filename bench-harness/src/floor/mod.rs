@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::sys::{Op, Ring};
 use connections::Connections;
 use store::Store;
@@ -39,7 +39,7 @@ pub struct Options {
 }
 
 /// Serves on a free port of the loopback device, until the thread that started the process ends.
-pub fn serve(options: &Options) -> Result<(), Failure> {
+pub fn serve(options: &Options) -> Result<(), ExperimentError> {
     set_parent_process_death_signal(Some(Signal::KILL)).doing("tie the floor to its starter")?;
     let mut ring = Ring::new(RING_ENTRIES).doing("make a ring")?;
     let mut store = Store::create(options)?;

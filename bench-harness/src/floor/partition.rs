@@ -10,7 +10,7 @@ use uringlog::disk::BLOCK_BYTES;
 
 use super::blocks::{Blocks, open_direct};
 use super::protocol::Batch;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
 use crate::sys::Op;
 
@@ -43,7 +43,7 @@ struct Index {
 
 impl Partition {
     /// Creates the files, whose names are `stem` with Kafka's extensions.
-    pub fn create(stem: &Path, cache: Blocks) -> Result<Partition, Failure> {
+    pub fn create(stem: &Path, cache: Blocks) -> Result<Partition, ExperimentError> {
         let create = |extension: &str| {
             let path = stem.with_extension(extension);
             File::create_new(&path).doing_to("create", &path)

@@ -16,7 +16,7 @@ use super::Options;
 use super::blocks::{Blocks, open_direct};
 use super::partition::Partition;
 use super::protocol::Batch;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 use crate::sys::{Finished, Op, Ring};
 
@@ -45,7 +45,7 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn create(options: &Options) -> Result<Store, Failure> {
+    pub fn create(options: &Options) -> Result<Store, ExperimentError> {
         let folder = options.dir.as_path();
         let journal_bytes = options.journal_bytes;
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
@@ -65,7 +65,9 @@ impl Store {
             journal_at: 0,
             record: buffer(),
             spare_record: Some(buffer()),
-            partitions: (0..options.partitions).map(create).collect::<Result<_, Failure>>()?,
+            partitions: (0..options.partitions)
+                .map(create)
+                .collect::<Result<_, ExperimentError>>()?,
             write_out_bytes,
             queue: VecDeque::new(),
             spare_caches: (0..WRITE_OUTS_MAX).map(|_| buffer()).collect(),
@@ -110,7 +112,7 @@ impl Store {
         ring.push(JOURNAL_TAG, vec![Op::WriteBlocks { file, buffer: record.memory, at }])
     }
 
-    pub fn complete_commit(&mut self, chain: Finished) -> Result<(), Failure> {
+    pub fn complete_commit(&mut self, chain: Finished) -> Result<(), ExperimentError> {
         self.spare_record = Some(Blocks::reclaim(chain)?);
         Ok(())
     }
@@ -138,7 +140,7 @@ impl Store {
         Ok(())
     }
 
-    pub fn complete_write_out(&mut self, chain: Finished) -> Result<(), Failure> {
+    pub fn complete_write_out(&mut self, chain: Finished) -> Result<(), ExperimentError> {
         self.unsynced_bytes -= mem::take(&mut self.partitions[usize_of(chain.tag)].syncing_bytes);
         self.spare_caches.push(Blocks::reclaim(chain)?);
         Ok(())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::figure::{self, Figure};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 
 /// Says what became of the run and its cells; its presence marks a folder that holds a run.
 pub const RUN_FILE: &str = "run.json";
@@ -78,9 +78,9 @@ impl Output {
     ///
     /// # Errors
     /// One that holds a run already, or can't be made or written to.
-    pub fn create(folder: &Path) -> Result<Output, Failure> {
+    pub fn create(folder: &Path) -> Result<Output, ExperimentError> {
         if folder.join(RUN_FILE).exists() {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "{} holds a run already; name another folder with --out, or go on with this one \
                  by --resume if it is not complete",
                 folder.display()
@@ -88,7 +88,7 @@ impl Output {
         }
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
         if fs::read_dir(folder).doing_to("list", folder)?.next().is_some() {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "{} holds other files; name a new folder with --out, or an empty one",
                 folder.display()
             )));
@@ -109,23 +109,23 @@ impl Output {
     }
 
     /// Writes all figures anew.
-    pub fn write_figures(&self, figures: &[Figure]) -> Result<(), Failure> {
+    pub fn write_figures(&self, figures: &[Figure]) -> Result<(), ExperimentError> {
         self.write(RESULTS_FILE, &figure::to_text(figures))
     }
 
     /// Writes what became of the run so far.
-    pub fn write_state(&self, state: &RunState) -> Result<(), Failure> {
+    pub fn write_state(&self, state: &RunState) -> Result<(), ExperimentError> {
         self.write_json(RUN_FILE, state)
     }
 
     /// Writes a file of indented JSON.
-    pub fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+    pub fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), ExperimentError> {
         let text = serde_json::to_string_pretty(value).expect("strings and numbers only");
         self.write(name, &(text + "\n"))
     }
 
     /// Writes a file as a whole: a kill leaves the old one or the new one.
-    pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    pub fn write(&self, name: &str, text: &str) -> Result<(), ExperimentError> {
         let path = self.folder.join(name);
         let new = self.folder.join(format!("{name}.new"));
         fs::write(&new, text).doing_to("write", &path)?;
@@ -133,7 +133,7 @@ impl Output {
     }
 
     /// Appends lines to a file.
-    pub fn append(&self, name: &str, text: &str) -> Result<(), Failure> {
+    pub fn append(&self, name: &str, text: &str) -> Result<(), ExperimentError> {
         let path = self.folder.join(name);
         let file = File::options().create(true).append(true).open(&path);
         file.and_then(|mut file| file.write_all(text.as_bytes())).doing_to("write to", &path)

@@ -11,7 +11,7 @@ use super::latency::{self, Latency};
 use super::line::{Line, Place};
 use super::output::{Output, RECORD_FILE, SERIES_FILE, file_name, json_line};
 use super::picture::Picture;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::terminal::Terminal;
 
@@ -63,7 +63,7 @@ pub struct Recorder {
     mismatches: Vec<String>,
     histograms: usize,
     flushed: Instant,
-    broken: Option<Failure>,
+    broken: Option<ExperimentError>,
 }
 
 impl Recorder {
@@ -281,19 +281,19 @@ impl Recorder {
         }
     }
 
-    fn keep(&mut self, outcome: Result<(), Failure>) {
+    fn keep(&mut self, outcome: Result<(), ExperimentError>) {
         if let Err(failure) = outcome {
             self.broken.get_or_insert(failure);
         }
     }
 
     /// The cell is over: its figures, and whether all was written and as expected.
-    pub fn finish(mut self) -> (Vec<Figure>, Result<(), Failure>) {
+    pub fn finish(mut self) -> (Vec<Figure>, Result<(), ExperimentError>) {
         self.flush();
         let outcome = match (self.broken, self.mismatches.is_empty()) {
             (Some(failure), _) => Err(failure),
             (None, true) => Ok(()),
-            (None, false) => Err(Failure::Wrong(self.mismatches.join("; "))),
+            (None, false) => Err(ExperimentError::Wrong(self.mismatches.join("; "))),
         };
         (self.figures, outcome)
     }

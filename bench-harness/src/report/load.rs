@@ -9,7 +9,7 @@ use flate2::read::GzDecoder;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::noise::Noise;
 use crate::record::latency::{self, Slice};
 use crate::record::machine::MachineRecord;
@@ -67,9 +67,9 @@ impl LatencyFile<'_> {
 
 impl Run {
     /// Reads a run.
-    pub fn load(folder: &Path) -> Result<Run, Failure> {
+    pub fn load(folder: &Path) -> Result<Run, ExperimentError> {
         if !folder.join(RUN_FILE).is_file() {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "{} holds no run: there is no {RUN_FILE} in it",
                 folder.display()
             )));
@@ -170,13 +170,13 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// A JSON file.
-pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
     let text = read(path).doing_to("read", path)?;
     serde_json::from_str(&text).map_err(|error| damaged(path, &error))
 }
 
 /// An absent file has no lines. The last line may be torn by a kill, and is left out then.
-fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
+fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
     let text = match read(path) {
         Err(_) if !path.with_added_extension("gz").exists() => return Ok(Vec::new()),
         text => text.doing_to("read", path)?,
@@ -192,8 +192,8 @@ fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
     Ok(parsed)
 }
 
-fn damaged(path: &Path, error: &serde_json::Error) -> Failure {
-    Failure::Wrong(format!("{} is damaged: {error}", path.display()))
+fn damaged(path: &Path, error: &serde_json::Error) -> ExperimentError {
+    ExperimentError::Wrong(format!("{} is damaged: {error}", path.display()))
 }
 
 #[cfg(test)]

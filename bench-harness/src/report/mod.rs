@@ -20,7 +20,7 @@ use std::path::{self, Path, PathBuf};
 use indexmap::IndexMap;
 use itertools::Itertools;
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::record::output::{RUN_FILE, file_name};
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
@@ -96,7 +96,7 @@ impl Layout {
         way.to_string_lossy().into_owned()
     }
 
-    fn write(&self, path: &str, text: &str) -> Result<(), Failure> {
+    fn write(&self, path: &str, text: &str) -> Result<(), ExperimentError> {
         publish::put(&self.folder.join(path), text.as_bytes())
     }
 }
@@ -105,7 +105,7 @@ impl Layout {
 ///
 /// # Errors
 /// A folder without a run, several without `out`, and files that can't be written.
-pub fn write(options: &Options) -> Result<PathBuf, Failure> {
+pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
     let path = match (&options.out, options.folders.as_slice()) {
         (Some(path), _) if path.is_dir() => path.join("report.md"),
         (Some(path), _) if path.extension() == Some("html".as_ref()) => path.with_extension("md"),
@@ -113,7 +113,7 @@ pub fn write(options: &Options) -> Result<PathBuf, Failure> {
         (None, [folder]) => folder.join("report.md"),
         (None, _) => {
             let text = "several runs have no report of their own; name its file with --out FILE";
-            return Err(Failure::Usage(text.to_owned()));
+            return Err(ExperimentError::Usage(text.to_owned()));
         }
     };
     let is_published = matches!(&options.folders[..], [folder] if data_of(folder) != *folder);
@@ -151,9 +151,9 @@ fn data_of(folder: &Path) -> PathBuf {
     if is_set { data } else { folder.to_owned() }
 }
 
-fn runs(options: &Options) -> Result<Vec<Run>, Failure> {
+fn runs(options: &Options) -> Result<Vec<Run>, ExperimentError> {
     let runs = options.folders.iter().map(|it| Run::load(&data_of(it)));
-    let mut runs = runs.collect::<Result<Vec<Run>, Failure>>()?;
+    let mut runs = runs.collect::<Result<Vec<Run>, ExperimentError>>()?;
     tell_apart(&mut runs);
     for what in &options.without {
         let (label, name) = what.rsplit_once('/').unwrap_or(("", what));
@@ -161,7 +161,7 @@ fn runs(options: &Options) -> Result<Vec<Run>, Failure> {
             (label.is_empty() || run.label == label) && run.experiments().any(|it| it == name)
         };
         if !runs.iter().any(has) {
-            return Err(Failure::Usage(format!("--without {what}: no run has that")));
+            return Err(ExperimentError::Usage(format!("--without {what}: no run has that")));
         }
         for run in runs.iter_mut().filter(|it| has(it)) {
             run.lines.remove(name);
@@ -192,7 +192,11 @@ fn names(runs: &[Run]) -> Vec<String> {
     there.sorted_by_key(|name| (place(name).unwrap_or(usize::MAX), name.clone())).collect()
 }
 
-fn draw_all(runs: &[Run], experiment: &str, layout: &Layout) -> Result<Vec<Drawn>, Failure> {
+fn draw_all(
+    runs: &[Run],
+    experiment: &str,
+    layout: &Layout,
+) -> Result<Vec<Drawn>, ExperimentError> {
     let mut drawn = Vec::new();
     for picture in pictures(runs, experiment) {
         for (setting, chart) in select::charts(runs, experiment, &picture) {

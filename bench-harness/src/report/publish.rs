@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 
 use super::load::Run;
 use super::page::experiments::logs;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE};
 use crate::record::{Line, figure, latency};
 
@@ -27,7 +27,7 @@ const TOP: [&str; 5] = ["report.md", "report.html", "figures.md", "pictures", DA
 ///
 /// # Errors
 /// Something else has a name that the set needs.
-pub fn check(out: &Path) -> Result<(), Failure> {
+pub fn check(out: &Path) -> Result<(), ExperimentError> {
     let own = listed(out);
     let is_foreign = |name: &&str| {
         let Ok(found) = out.join(name).symlink_metadata() else { return false };
@@ -41,7 +41,7 @@ pub fn check(out: &Path) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Files that are in the way, or can't be written.
-pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Failure> {
+pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), ExperimentError> {
     check(out)?;
     let new = tempfile::tempdir_in(run).doing_to("make a folder in", run)?;
     let new = new.path();
@@ -72,13 +72,15 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Failure> 
     list(out, &names)
 }
 
-fn in_the_way(path: &Path) -> Failure {
+fn in_the_way(path: &Path) -> ExperimentError {
     let path = path.display();
-    Failure::Usage(format!("{path} is no part of a published set; move it, or name another --out"))
+    ExperimentError::Usage(format!(
+        "{path} is no part of a published set; move it, or name another --out"
+    ))
 }
 
 /// All figures, the first round's series, and the page's histograms, each summed over its round.
-fn condense(run: &Run, to: &Path) -> Result<(), Failure> {
+fn condense(run: &Run, to: &Path) -> Result<(), ExperimentError> {
     for name in [RUN_FILE, MACHINE_FILE, NOISE_FILE] {
         let path = run.folder.join(name);
         put(&to.join(name), &fs::read(&path).doing_to("read", &path)?)?;
@@ -104,20 +106,20 @@ fn condense(run: &Run, to: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn pack(path: &Path, text: &str) -> Result<(), Failure> {
+fn pack(path: &Path, text: &str) -> Result<(), ExperimentError> {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     let packed = packed.write_all(text.as_bytes()).and_then(|()| packed.finish());
     put(&path.with_added_extension("gz"), &packed.doing_to("compress", path)?)
 }
 
 /// Writes a file, with its folder.
-pub fn put(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+pub fn put(path: &Path, bytes: &[u8]) -> Result<(), ExperimentError> {
     let folder = path.parent().expect("it was joined to one");
     fs::create_dir_all(folder).doing_to("make the folder", folder)?;
     fs::write(path, bytes).doing_to("write", path)
 }
 
-fn list(out: &Path, names: &[PathBuf]) -> Result<(), Failure> {
+fn list(out: &Path, names: &[PathBuf]) -> Result<(), ExperimentError> {
     let lines = names.iter().map(|it| format!("{}\n", it.display()));
     put(&out.join(LIST), format!("{LIST}\n{}", lines.collect::<String>()).as_bytes())
 }
@@ -149,7 +151,7 @@ fn files(top: &Path, folder: &Path) -> Vec<PathBuf> {
 }
 
 /// With the folders that this leaves empty.
-fn remove(out: &Path, name: &Path) -> Result<(), Failure> {
+fn remove(out: &Path, name: &Path) -> Result<(), ExperimentError> {
     let path = out.join(name);
     if path.is_file() {
         fs::remove_file(&path).doing_to("remove", &path)?;

@@ -41,7 +41,7 @@ pub struct Setting {
 pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting, Chart)> {
     let mut drawn = Vec::new();
     for setting in settings(runs, experiment) {
-        let source = Source { runs, experiment, picture, setting: &setting };
+        let source = PictureData { runs, experiment, picture, setting: &setting };
         let panels: Vec<Panel> = source.panels().into_iter().filter(|it| !it.is_empty()).collect();
         if !panels.is_empty() {
             let subtitle = source.subtitle();
@@ -60,7 +60,7 @@ fn settings(runs: &[Run], experiment: &str) -> BTreeSet<Setting> {
 }
 
 /// Where one picture's data comes from.
-struct Source<'a> {
+struct PictureData<'a> {
     runs: &'a [Run],
     experiment: &'a str,
     picture: &'a Picture,
@@ -76,7 +76,7 @@ struct Key {
     parameters: Parameters,
 }
 
-impl Source<'_> {
+impl PictureData<'_> {
     fn panels(&self) -> Vec<Panel> {
         match &self.picture.draw {
             Kind::Percentiles { latencies } => vec![self.percentiles(latencies)],

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::Parser;
 
 use super::Options;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::measure::file_system;
 use crate::record::output::json_line;
@@ -15,7 +15,7 @@ use crate::registry::journal;
 use crate::report::load::Run;
 
 /// Runs the experiment `journal`, prints its report, and writes the files that `--out` names.
-pub fn journal(given: &journal::Options) -> Result<(), Failure> {
+pub fn journal(given: &journal::Options) -> Result<(), ExperimentError> {
     let settings = given.settings().into_iter().map(|it| format!("--set={it}"));
     let words = ["journal".to_owned(), format!("--rounds={}", given.rounds)];
     temporary(words.into_iter().chain(settings), given.dirs.clone(), |folder, figures| {
@@ -30,7 +30,7 @@ pub fn journal(given: &journal::Options) -> Result<(), Failure> {
 }
 
 /// Runs the part of `uring` that replaces `command`, with those arguments that have an equivalent.
-pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), Failure> {
+pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), ExperimentError> {
     eprintln!("`{command}` is replaced by `bench-harness run uring --set part={part}`");
     let mut words = vec!["uring".to_owned(), format!("--set=part={part}")];
     let mut dir = ".";
@@ -70,8 +70,8 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), F
 fn temporary(
     words: impl Iterator<Item = String>,
     fs: Vec<Where>,
-    keep: impl FnOnce(&Path, &str) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    keep: impl FnOnce(&Path, &str) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let options = Options::parse_from(["bench-harness run".to_owned()].into_iter().chain(words));
     let top = tempfile::tempdir().doing("make a folder for the run")?;
     let folder = top.path().join(&options.names[0]);
@@ -80,7 +80,7 @@ fn temporary(
     let kept = Run::load(&folder).and_then(|run| {
         keep(&folder, &run.figures.iter().map(json_line).collect::<String>())?;
         let skipped = run.state.cells.into_iter().find(|it| it.state == "skipped");
-        skipped.map_or(Ok(()), |it| Err(Failure::Skipped(it.reason.unwrap_or_default())))
+        skipped.map_or(Ok(()), |it| Err(ExperimentError::Skipped(it.reason.unwrap_or_default())))
     });
     outcome.and(kept)
 }

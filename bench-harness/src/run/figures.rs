@@ -7,7 +7,7 @@ use super::cells::Choice;
 use super::resume::without_option;
 use crate::cell::{EngineName, Tier};
 use crate::clock;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::measure::file_system;
 use crate::parameters::{Setting, check_keys};
@@ -88,7 +88,7 @@ pub struct Options {
 ///
 /// # Errors
 /// What would spoil the set, before anything runs; afterwards, any measurement that is missing.
-pub fn run(options: &Options) -> Result<(), Failure> {
+pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let default = if options.quick { "results/run-quick" } else { "results" };
     let out = options.out.clone().unwrap_or_else(|| default.into());
     let work = out.join(WORK);
@@ -117,7 +117,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check(options: &Options, work: &Path) -> Result<(), Failure> {
+fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {
     let why = if cfg!(debug_assertions) && !options.quick {
         "this is a debug build, whose times say little; build with --release, or add --quick".into()
     } else if !options.resume && work.exists() {
@@ -127,10 +127,10 @@ fn check(options: &Options, work: &Path) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(Failure::Usage(why))
+    Err(ExperimentError::Usage(why))
 }
 
-fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
+fn of_run(options: &Options, work: &Path) -> Result<super::Options, ExperimentError> {
     let engines = EngineName::KNOWN.iter().copied();
     let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
     let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
@@ -152,7 +152,7 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
         names: names.iter().copied().map(str::to_owned).collect(),
         engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
         durability: Tier::ALL.to_vec(),
-        fs: options.dir.iter().map(place).collect::<Result<_, Failure>>()?,
+        fs: options.dir.iter().map(place).collect::<Result<_, ExperimentError>>()?,
         quick: options.quick,
         full: false,
         rounds: options.rounds.or((!options.quick).then_some(21)),
@@ -188,7 +188,7 @@ fn narrow(choice: &mut Choice, options: &Options) {
 }
 
 /// A set with a gap is not published. What was skipped counts as failed, so `--resume` repeats it.
-fn whole(work: &Path) -> Result<(), Failure> {
+fn whole(work: &Path) -> Result<(), ExperimentError> {
     let mut state = Run::load(work)?.state;
     let mut why = None;
     for cell in state.cells.iter_mut().filter(|it| it.state == "skipped") {
@@ -198,5 +198,5 @@ fn whole(work: &Path) -> Result<(), Failure> {
     let Some(why) = why else { return Ok(()) };
     state.state = State::Partial;
     Output::reopen(work).write_state(&state)?;
-    Err(Failure::Skipped(why))
+    Err(ExperimentError::Skipped(why))
 }

@@ -3,14 +3,14 @@
 use std::process::Command;
 
 use super::{Options, Where};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::machine::{self, FileSystem};
 use crate::record::machine::MachineRecord;
 use crate::{clock, measure};
 
 impl MachineRecord {
     /// Describes this machine and the run's options.
-    pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, Failure> {
+    pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, ExperimentError> {
         let file_systems = places.iter().map(|it| FileSystem::of(&it.path, &it.label));
         let probed = uringlog::ring::probe::probe();
         Ok(MachineRecord {

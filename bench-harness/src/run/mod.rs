@@ -14,7 +14,7 @@ pub use options::Options;
 use cells::{Cell, Choice};
 
 use crate::cell::{Context, Endings, EngineName, Interrupt};
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::noise::{self, Noise};
 use crate::parameters::{Parameters, Scale, check_keys};
@@ -45,12 +45,12 @@ struct Run {
 ///
 /// # Errors
 /// Bad options, before anything runs; at the end when a cell failed.
-pub fn run(options: Options) -> Result<(), Failure> {
+pub fn run(options: Options) -> Result<(), ExperimentError> {
     run_narrowed(options, &|_| {})
 }
 
 /// `narrow` may change what was chosen, for one experiment at a time.
-fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Failure> {
+fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|it| it.declared()).collect();
     check_keys(&declared, &options.set)?;
@@ -75,7 +75,10 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Fa
         skipped.extend(left_out);
     }
     if cells.is_empty() {
-        return Err(Failure::Usage(format!("nothing is left to run: {}", skipped.join("; "))));
+        return Err(ExperimentError::Usage(format!(
+            "nothing is left to run: {}",
+            skipped.join("; ")
+        )));
     }
     let folder = options.folder();
     let output = match options.resume {
@@ -134,7 +137,7 @@ fn usable_engines(options: &Options) -> (Vec<EngineName>, Vec<String>) {
 }
 
 impl Run {
-    fn all(mut self, cells: &[Cell]) -> Result<(), Failure> {
+    fn all(mut self, cells: &[Cell]) -> Result<(), ExperimentError> {
         let labels: Vec<String> = self.places.iter().map(|it| it.label.clone()).collect();
         let is_over = |it: &&Cell| self.state.cells.iter().any(|of| of.place == it.place(&labels));
         let cells: Vec<&Cell> = cells.iter().filter(|it| !is_over(it)).collect();
@@ -196,7 +199,7 @@ impl Run {
     }
 
     /// One cell; only what makes it senseless to go on is an error.
-    fn cell(&mut self, cell: &Cell, place: Place, left: &[&Cell]) -> Result<(), Failure> {
+    fn cell(&mut self, cell: &Cell, place: Place, left: &[&Cell]) -> Result<(), ExperimentError> {
         let parameters =
             Parameters::new(cell.experiment.declared(), self.options.scale(), &self.options.set)?;
         let mut recorder = Recorder::new(
@@ -212,8 +215,8 @@ impl Run {
         let outcome = outcome.and(recorded);
         let (state, reason) = match &outcome {
             Ok(()) => ("done", None),
-            Err(Failure::Skipped(why)) => ("skipped", Some(why.clone())),
-            Err(Failure::Interrupted) => ("interrupted", Some("interrupted".to_owned())),
+            Err(ExperimentError::Skipped(why)) => ("skipped", Some(why.clone())),
+            Err(ExperimentError::Interrupted) => ("interrupted", Some("interrupted".to_owned())),
             Err(failure) => ("failed", Some(explained(failure))),
         };
         let seconds = started.elapsed().as_secs_f64();
@@ -231,7 +234,7 @@ impl Run {
         cell: &Cell,
         parameters: Parameters,
         recorder: &mut Recorder,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let place = &self.places[cell.file_system];
         let folder = tempfile::Builder::new()
             .prefix(CELL_PREFIX)
@@ -256,18 +259,19 @@ impl Run {
         let carried_out = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name(cell.experiment.name.to_owned());
             let spawned = thread.spawn_scoped(scope, || (cell.experiment.run)(&context, recorder));
-            let panicked = |_| Err(Failure::Wrong("it panicked; see the message above".to_owned()));
+            let panicked =
+                |_| Err(ExperimentError::Wrong("it panicked; see the message above".to_owned()));
             spawned.doing("start a thread").and_then(|it| it.join().unwrap_or_else(panicked))
         });
         let carried_out = carried_out.map_err(|failure| match failure {
-            Failure::Interrupted | Failure::Skipped(_) => failure,
+            ExperimentError::Interrupted | ExperimentError::Skipped(_) => failure,
             failure => with_space_left(context.endings.explain(failure), place),
         });
         let removed = folder.close().doing("remove the folder of the cell");
         carried_out.and(removed)
     }
 
-    fn end(mut self) -> Result<(), Failure> {
+    fn end(mut self) -> Result<(), ExperimentError> {
         let is_whole = self.state.cells.len() == self.state.planned
             && self.state.cells.iter().all(|it| it.state == "done" || it.state == "skipped");
         self.state.state = if is_whole { State::Complete } else { State::Partial };
@@ -280,11 +284,13 @@ impl Run {
         }
         let failed = self.state.cells.iter().filter(|it| it.state == "failed").count();
         match (self.interrupt.is_set(), failed) {
-            (true, _) => Err(Failure::Interrupted),
+            (true, _) => Err(ExperimentError::Interrupted),
             (false, 0) => Ok(()),
             (false, _) => {
                 let planned = self.state.planned;
-                Err(Failure::Wrong(format!("{failed} of {planned} cells failed; see the report")))
+                Err(ExperimentError::Wrong(format!(
+                    "{failed} of {planned} cells failed; see the report"
+                )))
             }
         }
     }
@@ -305,14 +311,16 @@ fn about(time: Duration) -> String {
 }
 
 /// A server may not say that its disk is full, but the disk does.
-fn with_space_left(failure: Failure, place: &Where) -> Failure {
+fn with_space_left(failure: ExperimentError, place: &Where) -> ExperimentError {
     let Ok(space) = rustix::fs::statvfs(&place.path) else { return failure };
     let left = space.f_bavail * space.f_frsize;
     if SPACE_MIN <= left || is_full(&failure.to_string()) {
         return failure;
     }
     let label = &place.label;
-    Failure::Wrong(format!("{failure} ({label}: {left} bytes left: No space left on device)"))
+    ExperimentError::Wrong(format!(
+        "{failure} ({label}: {left} bytes left: No space left on device)"
+    ))
 }
 
 /// As the system and as uringlog say it.
@@ -321,7 +329,7 @@ fn is_full(text: &str) -> bool {
 }
 
 /// The failure with its remedy, where there is one.
-pub fn explained(failure: &Failure) -> String {
+pub fn explained(failure: &ExperimentError) -> String {
     let text = failure.to_string();
     let remedy = "; free some space, or name a folder on another file system with --fs";
     if is_full(&text) { text + remedy } else { text }
@@ -344,6 +352,6 @@ mod tests {
         let path = std::path::Path::new("/x");
         let failure = Err::<(), _>(full).doing_to("write", path).expect_err("full");
         assert!(explained(&failure).ends_with("on another file system with --fs"));
-        assert_eq!(explained(&Failure::Interrupted), "interrupted");
+        assert_eq!(explained(&ExperimentError::Interrupted), "interrupted");
     }
 }

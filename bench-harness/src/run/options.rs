@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cell::{EngineName, Tier};
 use crate::clock;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::parameters::{Scale, Setting};
 
@@ -82,10 +82,10 @@ impl Options {
     }
 
     /// Every `--fs` is a folder that can be written to, and no label stands for two.
-    pub fn check_places(&self) -> Result<(), Failure> {
+    pub fn check_places(&self) -> Result<(), ExperimentError> {
         for (number, place) in self.fs.iter().enumerate() {
             if !place.path.is_dir() {
-                return Err(Failure::Usage(format!(
+                return Err(ExperimentError::Usage(format!(
                     "--fs {}={}: there is no such folder; make it, or mount the file system first",
                     place.path.display(),
                     place.label
@@ -95,14 +95,14 @@ impl Options {
             if self.fs[..number].iter().any(|it| it.label == place.label) {
                 let label = &place.label;
                 let text = format!("--fs: two folders are called {label}; give each its own label");
-                return Err(Failure::Usage(text));
+                return Err(ExperimentError::Usage(text));
             }
         }
         Ok(())
     }
 
     /// The file systems under test; the output's own when none is named.
-    pub fn places(&self, folder: &Path) -> Result<Vec<Where>, Failure> {
+    pub fn places(&self, folder: &Path) -> Result<Vec<Where>, ExperimentError> {
         if !self.fs.is_empty() {
             return Ok(self.fs.clone());
         }

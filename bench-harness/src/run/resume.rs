@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::CELL_PREFIX;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
@@ -21,9 +21,12 @@ pub const OPTION: &str = "--resume";
 /// # Errors
 /// A folder with a complete run; one that was made by another command, or on
 /// another machine or revision.
-pub fn reopen(output: &Output, now: &MachineRecord) -> Result<(RunState, Vec<Figure>), Failure> {
+pub fn reopen(
+    output: &Output,
+    now: &MachineRecord,
+) -> Result<(RunState, Vec<Figure>), ExperimentError> {
     let folder = output.folder();
-    let refuse = |why: String| Err(Failure::Usage(format!("{}: {why}", folder.display())));
+    let refuse = |why: String| Err(ExperimentError::Usage(format!("{}: {why}", folder.display())));
     let mut state: RunState = whole(&folder.join(RUN_FILE))?;
     let before: MachineRecord = whole(&folder.join(MACHINE_FILE))?;
     if state.state == State::Complete {
@@ -57,12 +60,14 @@ pub fn reopen(output: &Output, now: &MachineRecord) -> Result<(RunState, Vec<Fig
 }
 
 /// There is a run to go on with.
-pub fn check(folder: &Path) -> Result<(), Failure> {
+pub fn check(folder: &Path) -> Result<(), ExperimentError> {
     if folder.join(RUN_FILE).is_file() {
         return Ok(());
     }
     let folder = folder.display();
-    Err(Failure::Usage(format!("{folder}: there is no run to go on with; leave {OPTION} out")))
+    Err(ExperimentError::Usage(format!(
+        "{folder}: there is no run to go on with; leave {OPTION} out"
+    )))
 }
 
 /// How the run is begun, without the option that goes on with it.
@@ -75,7 +80,7 @@ fn is_of(place: &Place, cells: &[&Place]) -> bool {
 }
 
 /// Lines of cells that are run again would stand there twice.
-fn prune(output: &Output, kept: &[&Place]) -> Result<(), Failure> {
+fn prune(output: &Output, kept: &[&Place]) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(output.folder()).doing_to("list", output.folder())? {
         let path = entry.doing_to("list", output.folder())?.path();
         for name in [RECORD_FILE, SERIES_FILE] {
@@ -101,7 +106,7 @@ fn prune(output: &Output, kept: &[&Place]) -> Result<(), Failure> {
 }
 
 /// What a kill has left of the cell under way, if it was on the file system of the output.
-fn remove_cells(folder: &Path) -> Result<(), Failure> {
+fn remove_cells(folder: &Path) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(folder).doing_to("list", folder)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(CELL_PREFIX) {
             fs::remove_dir_all(entry.path()).doing_to("remove", &entry.path())?;

@@ -140,7 +140,7 @@ fn share_fetch(
     connection: &ConnectionInfo,
     body: BytesMut,
 ) -> Reply {
-    let budget = broker.shared.config.memory.share(MemoryUse::RequestElements);
+    let budget = broker.shared.config.memory.portion(MemoryUse::RequestElements);
     let elements_max = budget.unwrap_or(u64::MAX).min(REQUEST_ELEMENTS_MAX);
     match share_fetch::ShareRequest::decode(&header, body, elements_max, broker.invalid_ids()) {
         Ok(request) => {
@@ -153,7 +153,7 @@ fn share_fetch(
 }
 
 fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {
-    match broker.shared.config.memory.share(MemoryUse::RequestElements) {
+    match broker.shared.config.memory.portion(MemoryUse::RequestElements) {
         Some(limit) if limit < count => Err(WireError::TooMany {
             what: "array elements within the memory budget",
             count,

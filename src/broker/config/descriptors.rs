@@ -1,7 +1,7 @@
 //! The division of the process's file descriptors between segment files and connections.
 //!
-//! Files beyond their share are closed and opened again, which only costs time. Connections beyond
-//! theirs are refused. So when descriptors are short, connections get the larger part.
+//! Files beyond their portion are closed and opened again, which only costs time. Connections
+//! beyond theirs are refused. So when descriptors are short, connections get the larger part.
 
 /// The reserve is for the shards' rings and pipes, lent files, partitions that are being opened,
 /// the monitoring port and outgoing connections. It is at least this fraction of the limit.
@@ -19,7 +19,7 @@ const REST_FRACTION: u64 = 4;
 
 /// How many files and connections there may be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DescriptorShares {
+pub struct DescriptorLimits {
     /// The open segment files of all shards.
     pub files: u64,
     /// The connections of all Kafka listeners, with those that the REST port makes.
@@ -28,15 +28,15 @@ pub struct DescriptorShares {
     pub rest_connections: u64,
 }
 
-impl DescriptorShares {
-    /// The shares of a process without a limit.
-    pub const UNLIMITED: DescriptorShares =
-        DescriptorShares { files: u64::MAX, connections: u64::MAX, rest_connections: u64::MAX };
+impl DescriptorLimits {
+    /// The portions of a process without a limit.
+    pub const UNLIMITED: DescriptorLimits =
+        DescriptorLimits { files: u64::MAX, connections: u64::MAX, rest_connections: u64::MAX };
 
     /// Fits these wishes into `limit` descriptors. Connections also get all that is left over,
     /// since `max.connections` can be raised at run time.
     #[must_use]
-    pub fn within(self, limit: u64, shards: u64) -> DescriptorShares {
+    pub fn within(self, limit: u64, shards: u64) -> DescriptorLimits {
         let fixed = RESERVED_FOR_PROCESS + RESERVED_FOR_SHARD * shards;
         let reserved = fixed.max(limit / 16 * RESERVED_SIXTEENTHS).min(limit / 2);
         let available = limit - reserved;
@@ -50,7 +50,7 @@ impl DescriptorShares {
             self.rest_connections.min(sockets / REST_FRACTION / DESCRIPTORS_PER_REST_CONNECTION)
         };
         let connections = sockets - DESCRIPTORS_PER_REST_CONNECTION * rest_connections;
-        DescriptorShares { files, connections, rest_connections }
+        DescriptorLimits { files, connections, rest_connections }
     }
 }
 
@@ -60,8 +60,8 @@ mod tests {
 
     /// The arrays have the files, the connections and the REST connections.
     fn check(limit: u64, [files, connections, rest_connections]: [u64; 3], expected: [u64; 3]) {
-        let shares = DescriptorShares { files, connections, rest_connections }.within(limit, 2);
-        assert_eq!([shares.files, shares.connections, shares.rest_connections], expected);
+        let limits = DescriptorLimits { files, connections, rest_connections }.within(limit, 2);
+        assert_eq!([limits.files, limits.connections, limits.rest_connections], expected);
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! The server's memory budget, and the share of it that each large user of memory gets.
+//! The server's memory budget, and the portion of it that each large user of memory gets.
 //!
-//! A share only ever lowers a limit: with a large budget, or without one, each user keeps its own
-//! default. `memory_settings` turns shares into the defaults of settings.
+//! A portion only ever lowers a limit: with a large budget, or without one, each user keeps its own
+//! default. `memory_settings` turns portions into the defaults of settings.
 //!
 //! Buffers can all be full at once. They divide what the budget has left after the fixed bytes and
 //! a quarter for the state that clients create. State can only be limited by refusing clients, so
@@ -14,7 +14,7 @@ use crate::units::{ByteCount, u64_of, usize_of};
 
 pub(super) const MIB: u64 = 1 << 20;
 
-/// Shares are counted in so many parts of the budget.
+/// Portions are counted in so many parts of the budget.
 const PARTS: u64 = 64;
 
 /// The parts that buffers leave for the state that clients create.
@@ -43,20 +43,20 @@ pub struct MemoryBudget {
     pub bytes: Option<ByteCount>,
     /// The lowest memory limit of the process's cgroup and its ancestors.
     pub cgroup_bytes: Option<ByteCount>,
-    /// How many shards divide the shares that each shard has for itself.
+    /// How many shards divide the portions that each shard has for itself.
     pub shards: usize,
-    /// The size of one part of a buffer's share, which [`MemoryBudget::divided_among`] sets.
+    /// The size of one part of a buffer's portion, which [`MemoryBudget::divided_among`] sets.
     pub(super) buffer_part_bytes: u64,
 }
 
-/// A user of memory. Its share is in bytes, unless its description names another unit.
+/// A user of memory. Its portion is in bytes, unless its description names another unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryUse {
     /// The write cache of all shards.
     WriteCache,
     /// The requests that a shard holds.
     Requests,
-    /// The largest request. A shard receives one beyond its share for requests.
+    /// The largest request. A shard receives one beyond its portion for requests.
     LargestRequest,
     /// The records of one batch that a shard decompresses.
     Decompression,
@@ -130,8 +130,8 @@ pub enum MemoryUse {
     ShareStates,
 }
 
-/// The size of a share.
-struct Share {
+/// The size of a portion.
+struct Portion {
     /// Parts of the budget, out of [`PARTS`].
     parts: u64,
     /// Whether the shards divide it.
@@ -170,76 +170,78 @@ impl MemoryUse {
         MemoryUse::COMMON_BUFFERS.contains(&self) || optional.contains(&self)
     }
 
-    fn share(self) -> Share {
-        let whole = |parts| Share { parts, is_per_shard: false, unit_bytes: 1, units_min: 1 };
-        let per_shard = |parts| Share { is_per_shard: true, ..whole(parts) };
+    fn portion(self) -> Portion {
+        let whole = |parts| Portion { parts, is_per_shard: false, unit_bytes: 1, units_min: 1 };
+        let per_shard = |parts| Portion { is_per_shard: true, ..whole(parts) };
         match self {
             MemoryUse::WriteCache => whole(8),
             // A request has to hold a batch of the default size.
             MemoryUse::Requests | MemoryUse::LargestRequest => {
-                Share { units_min: 2 * MIB, ..per_shard(4) }
+                Portion { units_min: 2 * MIB, ..per_shard(4) }
             }
-            MemoryUse::Decompression => Share { units_min: 4 * MIB, ..per_shard(8) },
-            MemoryUse::Cleaner => Share { units_min: 2 * MIB, ..whole(6) },
-            MemoryUse::Rest => Share { units_min: 6 * MIB, ..whole(9) },
+            MemoryUse::Decompression => Portion { units_min: 4 * MIB, ..per_shard(8) },
+            MemoryUse::Cleaner => Portion { units_min: 2 * MIB, ..whole(6) },
+            MemoryUse::Rest => Portion { units_min: 6 * MIB, ..whole(9) },
             MemoryUse::Remote => {
-                Share { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
+                Portion { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
             }
             MemoryUse::Responses
             | MemoryUse::UnreadResponses
             | MemoryUse::TlsRecords
             | MemoryUse::SealedIndexes => per_shard(2),
-            MemoryUse::Handshakes => Share { unit_bytes: 128 << 10, ..whole(1) },
+            MemoryUse::Handshakes => Portion { unit_bytes: 128 << 10, ..whole(1) },
             MemoryUse::Logins => per_shard(1),
             MemoryUse::Copies => whole(1),
             MemoryUse::Sockets | MemoryUse::Replication => per_shard(4),
             MemoryUse::Splices => per_shard(3),
-            MemoryUse::Unsynced => Share { units_min: 2 * MIB, ..per_shard(8) },
+            MemoryUse::Unsynced => Portion { units_min: 2 * MIB, ..per_shard(8) },
             MemoryUse::ActiveIndexes => per_shard(8),
-            MemoryUse::SessionPartitions => Share { unit_bytes: 300, ..per_shard(1) },
+            MemoryUse::SessionPartitions => Portion { unit_bytes: 300, ..per_shard(1) },
             MemoryUse::FetchPartitions => {
-                Share { unit_bytes: 640, units_min: 1024, ..per_shard(2) }
+                Portion { unit_bytes: 640, units_min: 1024, ..per_shard(2) }
             }
             // The Metadata response for a name takes that much while it is being encoded.
             MemoryUse::RequestElements => {
-                Share { unit_bytes: 700, units_min: 10_000, ..per_shard(8) }
+                Portion { unit_bytes: 700, units_min: 10_000, ..per_shard(8) }
             }
-            MemoryUse::Openings => Share { unit_bytes: 4 * MIB, ..whole(8) },
-            MemoryUse::Connections => Share { unit_bytes: 16 << 10, ..whole(16) },
-            MemoryUse::RestConnections => Share { unit_bytes: 128 << 10, ..whole(16) },
+            MemoryUse::Openings => Portion { unit_bytes: 4 * MIB, ..whole(8) },
+            MemoryUse::Connections => Portion { unit_bytes: 16 << 10, ..whole(16) },
+            MemoryUse::RestConnections => Portion { unit_bytes: 128 << 10, ..whole(16) },
             // Half of that is the kernel's memory for a partition's open files.
-            MemoryUse::Partitions => Share { unit_bytes: 16 << 10, ..whole(16) },
+            MemoryUse::Partitions => Portion { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::Producers | MemoryUse::Segments => {
-                Share { unit_bytes: 512, ..per_shard(16) }
+                Portion { unit_bytes: 512, ..per_shard(16) }
             }
             MemoryUse::CoordinatorState => whole(STATE_PARTS),
             // The decoded requests that wait with the records take about as much again.
-            MemoryUse::CoordinatorWrites => Share { unit_bytes: 2, units_min: 2 * MIB, ..whole(4) },
-            MemoryUse::Metadata => whole(8),
-            MemoryUse::ShareMembers => Share { unit_bytes: 2 << 10, ..per_shard(16) },
-            MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },
-            MemoryUse::TransactionalIds | MemoryUse::ShareStates => {
-                Share { unit_bytes: 1 << 10, ..whole(16) }
+            MemoryUse::CoordinatorWrites => {
+                Portion { unit_bytes: 2, units_min: 2 * MIB, ..whole(4) }
             }
-            MemoryUse::ShareSessionPartitions => Share { unit_bytes: 24, ..whole(2) },
-            MemoryUse::SharePartitions => Share { unit_bytes: 4 << 10, ..per_shard(6) },
+            MemoryUse::Metadata => whole(8),
+            MemoryUse::ShareMembers => Portion { unit_bytes: 2 << 10, ..per_shard(16) },
+            MemoryUse::Groups => Portion { unit_bytes: 2 << 10, ..whole(16) },
+            MemoryUse::TransactionalIds | MemoryUse::ShareStates => {
+                Portion { unit_bytes: 1 << 10, ..whole(16) }
+            }
+            MemoryUse::ShareSessionPartitions => Portion { unit_bytes: 24, ..whole(2) },
+            MemoryUse::SharePartitions => Portion { unit_bytes: 4 << 10, ..per_shard(6) },
             // One partition with the largest window must leave room for the others.
-            MemoryUse::ShareLocks => Share { unit_bytes: 128, units_min: 20_000, ..per_shard(8) },
+            MemoryUse::ShareLocks => Portion { unit_bytes: 128, units_min: 20_000, ..per_shard(8) },
         }
     }
 }
 
 impl MemoryBudget {
-    /// The share of one user; `None` without a budget.
-    pub fn share(&self, user: MemoryUse) -> Option<u64> {
-        let Share { parts, is_per_shard, unit_bytes, units_min } = user.share();
+    /// The portion of one user; `None` without a budget.
+    pub fn portion(&self, user: MemoryUse) -> Option<u64> {
+        let Portion { parts, is_per_shard, unit_bytes, units_min } = user.portion();
         let holders = if is_per_shard { self.shard_count() } else { 1 };
         let budget = self.bytes?.0;
         let part_bytes = if user.is_buffer() { self.buffer_part_bytes } else { budget / PARTS };
         Some((part_bytes * parts / holders / unit_bytes).max(units_min))
     }
 
-    /// The budget with the largest shares that fit it, for a server that has these buffers.
+    /// The budget with the largest portions that fit it, for a server that has these buffers.
     pub(super) fn divided_among(self, buffers: &[MemoryUse]) -> MemoryBudget {
         let Some(ByteCount(budget)) = self.bytes else { return self };
         let room = (budget - budget / PARTS * STATE_PARTS).saturating_sub(self.fixed_bytes());
@@ -250,7 +252,7 @@ impl MemoryBudget {
         let mut high = budget / PARTS / BUFFER_PART_STEP_BYTES;
         while low < high {
             let middle = (low + high).div_ceil(2);
-            if with(middle).bytes_of_shares(buffers) <= room {
+            if with(middle).bytes_of_portions(buffers) <= room {
                 low = middle;
             } else {
                 high = middle - 1;
@@ -259,22 +261,22 @@ impl MemoryBudget {
         with(low)
     }
 
-    /// The memory that these users take in the whole server when their shares are full.
-    pub(super) fn bytes_of_shares(&self, users: &[MemoryUse]) -> u64 {
-        let bytes = users.iter().map(|user| self.bytes_of(*user, self.share(*user).unwrap_or(0)));
+    /// The memory that these users take in the whole server when their portions are full.
+    pub(super) fn bytes_of_portions(&self, users: &[MemoryUse]) -> u64 {
+        let bytes = users.iter().map(|user| self.bytes_of(*user, self.portion(*user).unwrap_or(0)));
         bytes.fold(0, u64::saturating_add)
     }
 
     /// The memory of the process from which on no state grows, however far each kind is from its
-    /// share. The rest is for the kernel's memory for files and sockets, and for buffers that fill
-    /// later. `None` unless a cgroup can have the server killed.
+    /// portion. The rest is for the kernel's memory for files and sockets, and for buffers that
+    /// fill later. `None` unless a cgroup can have the server killed.
     pub fn growth_ends_at_bytes(&self) -> Option<u64> {
         Some(self.bytes?.max(self.cgroup_bytes?).0 / PARTS * (PARTS - STATE_PARTS))
     }
 
-    /// A user's own limit, or its share if that is less.
+    /// A user's own limit, or its portion if that is less.
     pub fn limit(&self, user: MemoryUse, own_max: usize) -> usize {
-        self.share(user).map_or(own_max, |share| own_max.min(usize_of(share)))
+        self.portion(user).map_or(own_max, |portion| own_max.min(usize_of(portion)))
     }
 
     /// The number of shards that the budget allows by default.
@@ -282,14 +284,14 @@ impl MemoryBudget {
         self.bytes.map_or(usize::MAX, |it| usize_of(it.0 / BUDGET_BYTES_PER_SHARD).max(1))
     }
 
-    /// The memory that the process and its shards need apart from all shares.
+    /// The memory that the process and its shards need apart from all portions.
     pub fn fixed_bytes(&self) -> u64 {
         PROCESS_BYTES + SHARD_BYTES * self.shard_count()
     }
 
     /// The memory that a user of `units` takes in the whole server.
     pub(super) fn bytes_of(&self, user: MemoryUse, units: u64) -> u64 {
-        let Share { is_per_shard, unit_bytes, .. } = user.share();
+        let Portion { is_per_shard, unit_bytes, .. } = user.portion();
         units.saturating_mul(unit_bytes * if is_per_shard { self.shard_count() } else { 1 })
     }
 

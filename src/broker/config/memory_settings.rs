@@ -82,7 +82,7 @@ impl ServerConfig {
         deriving.state();
         deriving.rest();
         if self.remote().is_some() {
-            deriving.lower(remote_settings::MEMORY, deriving.share(MemoryUse::Remote));
+            deriving.lower(remote_settings::MEMORY, deriving.portion(MemoryUse::Remote));
         }
         let derived = deriving.derived;
         let mut all = self.given.clone();
@@ -111,9 +111,9 @@ impl ServerConfig {
     /// The number of transactional ids that a partition of their coordinator may have.
     pub fn transactional_ids_max(&self) -> usize {
         let partitions = u64::from(self.coordinators.transaction_topic.partitions);
-        let share = self.memory.share(MemoryUse::TransactionalIds).unwrap_or(u64::MAX);
+        let portion = self.memory.portion(MemoryUse::TransactionalIds).unwrap_or(u64::MAX);
         let most = u64_of(TRANSACTIONAL_IDS_MAX);
-        usize_of((share / partitions).clamp(1, most))
+        usize_of((portion / partitions).clamp(1, most))
     }
 
     /// The budget, where it comes from, and the limits that clients notice; `None` without one.
@@ -172,22 +172,22 @@ impl ServerConfig {
         (1..BUDGET_BYTES_MIN).contains(&bytes).then(|| self.fault(BUDGET, &why))
     }
 
-    /// The memory that all buffers take when they are full, and the settings above their shares.
+    /// The memory that all buffers take when they are full, and the settings above their portions.
     fn memory_needed(&self) -> (u64, Vec<String>) {
         let memory = &self.memory;
         let mut needed = memory.fixed_bytes();
         let mut causes = Vec::new();
         for user in self.buffers() {
-            let share = memory.share(user).unwrap_or(0);
+            let portion = memory.portion(user).unwrap_or(0);
             let Some((name, _)) = BUFFER_SETTINGS.iter().find(|(_, sized)| *sized == user) else {
-                needed = needed.saturating_add(memory.bytes_of(user, share));
+                needed = needed.saturating_add(memory.bytes_of(user, portion));
                 continue;
             };
             let value = self.value(name).and_then(|text| text.parse().ok());
             let value = value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT);
             let bytes = memory.bytes_of(user, value);
             needed = needed.saturating_add(bytes);
-            if share < value {
+            if portion < value {
                 causes.push(format!("{} ({})", self.raised_by(name), Mebibytes(bytes)));
             }
         }
@@ -204,7 +204,7 @@ impl ServerConfig {
         buffers
     }
 
-    /// The given setting that has raised this one above its share; usually that is itself.
+    /// The given setting that has raised this one above its portion; usually that is itself.
     fn raised_by(&self, name: &'static str) -> &'static str {
         let others: &[&'static str] = match name {
             rest::IN_FLIGHT => &[rest::DECODED, rest::BODY],
@@ -227,47 +227,47 @@ impl Deriving<'_> {
         let Some(budget) = self.memory.bytes else { return };
         self.set(BUDGET, budget.0);
         let batch = self.values.bytes("message.max.bytes").0;
-        let largest = self.share(MemoryUse::LargestRequest).max(batch + REQUEST_OVERHEAD_BYTES);
+        let largest = self.portion(MemoryUse::LargestRequest).max(batch + REQUEST_OVERHEAD_BYTES);
         let largest = self.lower(REQUEST, largest.min(self.given(REQUESTS).unwrap_or(u64::MAX)));
         // One request at a time may exceed this limit, so a large one needs no room in it.
         let unlimited = default_of(REQUESTS).max(largest);
-        self.set(REQUESTS, self.share(MemoryUse::Requests).min(unlimited));
-        self.lower(DECOMPRESSED, self.share(MemoryUse::Decompression).max(batch));
+        self.set(REQUESTS, self.portion(MemoryUse::Requests).min(unlimited));
+        self.lower(DECOMPRESSED, self.portion(MemoryUse::Decompression).max(batch));
     }
 
     fn storage(&mut self) {
-        if let Some(share) = self.memory.share(MemoryUse::WriteCache) {
-            self.set(WRITE_CACHE, share.min(WRITE_CACHE_BYTES_DEFAULT));
+        if let Some(portion) = self.memory.portion(MemoryUse::WriteCache) {
+            self.set(WRITE_CACHE, portion.min(WRITE_CACHE_BYTES_DEFAULT));
         }
-        self.lower(CLEANER, self.share(MemoryUse::Cleaner));
-        let unsynced = self.share(MemoryUse::Unsynced);
+        self.lower(CLEANER, self.portion(MemoryUse::Cleaner));
+        let unsynced = self.portion(MemoryUse::Unsynced);
         self.lower(UNSYNCED, unsynced);
         self.lower("uringlog.sync.bytes", unsynced / SYNCS_PER_UNSYNCED_LIMIT);
     }
 
     fn state(&mut self) {
-        self.lower("max.connections", self.share(MemoryUse::Connections));
-        self.lower("uringlog.partitions.max", self.share(MemoryUse::Partitions));
+        self.lower("max.connections", self.portion(MemoryUse::Connections));
+        self.lower("uringlog.partitions.max", self.portion(MemoryUse::Partitions));
         let coordinators = self.values.bytes("offsets.topic.num.partitions").0;
-        self.lower("uringlog.groups.max", self.share(MemoryUse::Groups).div_ceil(coordinators));
+        self.lower("uringlog.groups.max", self.portion(MemoryUse::Groups).div_ceil(coordinators));
     }
 
     /// The limits of the REST port also grow with one another, with a budget or without.
     fn rest(&mut self) {
         let copies = u64_of(COPIES_OF_A_BODY);
-        let share = self.memory.share(MemoryUse::Rest);
-        let room = share.map_or(u64::MAX, |it| it.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
+        let portion = self.memory.portion(MemoryUse::Rest);
+        let room = portion.map_or(u64::MAX, |it| it.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
         let decoded = default_of(rest::DECODED).min(room.div_ceil(copies));
         let decoded = self.set(rest::DECODED, decoded.max(self.given(rest::BODY).unwrap_or(0)));
-        self.lower(rest::BODY, share.map_or(u64::MAX, |_| decoded));
+        self.lower(rest::BODY, portion.map_or(u64::MAX, |_| decoded));
         self.set(rest::IN_FLIGHT, default_of(rest::IN_FLIGHT).min(room).max(copies * decoded));
-        let connections = self.share(MemoryUse::RestConnections);
+        let connections = self.portion(MemoryUse::RestConnections);
         self.lower(rest::CONNECTIONS, connections);
         self.lower(rest::FOLLOWERS, connections / 2);
     }
 
-    fn share(&self, user: MemoryUse) -> u64 {
-        self.memory.share(user).unwrap_or(u64::MAX)
+    fn portion(&self, user: MemoryUse) -> u64 {
+        self.memory.portion(user).unwrap_or(u64::MAX)
     }
 
     /// A setting that is given as -1 counts as not given.

@@ -79,7 +79,7 @@ pub use describe::{
     ConfigSource, Described, Synonym, describe_common, describe_identity, describe_listeners,
     describe_logger, describe_metrics, describe_server, describe_topic,
 };
-pub use descriptors::DescriptorShares;
+pub use descriptors::DescriptorLimits;
 pub use dynamic::{
     DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
     topic_list_default, validate_dynamic,
@@ -242,7 +242,7 @@ pub struct ServerConfig {
     /// `uringlog.disk.timeout.ms`.
     pub disk_timeout: Duration,
     /// The division of the process's descriptors, which the start works out.
-    pub descriptors: DescriptorShares,
+    pub descriptors: DescriptorLimits,
     /// `uringlog.connection.pipeline.max`.
     pub pipeline_max: u32,
     /// `uringlog.connection.follow.enable`.
@@ -550,7 +550,7 @@ impl ServerConfig {
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
             connections_follow: values.text("uringlog.connection.follow.enable") == "true",
             disk_timeout: Duration::from_millis(values.count("uringlog.disk.timeout.ms").into()),
-            descriptors: DescriptorShares::UNLIMITED,
+            descriptors: DescriptorLimits::UNLIMITED,
             pipeline_max: values.count("uringlog.connection.pipeline.max"),
             ring_entries: values.count("uringlog.ring.entries").next_power_of_two(),
             ring_files_max: values.count("uringlog.ring.files.max"),

@@ -52,8 +52,8 @@ pub struct Monitor {
 }
 
 struct Asking {
-    shards: Vec<Source<Arc<Census>>>,
-    host: Source<Host>,
+    shards: Vec<Respondent<Arc<Census>>>,
+    host: Respondent<Host>,
     /// The kinds of unserved groups that the log has named.
     unserved: BTreeSet<&'static str>,
     /// Whether the log has said that the settings keep tiered partitions from the bucket.
@@ -65,7 +65,7 @@ struct Asking {
 }
 
 /// Somebody who is asked one question at a time.
-struct Source<T> {
+struct Respondent<T> {
     /// The answer to come, and until when it is waited for.
     owed: Option<(oneshot::Receiver<T>, Instant)>,
     last: Option<T>,
@@ -73,11 +73,11 @@ struct Source<T> {
 
 impl Monitor {
     pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Monitor {
-        let sources = shards.iter().map(|_| Source::new()).collect();
+        let sources = shards.iter().map(|_| Respondent::new()).collect();
         let (loaded, arrivals) = mpsc::channel();
         let warned = Warned::default();
         let tracker = Tracker::new(arrivals);
-        let host = Source::new();
+        let host = Respondent::new();
         let unserved = BTreeSet::new();
         let shortages = Shortages::default();
         let asking = Asking {
@@ -246,9 +246,9 @@ impl Asking {
     }
 }
 
-impl<T> Source<T> {
-    fn new() -> Source<T> {
-        Source { owed: None, last: None }
+impl<T> Respondent<T> {
+    fn new() -> Respondent<T> {
+        Respondent { owed: None, last: None }
     }
 
     fn ask(&mut self, question: impl FnOnce(oneshot::Sender<T>)) {

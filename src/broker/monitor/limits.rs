@@ -278,7 +278,7 @@ impl Usages {
     }
 
     fn add_shard_producers(&mut self, survey: &Survey) {
-        let Some(max) = survey.shared.config.memory.share(MemoryUse::Producers) else { return };
+        let Some(max) = survey.shared.config.memory.portion(MemoryUse::Producers) else { return };
         for (shard, _, census) in survey.censuses() {
             let used = census.partitions.iter().map(|(.., it)| u64_of(it.producers)).sum();
             self.add(SHARD_PRODUCER_IDS, used, max, || Place::Named(format!("shard {shard}")));
@@ -286,7 +286,7 @@ impl Usages {
     }
 
     fn add_shard_segments(&mut self, survey: &Survey) {
-        let Some(max) = survey.shared.config.memory.share(MemoryUse::Segments) else { return };
+        let Some(max) = survey.shared.config.memory.portion(MemoryUse::Segments) else { return };
         for (shard, _, census) in survey.censuses() {
             let logs =
                 census.partitions.iter().filter_map(|(.., figures)| figures.segments.as_ref());
@@ -313,7 +313,7 @@ impl Usages {
         let config = &survey.shared.config;
         let replicas = image.replica_count(survey.shared.node);
         self.add(PARTITIONS, replicas, config.partitions_max.into(), || Place::Broker);
-        if let Some(max) = config.memory.share(MemoryUse::Metadata) {
+        if let Some(max) = config.memory.portion(MemoryUse::Metadata) {
             self.add(METADATA_BYTES, u64_of(memory::used_bytes(image)), max, || Place::Broker);
         }
         // In a cluster the controllers decide how many entries the metadata may hold.

@@ -492,7 +492,7 @@ fn share(
         listeners,
         node: options.config.node_id,
         watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
-        copies: Copies::new(options.config.memory.share(MemoryUse::Copies)),
+        copies: Copies::new(options.config.memory.portion(MemoryUse::Copies)),
         coordinator_memory: CoordinatorMemory::new(options.config.memory),
         lent_files_max: capacity::lent_files_max(options.shards),
         tier,

@@ -272,9 +272,9 @@ impl Control {
 fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) -> EngineOptions {
     let config = &shared.config;
     let defaults = EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind);
-    let index_share = config.memory.share(MemoryUse::SealedIndexes).unwrap_or(u64::MAX);
+    let index_portion = config.memory.portion(MemoryUse::SealedIndexes).unwrap_or(u64::MAX);
     EngineOptions {
-        sealed_index_bytes_max: defaults.sealed_index_bytes_max.min(ByteCount(index_share)),
+        sealed_index_bytes_max: defaults.sealed_index_bytes_max.min(ByteCount(index_portion)),
         retention_check_ms: config.retention_check_ms,
         first_retention_ms: config.first_task_delay_ms,
         sealed_files_max: capacity::sealed_files_max(config),
@@ -299,21 +299,21 @@ fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) ->
 
 fn state_limits(memory: &MemoryBudget) -> Option<StateLimits> {
     Some(StateLimits {
-        active_index_bytes_max: ByteCount(memory.share(MemoryUse::ActiveIndexes)?),
-        producers_max: usize_of(memory.share(MemoryUse::Producers)?),
-        segments_max: usize_of(memory.share(MemoryUse::Segments)?),
+        active_index_bytes_max: ByteCount(memory.portion(MemoryUse::ActiveIndexes)?),
+        producers_max: usize_of(memory.portion(MemoryUse::Producers)?),
+        segments_max: usize_of(memory.portion(MemoryUse::Segments)?),
     })
 }
 
 fn network_memory(memory: &MemoryBudget) -> Option<NetworkMemory> {
-    let share = |user| memory.share(user).map(ByteCount);
+    let portion = |user| memory.portion(user).map(ByteCount);
     Some(NetworkMemory {
-        responses: share(MemoryUse::Responses)?,
-        unread: share(MemoryUse::UnreadResponses)?,
-        tls_records: share(MemoryUse::TlsRecords)?,
-        logins: share(MemoryUse::Logins)?,
-        splices: share(MemoryUse::Splices)?,
-        sockets: share(MemoryUse::Sockets)?,
+        responses: portion(MemoryUse::Responses)?,
+        unread: portion(MemoryUse::UnreadResponses)?,
+        tls_records: portion(MemoryUse::TlsRecords)?,
+        logins: portion(MemoryUse::Logins)?,
+        splices: portion(MemoryUse::Splices)?,
+        sockets: portion(MemoryUse::Sockets)?,
     })
 }
 

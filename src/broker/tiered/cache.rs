@@ -72,7 +72,7 @@ struct Priority {
 
 struct Entry<V, E> {
     bytes: u64,
-    stage: Stage<V>,
+    stage: EntryState<V>,
     /// The last download's failure. Readers get it until a download succeeds.
     failure: Option<E>,
     retry_after: Duration,
@@ -81,7 +81,7 @@ struct Entry<V, E> {
     is_ahead: bool,
 }
 
-enum Stage<V> {
+enum EntryState<V> {
     Queued,
     Loading,
     Ready(V),
@@ -127,15 +127,16 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         if !may_queue && !self.entries.contains_key(&key) {
             return Ok(None);
         }
-        let entry = self.entries.entry(key).or_insert(Entry::new(bytes, Stage::Failed(now), now));
+        let entry =
+            self.entries.entry(key).or_insert(Entry::new(bytes, EntryState::Failed(now), now));
         entry.protected_until = now + UNREAD_FOR;
         match &entry.stage {
-            Stage::Ready(value) => return Ok(Some(value.clone())),
-            Stage::Failed(retry_at) if *retry_at <= now && may_queue => {
-                entry.stage = Stage::Queued;
+            EntryState::Ready(value) => return Ok(Some(value.clone())),
+            EntryState::Failed(retry_at) if *retry_at <= now && may_queue => {
+                entry.stage = EntryState::Queued;
                 self.queue.push_back(Queued { key, reader, download: download() });
             }
-            Stage::Queued | Stage::Loading | Stage::Failed(_) => {}
+            EntryState::Queued | EntryState::Loading | EntryState::Failed(_) => {}
         }
         entry.failure.clone().map_or(Ok(None), Err)
     }
@@ -147,8 +148,8 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             entry.protected_until = now + UNREAD_FOR;
         }
         match &entry.stage {
-            Stage::Ready(value) => Peeked::Ready(value.clone()),
-            Stage::Queued | Stage::Loading | Stage::Failed(_) => Peeked::Requested,
+            EntryState::Ready(value) => Peeked::Ready(value.clone()),
+            EntryState::Queued | EntryState::Loading | EntryState::Failed(_) => Peeked::Requested,
         }
     }
 
@@ -181,7 +182,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             }
         }
         self.bytes += bytes;
-        self.entries.entry(key).and_modify(|entry| entry.stage = Stage::Loading);
+        self.entries.entry(key).and_modify(|entry| entry.stage = EntryState::Loading);
         self.queue.remove(at).map(|queued| queued.download)
     }
 
@@ -197,7 +198,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         }
         self.bytes += bytes;
         for (key, bytes) in wanted {
-            let entry = Entry { is_ahead: true, ..Entry::new(*bytes, Stage::Loading, now) };
+            let entry = Entry { is_ahead: true, ..Entry::new(*bytes, EntryState::Loading, now) };
             assert!(self.entries.insert(*key, entry).is_none());
         }
         true
@@ -208,13 +209,13 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         let entry = self.entries.get_mut(&key).expect("a loading entry stays");
         match outcome {
             Ok(value) => {
-                entry.stage = Stage::Ready(value);
+                entry.stage = EntryState::Ready(value);
                 entry.failure = None;
             }
             Err(error) => {
                 self.bytes -= entry.bytes;
                 entry.retry_after = (2 * entry.retry_after).clamp(RETRY_AFTER, RETRY_AFTER_MAX);
-                entry.stage = Stage::Failed(now + entry.retry_after);
+                entry.stage = EntryState::Failed(now + entry.retry_after);
                 entry.failure = Some(error);
             }
         }
@@ -225,7 +226,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     pub fn drop_idle(&mut self, now: Instant) -> bool {
         let had_entries = !self.entries.is_empty();
         self.entries.retain(|_, entry| {
-            matches!(entry.stage, Stage::Loading) || now < entry.protected_until + IDLE_MAX
+            matches!(entry.stage, EntryState::Loading) || now < entry.protected_until + IDLE_MAX
         });
         self.queue.retain(|queued| self.entries.contains_key(&queued.key));
         self.bytes = self.entries.values().map(Entry::held_bytes).sum();
@@ -280,7 +281,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
 }
 
 impl<V, E> Entry<V, E> {
-    fn new(bytes: u64, stage: Stage<V>, now: Instant) -> Self {
+    fn new(bytes: u64, stage: EntryState<V>, now: Instant) -> Self {
         let bytes = bytes.max(ENTRY_BYTES_MIN);
         Entry {
             bytes,
@@ -294,8 +295,8 @@ impl<V, E> Entry<V, E> {
 
     fn held_bytes(&self) -> u64 {
         match self.stage {
-            Stage::Loading | Stage::Ready(_) => self.bytes,
-            Stage::Queued | Stage::Failed(_) => 0,
+            EntryState::Loading | EntryState::Ready(_) => self.bytes,
+            EntryState::Queued | EntryState::Failed(_) => 0,
         }
     }
 
@@ -304,7 +305,7 @@ impl<V, E> Entry<V, E> {
     }
 
     fn is_ready(&self) -> bool {
-        matches!(self.stage, Stage::Ready(_))
+        matches!(self.stage, EntryState::Ready(_))
     }
 }
 

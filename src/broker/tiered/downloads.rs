@@ -42,7 +42,7 @@ const TABLE_REMEDY: &str = "check --remote and the endpoint, or put the object b
 
 /// The state of all reads from the bucket.
 pub(super) struct Downloads {
-    cache: Mutex<Cache<Download, Content, Arc<Failure>>>,
+    cache: Mutex<Cache<Download, Content, Arc<DownloadFailure>>>,
     workers: Workers,
     finished: watch::Sender<Progress>,
     /// The last damage that each partition's readers have met, and the offset after it.
@@ -64,7 +64,7 @@ pub enum Miss {
 
 /// A segment to read from.
 #[derive(Clone)]
-pub struct Source {
+pub struct SegmentInBucket {
     /// The bucket.
     pub tier: Arc<Tier>,
     /// The segment's partition.
@@ -88,7 +88,7 @@ enum Content {
     Block(Bytes),
 }
 
-struct Failure {
+struct DownloadFailure {
     error: ObjectError,
     is_reported: AtomicBool,
 }
@@ -106,7 +106,7 @@ impl Downloads {
     }
 }
 
-impl Source {
+impl SegmentInBucket {
     /// The segment's table.
     ///
     /// # Errors
@@ -279,8 +279,9 @@ impl Tier {
         self.downloads.workers.run(move || {
             for ((key, _), outcome) in download.entries().into_iter().zip(download.run(&tier)) {
                 tier.clear_damage(|_, damaged, _| outcome.is_ok() && damaged == key);
-                let outcome =
-                    outcome.map_err(|error| Arc::new(Failure { error, is_reported: false.into() }));
+                let outcome = outcome.map_err(|error| {
+                    Arc::new(DownloadFailure { error, is_reported: false.into() })
+                });
                 lock(&tier.downloads.cache).finish(key, outcome, Instant::now());
             }
             tier.downloads.finished.send_modify(|progress| progress.0 = progress.0.wrapping_add(1));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Tier;
 use super::cache::Reader;
-use super::downloads::{Miss, Source};
+use super::downloads::{Miss, SegmentInBucket};
 use super::slice::{IN_USE_FOR, RemoteSlice};
 use crate::format::batch::BatchHeader;
 use crate::format::remote::{Block, Catalog, IndexPart, Span};
@@ -80,7 +80,7 @@ impl<'a> RemoteReader<'a> {
         let mut first_segment = None;
         for span in self.spans_from(read.offset) {
             let reader = *first_segment.get_or_insert(span.segment.id);
-            let source = Source { reader, ..self.source(span) };
+            let source = SegmentInBucket { reader, ..self.source(span) };
             if let Some(records) = self.read_span(source, span, read).await? {
                 return Ok(Some(records));
             }
@@ -91,7 +91,7 @@ impl<'a> RemoteReader<'a> {
     /// Returns `None` if the span has no wanted batch.
     async fn read_span(
         &self,
-        source: Source,
+        source: SegmentInBucket,
         span: Span,
         read: RemoteRead,
     ) -> Result<Option<RemoteRecords>, Miss> {
@@ -180,7 +180,7 @@ impl<'a> RemoteReader<'a> {
             if 0 < number && span.segment.range_of(IndexPart::Transactions).is_empty() {
                 continue;
             }
-            let table = Source { reader, ..self.source(span) }.table()?;
+            let table = SegmentInBucket { reader, ..self.source(span) }.table()?;
             let (all, _) = table.transactions.as_chunks::<{ aborted::ENTRY_BYTES }>();
             let passed = all.partition_point(|entry| {
                 aborted::whole_entries(entry)
@@ -246,10 +246,10 @@ impl<'a> RemoteReader<'a> {
         spans.map(move |span| Span { end: span.end.min(end), ..span })
     }
 
-    fn source(&self, Span { segment, .. }: Span) -> Source {
+    fn source(&self, Span { segment, .. }: Span) -> SegmentInBucket {
         let tier = self.tier.clone();
         let partition = self.catalog.partition.clone();
-        Source { tier, partition, segment, reader: segment.id }
+        SegmentInBucket { tier, partition, segment, reader: segment.id }
     }
 }
 

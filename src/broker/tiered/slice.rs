@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::downloads::{Miss, Source};
+use super::downloads::{Miss, SegmentInBucket};
 use crate::format::remote::Block;
 
 /// A block is protected for this time after each use, unless its last byte was sent.
@@ -15,7 +15,7 @@ pub(super) const IN_USE_FOR: Duration = Duration::from_millis(200);
 
 /// Whole batches of one block.
 pub struct RemoteSlice {
-    pub(super) source: Source,
+    pub(super) source: SegmentInBucket,
     pub(super) block: Block,
     pub(super) range: Range<usize>,
 }

@@ -9,7 +9,7 @@ use super::error::BackupError;
 use super::inventory::{self, Previous, Staged};
 use super::job::{Job, Setup};
 use super::pool::Pool;
-use super::source::{Source, SourceState};
+use super::source::{BackupContents, SourceState};
 use super::{
     BackupOptions, Summary, THREADS, accept, copy, dependencies, folder, overlap, reuse, store,
 };
@@ -57,10 +57,11 @@ fn stage(
     destination.clear()?;
     let pool = Pool::load(destination)?;
     let is_store = is_store(&job.options.directory);
-    let Source { state, time, partitions, root_files, metadata, checkpointed } = match is_store {
-        true => store::open(job, &pool.known)?,
-        false => job.open_source(&pool.known)?,
-    };
+    let BackupContents { state, time, partitions, root_files, metadata, checkpointed } =
+        match is_store {
+            true => store::open(job, &pool.known)?,
+            false => job.open_source(&pool.known)?,
+        };
     let settings = (!is_store).then(|| job.settings());
     partitions.iter().try_for_each(|it| destination.refuse_inside(&it.folder))?;
     dependencies::check_if_reachable(job, &partitions)?;

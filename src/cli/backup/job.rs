@@ -13,7 +13,7 @@ use super::inventory::Staged;
 use super::manifest::{Lineage, Manifest};
 use super::meter::Meter;
 use super::reuse::{Known, Plan};
-use super::source::{self, Source, SourceState};
+use super::source::{self, BackupContents, SourceState};
 use super::tiered::{self, Dependency};
 use super::{BackupOptions, Summary, files, folder, live, secrets, stopped};
 use crate::broker::files::directory::DataDirectory;
@@ -110,7 +110,7 @@ impl Job<'_> {
     }
 
     /// Fixes the instant of the backup, and opens the source's files.
-    pub fn open_source(&self, known: &Known) -> Result<Source, BackupError> {
+    pub fn open_source(&self, known: &Known) -> Result<BackupContents, BackupError> {
         match live::connect(self)? {
             Some(socket) => live::open(self, known, &socket),
             None => stopped::open(self, known),

@@ -15,7 +15,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::error::{BackupError, failed};
 use super::reuse::Known;
-use super::source::{self, Partition, ROOT_NAMES, Segment, SmallFile, Source, SourceState};
+use super::source::{self, BackupContents, Partition, ROOT_NAMES, Segment, SmallFile, SourceState};
 use super::{Job, files, tiered};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
 use crate::disk::lock::LOCK_FILE;
@@ -77,7 +77,11 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     Ok(socket)
 }
 
-pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Source, BackupError> {
+pub fn open(
+    job: &Job<'_>,
+    known: &Known,
+    mut socket: &UnixStream,
+) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     let mut input = BufReader::new(socket);
     let mut points = Vec::new();
@@ -126,7 +130,7 @@ pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Sou
     // A running server names its missing partitions itself, as offline ones.
     let state = SourceState::Running;
     let checkpointed = BTreeSet::new();
-    Ok(Source { state, time, partitions, root_files, metadata, checkpointed })
+    Ok(BackupContents { state, time, partitions, root_files, metadata, checkpointed })
 }
 
 fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError> {

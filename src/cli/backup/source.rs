@@ -59,7 +59,7 @@ impl SourceState {
     }
 }
 
-pub struct Source {
+pub struct BackupContents {
     pub state: SourceState,
     pub time: Timestamp,
     pub partitions: Vec<Partition>,

@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::error::{BackupError, failed};
 use super::reuse::Known;
-use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
+use super::source::{self, BackupContents, Partition, ROOT_NAMES, SmallFile, SourceState};
 use super::tiered::{keep_true_start, take_catalog, write_placeholder};
 use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
@@ -52,7 +52,7 @@ const STATE_NAMES: [&str; 9] = [
 /// Name, inode, length and time of change of each file.
 type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
 
-pub fn open(job: &Job<'_>, known: &Known) -> Result<Source, BackupError> {
+pub fn open(job: &Job<'_>, known: &Known) -> Result<BackupContents, BackupError> {
     open_with(job, known, read)
 }
 
@@ -60,8 +60,8 @@ pub fn open(job: &Job<'_>, known: &Known) -> Result<Source, BackupError> {
 pub fn open_with(
     job: &Job<'_>,
     known: &Known,
-    read: fn(&Job<'_>) -> Result<Source, BackupError>,
-) -> Result<Source, BackupError> {
+    read: fn(&Job<'_>) -> Result<BackupContents, BackupError>,
+) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     let before = listing(root)?;
     let opened = read(job).and_then(|mut source| {
@@ -75,7 +75,7 @@ pub fn open_with(
     opened
 }
 
-fn read(job: &Job<'_>) -> Result<Source, BackupError> {
+fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
     let time = now();
     let root = job.options.directory.as_path();
     let scratch = job.scratch();
@@ -120,7 +120,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     names.extend((!job.is_member).then_some(clean_shutdown::FILE_NAME));
     let root_files = SmallFile::read_all(&scratch, &names)?;
     let filled = checkpoints.filled().map(|(topic, number)| format!("{topic}-{number}"));
-    Ok(Source {
+    Ok(BackupContents {
         state,
         time,
         partitions,

@@ -8,7 +8,7 @@ use super::error::BackupError;
 use super::inventory::Staged;
 use super::manifest::{Lineage, Manifest};
 use super::reuse::Known;
-use super::source::{self, Partition, SmallFile, Source, SourceState};
+use super::source::{self, BackupContents, Partition, SmallFile, SourceState};
 use super::{Job, files, folder, live, stopped};
 use crate::broker::files::checkpoints::Checkpoints;
 use crate::broker::files::directory::DirectoryError;
@@ -30,7 +30,7 @@ pub fn identity() -> MetaProperties {
 }
 
 /// Refuses a store whose newest records may be only in its journals or in its program's memory.
-pub fn open(job: &Job<'_>, known: &Known) -> Result<Source, BackupError> {
+pub fn open(job: &Job<'_>, known: &Known) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     if live::holder(root)?.is_some() {
         return Err(BackupError::OpenStore(root.clone()));
@@ -59,7 +59,7 @@ pub fn finish_root(
     Ok((lock, Staged::new(manifest, all_observed)))
 }
 
-fn read(job: &Job<'_>) -> Result<Source, BackupError> {
+fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     let time = now();
     store::check_marker(root)?;
@@ -75,7 +75,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
         apply_config(job, &mut partition)?;
         partitions.push(partition);
     }
-    Ok(Source {
+    Ok(BackupContents {
         state: SourceState::ClosedStore,
         time,
         partitions,

@@ -12,7 +12,7 @@ use crate::broker::metadata::registration::Registration;
 use crate::config::HostPort;
 use crate::format::kraft::{BrokerRegistration, Endpoint};
 use crate::format::properties::DirectoryId;
-use crate::inspect::image::{self, Found};
+use crate::inspect::image::{self, StoredImage};
 use crate::units::{BrokerId, PartitionId};
 
 /// Runs the command.
@@ -21,7 +21,7 @@ use crate::units::{BrokerId, PartitionId};
 /// [`CommandError::Usage`] when the files can't be read.
 pub fn run(options: &ClusterImage, out: &mut impl Write) -> Result<(), CommandError> {
     let found = image::read(&options.path).map_err(|it| CommandError::Usage(it.to_string()))?;
-    let Found { image, warnings } = found;
+    let StoredImage { image, warnings } = found;
     warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
     let output = options.output();
     let text = if output.json { format!("{:#}\n", json(&image)) } else { text(&image, output) };

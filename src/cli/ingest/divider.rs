@@ -4,7 +4,7 @@ use memchr::{memchr, memchr2, memchr2_iter};
 
 use super::csv::{Layout, Rows};
 use super::encoding::{self, BYTE_ORDER_MARK};
-use super::fields::{self, Found};
+use super::fields::{self, KeyAndTimestamp};
 use super::time::Times;
 use super::values::Values;
 use super::{
@@ -254,7 +254,7 @@ impl Divider {
         let bytes_max = self.options.record_bytes_max;
         let error = match self.interpret(bytes) {
             Ok(None) => return Ok(()),
-            Ok(Some((value, Found { key, timestamp }))) if value.len() <= bytes_max => {
+            Ok(Some((value, KeyAndTimestamp { key, timestamp }))) if value.len() <= bytes_max => {
                 return each(Ok(Parsed { key: key.as_deref(), value, timestamp, line }));
             }
             Ok(Some(_)) => ParseError { line, cause: Cause::TooLarge(bytes_max) },
@@ -276,7 +276,7 @@ impl Divider {
     fn interpret<'a>(
         &'a mut self,
         bytes: &'a [u8],
-    ) -> Result<Option<(&'a [u8], Found<'a>)>, ParseError> {
+    ) -> Result<Option<(&'a [u8], KeyAndTimestamp<'a>)>, ParseError> {
         let options = &self.options;
         let line = self.line;
         let at = |cause| ParseError { line, cause };
@@ -286,7 +286,7 @@ impl Divider {
         match options.format {
             Format::Lines | Format::Json if bytes.is_empty() => Ok(None),
             Format::Lines | Format::Binary if !options.has_fields() => {
-                Ok(Some((bytes, Found::default())))
+                Ok(Some((bytes, KeyAndTimestamp::default())))
             }
             Format::Lines | Format::Ndjson if bytes.trim_ascii().is_empty() => Ok(None),
             Format::Lines | Format::Ndjson | Format::Json | Format::Csv | Format::Binary => {

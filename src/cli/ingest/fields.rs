@@ -11,7 +11,7 @@ use crate::units::Timestamp;
 
 /// What the fields of a record say.
 #[derive(Default)]
-pub(super) struct Found<'a> {
+pub(super) struct KeyAndTimestamp<'a> {
     pub key: Option<Cow<'a, [u8]>>,
     pub timestamp: Option<Timestamp>,
 }
@@ -21,8 +21,8 @@ pub(super) fn of_json<'a>(
     text: &'a str,
     options: &Options,
     times: &mut Times,
-) -> Result<Found<'a>, Cause> {
-    let mut found = Found::default();
+) -> Result<KeyAndTimestamp<'a>, Cause> {
+    let mut found = KeyAndTimestamp::default();
     if let Some(field) = &options.key_field {
         found.key = member(text, field)?.map(|key| match key {
             Cow::Borrowed(key) => Cow::Borrowed(key.as_bytes()),

@@ -31,7 +31,7 @@ pub enum ReadError {
 }
 
 /// What the files say.
-pub struct Found {
+pub struct StoredImage {
     /// The state after their last record.
     pub image: Image,
     /// What was passed over, a line each.
@@ -43,7 +43,7 @@ pub struct Found {
 ///
 /// # Errors
 /// [`ReadError`].
-pub fn read(path: &Path) -> Result<Found, ReadError> {
+pub fn read(path: &Path) -> Result<StoredImage, ReadError> {
     let is_folder = fs::metadata(path).map_err(LogFileError::read(path))?.is_dir();
     let inner = path.join(format!("{CLUSTER_METADATA}-0"));
     let is_of_a_topic = |folder: &Path| {
@@ -72,7 +72,7 @@ pub(crate) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
     let has_losses = folder.join(loss_report::FILE_NAME).exists();
     let replay = Replay::of_standalone(folder, has_losses).map_err(|it| refused(folder, it))?;
     let from = replay.snapshot.map_or(Offset(0), |it| it.end);
-    let Found { image, warnings } = replay_from(&files, replay, from, Vec::new())?;
+    let StoredImage { image, warnings } = replay_from(&files, replay, from, Vec::new())?;
     match warnings.first() {
         Some(warning) => Err(LogFileError::corrupt(folder, warning).into()),
         None if image.features().is_empty() => Err(ReadError::NoLog(folder.to_owned())),
@@ -107,7 +107,7 @@ fn replay_from(
     mut replay: Replay,
     from: Offset,
     mut warnings: Vec<String>,
-) -> Result<Found, LogFileError> {
+) -> Result<StoredImage, LogFileError> {
     let segments = files.segments_from(from);
     if let (None, Some((base, path))) = (segments, files.segments.first()) {
         let what = format!("the log begins at {base}, and no sound snapshot reaches that far");
@@ -127,7 +127,7 @@ fn replay_from(
     if replay.is_in_transaction() {
         warnings.push("the log ends inside a metadata transaction, which is left out".into());
     }
-    Ok(Found { image: replay.image().clone(), warnings })
+    Ok(StoredImage { image: replay.image().clone(), warnings })
 }
 
 /// Begins with the newest sound snapshot. Damage is an error only if no other file is left.
@@ -142,13 +142,13 @@ fn newest_snapshot(files: &LogFiles, warnings: &mut Vec<String>) -> Result<Repla
     Ok(Replay::of_cluster())
 }
 
-fn of_snapshot_alone(path: &Path) -> Result<Found, LogFileError> {
+fn of_snapshot_alone(path: &Path) -> Result<StoredImage, LogFileError> {
     let named = SnapshotId::parse(name_of(path)).filter(|it| Offset(0) < it.end);
     // A replay passes over the records of a snapshot at 0, since the log repeats them.
     let id = named.unwrap_or(SnapshotId { end: Offset(1), epoch: LeaderEpoch(0) });
     let mut image = begin(path, id, decode_snapshot(path)?)?.image().clone();
     image.log_end = named.unwrap_or_default().end;
-    Ok(Found { image, warnings: Vec::new() })
+    Ok(StoredImage { image, warnings: Vec::new() })
 }
 
 fn decode_snapshot(path: &Path) -> Result<Snapshot, LogFileError> {

@@ -17,7 +17,7 @@ use super::activity::{Activity, Phase};
 use super::bodies::{RequestBody, ResponseBody};
 use super::caller::Caller;
 use super::error::RestError;
-use super::gateway::{Gateway, Shared, Stage};
+use super::gateway::{Gateway, ServerPhase, Shared};
 use super::login::Login;
 use super::{browser, page, protocol, read};
 
@@ -119,9 +119,9 @@ impl Peer {
         let mut login = self.identity.clone()?;
         let stage = *shared.stage.borrow();
         match stage {
-            Stage::Starting => return Err(RestError::unavailable("the server is starting")),
-            Stage::Stopping => return Err(RestError::unavailable("the server is stopping")),
-            Stage::Serving => {}
+            ServerPhase::Starting => return Err(RestError::unavailable("the server is starting")),
+            ServerPhase::Stopping => return Err(RestError::unavailable("the server is stopping")),
+            ServerPhase::Serving => {}
         }
         if shared.logins.are_demanded() {
             login = shared.logins.prove(&request.headers, self.address).await?;

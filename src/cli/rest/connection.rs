@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::activity::{Phase, Transport, Watched};
 use super::admission::Peer;
 use super::error::RestError;
-use super::gateway::{Shared, Stage};
+use super::gateway::{ServerPhase, Shared};
 use super::login::Login;
 use crate::logger;
 use crate::security::tls::HANDSHAKE_RECORD;
@@ -74,7 +74,7 @@ async fn converse(stream: Box<dyn Transport>, peer: Peer) {
     let has_unread_body = peer.activity.state().has_unread_body;
     let first_silence_max = if outcome.map_or_else(|it| it.is_parse(), |()| has_unread_body) {
         DRAIN_SILENCE_MAX
-    } else if *peer.gateway.shared.stage.borrow() == Stage::Stopping {
+    } else if *peer.gateway.shared.stage.borrow() == ServerPhase::Stopping {
         STOP_SILENCE_MAX
     } else {
         return;
@@ -88,7 +88,7 @@ async fn converse(stream: Box<dyn Transport>, peer: Peer) {
 async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::Error> {
     let stopping = peer.gateway.stopping();
     // Whoever comes during the stop is told 503 instead of being closed without a word.
-    let is_late = *peer.gateway.shared.stage.borrow() == Stage::Stopping;
+    let is_late = *peer.gateway.shared.stage.borrow() == ServerPhase::Stopping;
     let service = service_fn(move |request| {
         let peer = peer.clone();
         async move { Ok::<_, Infallible>(peer.answer(request).await) }

@@ -32,7 +32,7 @@ const STOP_RECEIVE_MAX: Duration = Duration::from_secs(2);
 
 /// The stage of the server's lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum ServerPhase {
     Starting,
     Serving,
     Stopping,
@@ -55,7 +55,7 @@ pub(super) struct Shared {
     pub links: Links,
     pub producers: Producers,
     pub traffic: Arc<RestTraffic>,
-    pub stage: watch::Receiver<Stage>,
+    pub stage: watch::Receiver<ServerPhase>,
     /// The time at which the port noticed the shutdown.
     stop_began: OnceLock<Instant>,
     /// The number of requests that have no response yet, and so may need the broker.
@@ -70,7 +70,7 @@ impl Gateway {
     pub(super) fn new(
         broker: InProcess,
         to_brokers: Option<Security>,
-        stage: watch::Receiver<Stage>,
+        stage: watch::Receiver<ServerPhase>,
     ) -> Gateway {
         let config = broker.config().rest.clone();
         let browsers = Browsers {
@@ -145,7 +145,7 @@ impl Gateway {
         let mut stage = self.shared.stage.clone();
         async move {
             // A sender that is gone means stop as well.
-            let _ = stage.wait_for(|it| *it == Stage::Stopping).await;
+            let _ = stage.wait_for(|it| *it == ServerPhase::Stopping).await;
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::activity::Activity;
 use super::admission::Peer;
 use super::error::RestError;
-use super::gateway::{COMPUTE_THREADS_MAX, Gateway, Stage};
+use super::gateway::{COMPUTE_THREADS_MAX, Gateway, ServerPhase};
 use super::login::Login;
 use super::{connection, router};
 use crate::broker::listeners::Bound;
@@ -45,7 +45,7 @@ const LOGIN_THREADS: usize = 2;
 
 /// A handle to the running REST port. Dropping it also ends the port's thread.
 pub struct RestPort {
-    stage: watch::Sender<Stage>,
+    stage: watch::Sender<ServerPhase>,
     in_progress: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
@@ -72,7 +72,7 @@ impl RestPort {
             socket.set_nonblocking(true)?;
             runtime.spawn(accept(TcpListener::from_std(socket)?, arrive.clone()));
         }
-        let (stage, told) = watch::channel(Stage::Starting);
+        let (stage, told) = watch::channel(ServerPhase::Starting);
         let gateway = Gateway::new(broker, to_brokers, told);
         let in_progress = gateway.shared.in_progress.clone();
         let router = router(gateway.clone());
@@ -85,13 +85,13 @@ impl RestPort {
 
     /// Tells the port that the broker has started, so that requests are served.
     pub fn say_ready(&self) {
-        self.stage.send_replace(Stage::Serving);
+        self.stage.send_replace(ServerPhase::Serving);
     }
 
     /// Refuses new requests, ends the streams, and returns when no request needs the broker, which
     /// must serve until then. A client that is slow to read holds up only [`RestPort::stop`].
     pub fn drain(&self) {
-        self.stage.send_replace(Stage::Stopping);
+        self.stage.send_replace(ServerPhase::Stopping);
         // The thread ends at its deadline.
         while self.in_progress.load(Ordering::SeqCst) != 0 && !self.thread.is_finished() {
             std::thread::sleep(STOP_LOOK_EVERY);
@@ -181,8 +181,8 @@ impl Connections {
             }
             identity = Err(RestError::unavailable(why));
         }
-        let share = self.gateway.shared.broker.config().memory.share(MemoryUse::Sockets);
-        let buffers = share.and_then(|it| SocketBuffers::of(ByteCount(it), self.open.len() + 1));
+        let portion = self.gateway.shared.broker.config().memory.portion(MemoryUse::Sockets);
+        let buffers = portion.and_then(|it| SocketBuffers::of(ByteCount(it), self.open.len() + 1));
         buffers.inspect(|it| it.apply(&stream));
         let gateway = self.gateway.clone();
         let router = self.router.clone();

@@ -196,13 +196,13 @@ pub fn withdraw(replicas: &mut [Replica]) -> bool {
 /// The assignments that the image does not show yet.
 #[derive(Default, Debug)]
 pub struct Assignments {
-    wanted: BTreeMap<ReplicaId, Wanted>,
+    wanted: BTreeMap<ReplicaId, PendingAssignment>,
     backoff_ms: u64,
     paused_until_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct PendingAssignment {
     directory: Directory,
     partition_epoch: i32,
     /// `None` until the controller has answered it.
@@ -215,11 +215,12 @@ impl Assignments {
         let wanted = replicas.into_iter().filter_map(|replica| {
             let directory = replica.wanted()?;
             let partition_epoch = replica.partition_epoch;
-            let is_same =
-                |it: &&Wanted| (it.directory, it.partition_epoch) == (directory, partition_epoch);
+            let is_same = |it: &&PendingAssignment| {
+                (it.directory, it.partition_epoch) == (directory, partition_epoch)
+            };
             let known = self.wanted.get(&replica.id).filter(is_same);
             let again_at_ms = known.and_then(|it| it.again_at_ms);
-            Some((replica.id, Wanted { directory, partition_epoch, again_at_ms }))
+            Some((replica.id, PendingAssignment { directory, partition_epoch, again_at_ms }))
         });
         self.wanted = wanted.collect();
     }
@@ -233,7 +234,9 @@ impl Assignments {
     /// The request to send now; empty if there is none. Giving up comes first, because clients of
     /// a partition with a failed replica are waiting.
     pub fn request(&self, now_ms: u64) -> Vec<(ReplicaId, Directory)> {
-        let is_due = |it: &Wanted| it.again_at_ms.unwrap_or(0).max(self.paused_until_ms) <= now_ms;
+        let is_due = |it: &PendingAssignment| {
+            it.again_at_ms.unwrap_or(0).max(self.paused_until_ms) <= now_ms
+        };
         let due = self.wanted.iter().filter(|(_, it)| is_due(it));
         let mut request = Vec::from_iter(due.map(|(id, it)| (*id, it.directory)));
         request.dyn_sort_by_key(|(_, directory)| *directory != Directory::Lost);

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-pub use messages::{Action, Answer, Fault, LogEnd, Piece, Request, Settings, Trouble, Wanted};
+pub use messages::{Action, Answer, Fault, FetchTarget, LogEnd, Piece, Request, Settings, Trouble};
 use search::Search;
 
 use super::lineage::LastBatch;
@@ -156,16 +156,16 @@ impl Observer {
         actions
     }
 
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> FetchTarget {
         if let Some(Download { id, bytes, .. }) = &self.download {
-            return Wanted::Snapshot { id: *id, position: Position(u64_of(bytes.len())) };
+            return FetchTarget::Snapshot { id: *id, position: Position(u64_of(bytes.len())) };
         }
         let end = self.end();
         // A controller calls a last epoch above the current one invalid, and names no leader then.
         let from = LogEnd { epoch: end.epoch.min(self.epoch), ..end };
         // The leader answers at once if its own is ahead. Otherwise a commit would be heard of only
         // with the next record, and a quiet cluster would always be one behind (KIP-1166).
-        Wanted::Log { from, high_watermark: self.high_watermark }
+        FetchTarget::Log { from, high_watermark: self.high_watermark }
     }
 
     fn end(&self) -> LogEnd {

@@ -10,7 +10,7 @@ use super::credentials::Provider;
 use super::encryption;
 use super::endpoint::{Endpoint, may_follow, origin, url_setting};
 use super::environment::Environment;
-use super::error::{Failure, FailureKind, SettingError};
+use super::error::{AttemptError, FailureKind, SettingError};
 use super::refusal::{Context, Refusal};
 use super::request::{Action, Attempt};
 use super::retry::Retries;
@@ -68,8 +68,8 @@ impl Client {
         &self,
         key: &str,
         action: Action<'_>,
-        parse: &dyn Fn(Option<Vec<u8>>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        parse: &dyn Fn(Option<Vec<u8>>) -> Result<T, AttemptError>,
+    ) -> Result<T, AttemptError> {
         let mut redirect = None;
         self.retries.run(&mut |is_timeout_final| {
             let attempt = self.attempt(key, action, redirect.as_ref())?;
@@ -96,7 +96,7 @@ impl Client {
         key: &str,
         action: Action<'a>,
         redirect: Option<&Url>,
-    ) -> Result<Attempt<'a>, Failure> {
+    ) -> Result<Attempt<'a>, AttemptError> {
         let endpoint = self.endpoint();
         Ok(Attempt {
             action,
@@ -115,7 +115,7 @@ impl Client {
         answer: &Answer,
         refusal: &Refusal,
         redirect: &mut Option<Url>,
-    ) -> Failure {
+    ) -> AttemptError {
         let mut failure = self.explain(attempt, refusal);
         let mut is_corrected = false;
         if matches!(answer.status, 300..=403) {
@@ -145,7 +145,7 @@ impl Client {
         failure
     }
 
-    fn explain(&self, attempt: &Attempt<'_>, refusal: &Refusal) -> Failure {
+    fn explain(&self, attempt: &Attempt<'_>, refusal: &Refusal) -> AttemptError {
         let keys = &attempt.keys;
         let is_upload = matches!(attempt.action, Action::Put { .. });
         refusal.explain(&Context {

@@ -9,7 +9,7 @@ use rusty_s3::Credentials;
 
 use super::configured::{KEYS, KEYS_FILE, Keys};
 use super::environment::{Environment, Setting, Settings};
-use super::error::{Failure, SettingError};
+use super::error::{AttemptError, SettingError};
 use super::instance_role::InstanceRole;
 use super::keys_file;
 use super::profile::unquoted;
@@ -24,10 +24,10 @@ const PROFILE_NAMES: [&str; 3] =
 pub struct Provider {
     /// The source, in words for messages.
     pub name: String,
-    source: Source,
+    source: CredentialsProvider,
 }
 
-enum Source {
+enum CredentialsProvider {
     Configured { last_read: Mutex<Credentials> },
     KeysFile { path: PathBuf, last_read: Mutex<Credentials> },
     Variables(Credentials),
@@ -43,7 +43,10 @@ impl Provider {
             (Some(_), Some(_)) => Err(SettingError::TwoSourcesOfKeys),
             (Some(keys), None) => {
                 let name = format!("{} and {}", KEYS[0], KEYS[1]);
-                Ok(Provider { name, source: Source::Configured { last_read: Mutex::new(keys) } })
+                Ok(Provider {
+                    name,
+                    source: CredentialsProvider::Configured { last_read: Mutex::new(keys) },
+                })
             }
             (None, Some(file)) => Provider::of_keys_file(settings.environment.path(file.value)),
             (None, None) => Provider::of_aws_tools(settings),
@@ -55,22 +58,26 @@ impl Provider {
         &self,
         environment: &Environment,
         rejected: Option<&Credentials>,
-    ) -> Result<Credentials, Failure> {
+    ) -> Result<Credentials, AttemptError> {
         match &self.source {
-            Source::Configured { last_read } => {
+            CredentialsProvider::Configured { last_read } => {
                 let read = match &environment.configured.reread_keys {
                     Some(reread) if rejected.is_some() => complete(&reread()),
                     Some(_) | None => None,
                 };
                 Ok(newest(last_read, read))
             }
-            Source::KeysFile { path, last_read } => Ok(newest(last_read, keys_in(path).ok())),
-            Source::Variables(keys) => Ok(keys.clone()),
-            Source::WebIdentity { identity, session } => {
+            CredentialsProvider::KeysFile { path, last_read } => {
+                Ok(newest(last_read, keys_in(path).ok()))
+            }
+            CredentialsProvider::Variables(keys) => Ok(keys.clone()),
+            CredentialsProvider::WebIdentity { identity, session } => {
                 session_keys(session, rejected, &|old| identity.renewed(old, SystemTime::now()))
             }
-            Source::Files { last_read } => Ok(newest(last_read, profile_keys(environment))),
-            Source::InstanceRole { role, session } => {
+            CredentialsProvider::Files { last_read } => {
+                Ok(newest(last_read, profile_keys(environment)))
+            }
+            CredentialsProvider::InstanceRole { role, session } => {
                 session_keys(session, rejected, &|old| role.renewed(old, SystemTime::now()))
             }
         }
@@ -79,7 +86,10 @@ impl Provider {
     fn of_keys_file(path: PathBuf) -> Result<Provider, SettingError> {
         let keys = keys_in(&path).map_err(|error| SettingError::KeysFile(Box::new(error)))?;
         let name = format!("the file {}", path.display());
-        Ok(Provider { name, source: Source::KeysFile { path, last_read: Mutex::new(keys) } })
+        Ok(Provider {
+            name,
+            source: CredentialsProvider::KeysFile { path, last_read: Mutex::new(keys) },
+        })
     }
 
     fn of_aws_tools(settings: &Settings<'_>) -> Result<Provider, SettingError> {
@@ -88,7 +98,10 @@ impl Provider {
                 Some(_) => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN",
                 None => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             };
-            return Ok(Provider { name: name.to_owned(), source: Source::Variables(keys) });
+            return Ok(Provider {
+                name: name.to_owned(),
+                source: CredentialsProvider::Variables(keys),
+            });
         }
         // A profile's role is the identity that its user means, whatever else would work.
         if settings.first(&["web_identity_token_file"]).is_none() {
@@ -102,14 +115,17 @@ impl Provider {
             format!("the profile {:?} in {}", settings.profile_name, settings.keys_file.display());
         refuse_unsupported(settings, &["sso_session", "sso_start_url"], "SSO")?;
         if let Some(keys) = static_keys(settings, PROFILE_NAMES)? {
-            let source = Source::Files { last_read: Mutex::new(keys) };
+            let source = CredentialsProvider::Files { last_read: Mutex::new(keys) };
             return Ok(Provider { name: profile, source });
         }
         refuse_unsupported(settings, &["login_session"], "SSO")?;
         refuse_unsupported(settings, &["credential_process"], "running a program")?;
         if let Some(role) = InstanceRole::find(settings)? {
             let name = format!("the instance role at {}", role.origin());
-            let source = Source::InstanceRole { role: Box::new(role), session: Mutex::new(None) };
+            let source = CredentialsProvider::InstanceRole {
+                role: Box::new(role),
+                session: Mutex::new(None),
+            };
             return Ok(Provider { name, source });
         }
         match settings.keys_file.try_exists() {
@@ -129,7 +145,10 @@ impl Provider {
         let path = settings.environment.path(token_file.value);
         let name = format!("the web identity in {}", path.display());
         let identity = Box::new(WebIdentity::new(settings, path)?);
-        Ok(Provider { name, source: Source::WebIdentity { identity, session: Mutex::new(None) } })
+        Ok(Provider {
+            name,
+            source: CredentialsProvider::WebIdentity { identity, session: Mutex::new(None) },
+        })
     }
 }
 
@@ -137,8 +156,8 @@ impl Provider {
 fn session_keys(
     session: &Mutex<Option<Session>>,
     rejected: Option<&Credentials>,
-    renew: &dyn Fn(Option<Session>) -> Result<Session, Failure>,
-) -> Result<Credentials, Failure> {
+    renew: &dyn Fn(Option<Session>) -> Result<Session, AttemptError>,
+) -> Result<Credentials, AttemptError> {
     let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
     let usable = session.take().filter(|old| Some(&old.keys) != rejected);
     let renewed = renew(usable)?;

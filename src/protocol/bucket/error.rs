@@ -28,7 +28,7 @@ pub enum Cause {
 
 /// The failure of one attempt, or of the last attempt at a request.
 #[derive(Debug)]
-pub struct Failure {
+pub struct AttemptError {
     pub kind: FailureKind,
     pub cause: Cause,
     /// The cause and the remedy, in words.
@@ -139,16 +139,16 @@ impl BucketError {
     }
 }
 
-impl Failure {
-    pub fn new(kind: FailureKind, why: String) -> Failure {
-        Failure { kind, cause: Cause::Other, why }
+impl AttemptError {
+    pub fn new(kind: FailureKind, why: String) -> AttemptError {
+        AttemptError { kind, cause: Cause::Other, why }
     }
 
-    pub fn permanent(why: String) -> Failure {
-        Failure::new(FailureKind::Permanent, why)
+    pub fn permanent(why: String) -> AttemptError {
+        AttemptError::new(FailureKind::Permanent, why)
     }
 
-    pub fn transient(why: String) -> Failure {
-        Failure::new(FailureKind::Transient(Duration::ZERO), why)
+    pub fn transient(why: String) -> AttemptError {
+        AttemptError::new(FailureKind::Transient(Duration::ZERO), why)
     }
 }

@@ -9,7 +9,7 @@ use url::Url;
 use super::configured::INSTANCE_ROLE;
 use super::endpoint::origin;
 use super::environment::{INSTANCE_ROLE_VARIABLE, Settings};
-use super::error::{Failure, FailureKind, SettingError};
+use super::error::{AttemptError, FailureKind, SettingError};
 use super::refusal::Refusal;
 use super::retry::Retries;
 use super::session::Session;
@@ -57,11 +57,15 @@ impl InstanceRole {
     }
 
     /// See [`Session::renewed`].
-    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, Failure> {
+    pub fn renewed(
+        &self,
+        session: Option<Session>,
+        now: SystemTime,
+    ) -> Result<Session, AttemptError> {
         Session::renewed(session, now, &self.retries, &|| self.fetch(now))
     }
 
-    fn fetch(&self, now: SystemTime) -> Result<Session, Failure> {
+    fn fetch(&self, now: SystemTime) -> Result<Session, AttemptError> {
         let text = |answer: Answer| String::from_utf8_lossy(&answer.body).trim().to_owned();
         let lifetime = ("x-aws-ec2-metadata-token-ttl-seconds", "300");
         let token = text(self.ask(Method::PUT, "/latest/api/token", lifetime)?);
@@ -71,7 +75,12 @@ impl InstanceRole {
         read_session(&answer, now).ok_or_else(|| self.refusal(&answer))
     }
 
-    fn ask(&self, method: Method, path: &str, header: (&str, &str)) -> Result<Answer, Failure> {
+    fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        header: (&str, &str),
+    ) -> Result<Answer, AttemptError> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
         let request = Outgoing {
@@ -85,27 +94,27 @@ impl InstanceRole {
         match self.transport.exchange(&request) {
             Ok(answer) if answer.status == 200 => Ok(answer),
             Ok(answer) => Err(self.refusal(&answer)),
-            Err(Failure { kind: FailureKind::Timeout, .. }) => {
+            Err(AttemptError { kind: FailureKind::Timeout, .. }) => {
                 let why = format!(
                     "the metadata service at {} does not answer; in a container, raise the \
                      instance's metadata hop limit to 2",
                     self.origin()
                 );
-                Err(Failure::new(FailureKind::Timeout, why))
+                Err(AttemptError::new(FailureKind::Timeout, why))
             }
             Err(failure) => Err(failure),
         }
     }
 
     /// The body may hold keys, so only the status is shown.
-    fn refusal(&self, answer: &Answer) -> Failure {
+    fn refusal(&self, answer: &Answer) -> AttemptError {
         let why = format!(
             "the metadata service at {} gave no keys (HTTP {}); attach an IAM role to the \
              instance, and enable IMDSv2",
             self.origin(),
             answer.status
         );
-        Failure::new(Refusal::read(answer).kind(), why)
+        AttemptError::new(Refusal::read(answer).kind(), why)
     }
 }
 

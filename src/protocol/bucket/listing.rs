@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use percent_encoding::percent_decode_str;
 use roxmltree::Node;
 
-use super::error::Failure;
+use super::error::AttemptError;
 use super::xml;
 
 const OBJECTS_MAX: usize = 10_000_000;
@@ -49,9 +49,9 @@ pub struct Listing {
 
 impl Page {
     /// Each key must start with `prefix`, and loses the first `root_bytes` of it.
-    pub fn parse(body: &[u8], prefix: &str, root_bytes: usize) -> Result<Page, Failure> {
+    pub fn parse(body: &[u8], prefix: &str, root_bytes: usize) -> Result<Page, AttemptError> {
         let Some(document) = xml::parse(body) else {
-            return Err(Failure::transient(explain("is no complete XML")));
+            return Err(AttemptError::transient(explain("is no complete XML")));
         };
         let root = document.root_element();
         let next_token = next_token(root)?;
@@ -59,10 +59,10 @@ impl Page {
         let mut objects = Vec::new();
         for entry in root.children().filter(|child| xml::is_named(*child, "Contents")) {
             let Some(object) = read_entry(entry) else {
-                return Err(Failure::permanent(explain("has an incomplete entry")));
+                return Err(AttemptError::permanent(explain("has an incomplete entry")));
             };
             let Some(key) = decoded(&object.key, is_encoded, prefix) else {
-                return Err(Failure::permanent(explain("has a key outside the prefix")));
+                return Err(AttemptError::permanent(explain("has a key outside the prefix")));
             };
             let is_folder_marker = key.ends_with('/') && object.bytes == 0;
             if !is_folder_marker {
@@ -75,7 +75,7 @@ impl Page {
 
 impl Listing {
     /// Adds a page, and returns the token of the next one.
-    pub fn add(&mut self, page: Page) -> Result<Option<String>, Failure> {
+    pub fn add(&mut self, page: Page) -> Result<Option<String>, AttemptError> {
         let count_before = self.count();
         for object in page.objects {
             self.objects.insert(object.key.clone(), object);
@@ -85,12 +85,12 @@ impl Listing {
         }
         if OBJECTS_MAX < self.count() {
             let why = format!("there are more than {OBJECTS_MAX} objects; use another prefix");
-            return Err(Failure::permanent(why));
+            return Err(AttemptError::permanent(why));
         }
         let Some(token) = page.next_token else { return Ok(None) };
         let is_new = self.tokens.insert(token.clone());
         if !is_new || EMPTY_PAGES_MAX < self.empty_pages {
-            return Err(Failure::permanent(explain("repeats itself and does not end")));
+            return Err(AttemptError::permanent(explain("repeats itself and does not end")));
         }
         Ok(Some(token))
     }
@@ -115,14 +115,16 @@ fn explain(fault: &str) -> String {
     format!("the store's listing {fault}; {REMEDY}")
 }
 
-fn next_token(page: Node<'_, '_>) -> Result<Option<String>, Failure> {
+fn next_token(page: Node<'_, '_>) -> Result<Option<String>, AttemptError> {
     let is_truncated = xml::text(page, "IsTruncated").unwrap_or_default();
     if is_truncated.trim().eq_ignore_ascii_case("false") {
         return Ok(None);
     }
     match xml::text(page, "NextContinuationToken") {
         Some(token) => Ok(Some(token.to_owned())),
-        None => Err(Failure::permanent(explain("has neither an end nor a continuation token"))),
+        None => {
+            Err(AttemptError::permanent(explain("has neither an end nor a continuation token")))
+        }
     }
 }
 

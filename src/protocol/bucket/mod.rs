@@ -55,7 +55,7 @@ use md5::{Digest, Md5};
 use client::Client;
 use configured::Configured;
 use environment::Environment;
-use error::{Cause, Failure};
+use error::{AttemptError, Cause};
 use listing::{Listing, Page};
 use request::Action;
 use transport::Payload;
@@ -266,11 +266,11 @@ impl Bucket {
         location: &Location,
         key: &str,
         action: Action<'_>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, AttemptError> {
         // A URL resolves `.` and `..`, so a request for such a key would reach another object.
         if key.is_empty() || key.split('/').any(|part| matches!(part, "." | "..")) {
             let why = "no URL can name this key; remove it with another tool";
-            return Err(Failure::permanent(why.to_owned()));
+            return Err(AttemptError::permanent(why.to_owned()));
         }
         let full_key = format!("{}{key}", location.root());
         let outcome = self.client.send(&full_key, action, &Ok);
@@ -296,7 +296,7 @@ impl Bucket {
         prefix: &str,
         after: Option<&str>,
         is_enough: &mut dyn FnMut(&mut Listing) -> bool,
-    ) -> Result<Listing, Failure> {
+    ) -> Result<Listing, AttemptError> {
         let root = location.root();
         let prefix = format!("{root}{prefix}");
         let parse =
@@ -313,7 +313,7 @@ impl Bucket {
         }
     }
 
-    fn error(&self, key: &str, failure: &Failure) -> BucketError {
+    fn error(&self, key: &str, failure: &AttemptError) -> BucketError {
         let slash = if key.is_empty() { "" } else { "/" };
         let message = format!("{}{slash}{key}: {}", self.location, failure.why);
         BucketError::new(failure.cause, &message)

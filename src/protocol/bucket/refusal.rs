@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::configured::ENCRYPTION;
 use super::environment::ENCRYPTION_VARIABLE;
-use super::error::{Cause, Failure, FailureKind};
+use super::error::{AttemptError, Cause, FailureKind};
 use super::transport::{Answer, ERROR_BYTES_MAX};
 use super::xml;
 use crate::security::quoted;
@@ -123,7 +123,7 @@ impl Refusal {
     }
 
     /// The failure of the request, with the cause and the remedy.
-    pub fn explain(&self, context: &Context<'_>) -> Failure {
+    pub fn explain(&self, context: &Context<'_>) -> AttemptError {
         let reason = self.reason();
         let cause = match reason {
             Reason::Full => Cause::Full,
@@ -139,7 +139,7 @@ impl Refusal {
             self.detail(context.secrets),
             reason.remedy(context)
         );
-        Failure { kind: self.kind(), cause, why }
+        AttemptError { kind: self.kind(), cause, why }
     }
 
     fn reason(&self) -> Reason {

@@ -7,7 +7,7 @@ use url::Url;
 
 use super::encryption;
 use super::endpoint::Endpoint;
-use super::error::Failure;
+use super::error::AttemptError;
 use super::refusal::Refusal;
 use super::transport::{Answer, Outgoing, Payload, Transport};
 use crate::security::unix_seconds;
@@ -39,7 +39,11 @@ pub struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    pub fn send(&self, transport: &Transport, is_timeout_final: bool) -> Result<Answer, Failure> {
+    pub fn send(
+        &self,
+        transport: &Transport,
+        is_timeout_final: bool,
+    ) -> Result<Answer, AttemptError> {
         // The signature needs both the parameters and the headers sorted by name.
         let mut query = Vec::new();
         let mut headers = Vec::new();
@@ -137,13 +141,13 @@ impl Action<'_> {
     }
 
     /// The body of a successful answer, provided that it is complete.
-    pub fn body(self, mut answer: Answer) -> Result<Vec<u8>, Failure> {
+    pub fn body(self, mut answer: Answer) -> Result<Vec<u8>, AttemptError> {
         let received = answer.body.len();
         let bytes_max = match self {
             Action::Range { bytes, .. } if usize_of(bytes) == received => return Ok(answer.body),
             Action::Range { at: 1.., bytes } if usize_of(bytes) < received => {
                 let why = "the answer ignores the header Range; make the store's proxy pass it on";
-                return Err(Failure::permanent(why.to_owned()));
+                return Err(AttemptError::permanent(why.to_owned()));
             }
             Action::Range { bytes, .. } => usize_of(bytes - 1),
             Action::Get { bytes_max } => usize_of(bytes_max),
@@ -154,7 +158,7 @@ impl Action<'_> {
         } else if !is_complete(&answer) {
             let why = "the object came without its length and may be cut; make the store's proxy \
                        pass on Content-Length";
-            return Err(Failure::transient(why.to_owned()));
+            return Err(AttemptError::transient(why.to_owned()));
         }
         Ok(answer.body)
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::environment::Settings;
-use super::error::{Failure, FailureKind, SettingError};
+use super::error::{AttemptError, FailureKind, SettingError};
 
 /// The pauses between this many attempts add up to about 25 seconds.
 const ATTEMPTS_DEFAULT: u32 = 10;
@@ -40,15 +40,15 @@ impl Retries {
     /// says whether a timeout would be final.
     pub fn run<T>(
         &self,
-        attempt: &mut dyn FnMut(bool) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        attempt: &mut dyn FnMut(bool) -> Result<T, AttemptError>,
+    ) -> Result<T, AttemptError> {
         let mut attempts = 1;
         let mut timeouts = 0;
         let mut corrections = 0;
         loop {
             let is_last = attempts == self.attempts_max.unwrap_or(ATTEMPTS_DEFAULT);
             let outcome = attempt(is_last || timeouts + 1 == TIMEOUTS_MAX);
-            if !matches!(outcome, Err(Failure { kind: FailureKind::Unreachable, .. })) {
+            if !matches!(outcome, Err(AttemptError { kind: FailureKind::Unreachable, .. })) {
                 self.was_reached.store(true, Ordering::Relaxed);
             }
             let mut failure = match outcome {
@@ -63,7 +63,7 @@ impl Retries {
                     continue;
                 }
                 FailureKind::Permanent | FailureKind::Corrected => {
-                    return Err(Failure { kind: FailureKind::Permanent, ..failure });
+                    return Err(AttemptError { kind: FailureKind::Permanent, ..failure });
                 }
                 FailureKind::Transient(asked) => pause = asked.clamp(pause, PAUSE_MAX),
                 FailureKind::Timeout => timeouts += 1,
@@ -73,7 +73,7 @@ impl Retries {
                 if 1 < attempts {
                     failure.why = format!("{} ({attempts} attempts)", failure.why);
                 }
-                return Err(Failure { kind: FailureKind::Permanent, ..failure });
+                return Err(AttemptError { kind: FailureKind::Permanent, ..failure });
             }
             std::thread::sleep(pause);
             attempts += 1;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use rusty_s3::Credentials;
 
-use super::error::Failure;
+use super::error::AttemptError;
 use super::retry::Retries;
 use super::transport::Answer;
 
@@ -31,8 +31,8 @@ impl Session {
         session: Option<Session>,
         now: SystemTime,
         retries: &Retries,
-        issue: &dyn Fn() -> Result<Session, Failure>,
-    ) -> Result<Session, Failure> {
+        issue: &dyn Fn() -> Result<Session, AttemptError>,
+    ) -> Result<Session, AttemptError> {
         match session {
             Some(session) if now < session.renew_at => Ok(session),
             Some(Session { keys, expires_at, .. }) if now < expires_at => {

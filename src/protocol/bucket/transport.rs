@@ -13,7 +13,7 @@ use url::Url;
 
 use super::endpoint::origin;
 use super::environment::Settings;
-use super::error::{Failure, FailureKind, SettingError};
+use super::error::{AttemptError, FailureKind, SettingError};
 use crate::security::http::agent_with;
 use crate::security::tls::TlsSettings;
 use crate::security::unix_seconds;
@@ -163,7 +163,7 @@ impl Transport {
     }
 
     /// Sends a request once, and reads its answer whatever the status is.
-    pub fn exchange(&self, request: &Outgoing<'_>) -> Result<Answer, Failure> {
+    pub fn exchange(&self, request: &Outgoing<'_>) -> Result<Answer, AttemptError> {
         let started = Instant::now();
         let response = match request.body {
             Some(Payload::Bytes(bytes)) => self.send(request, bytes),
@@ -221,22 +221,23 @@ impl Transport {
     }
 
     /// ureq's own messages may quote the URL or the answer, so only the system's are passed on.
-    fn failure(&self, error: &ureq::Error, origin: &str) -> Failure {
+    fn failure(&self, error: &ureq::Error, origin: &str) -> AttemptError {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         let variable = self.variable;
         let remedy = format!("check the store, the network and {variable}");
         let unreachable = |cause: &str| {
             let why = format!("cannot reach {origin}: {cause}; {remedy}");
-            Failure::new(FailureKind::Unreachable, why)
+            AttemptError::new(FailureKind::Unreachable, why)
         };
-        let cut = || Failure::transient(format!("the connection to {origin} was cut; {remedy}"));
+        let cut =
+            || AttemptError::transient(format!("the connection to {origin} was cut; {remedy}"));
         match error {
             ureq::Error::HostNotFound => unreachable("the host is unknown"),
             ureq::Error::ConnectionFailed => unreachable("the connection failed"),
             ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => unreachable("timed out"),
             ureq::Error::Timeout(_) => {
                 let why = format!("the request to {origin} timed out; {remedy}");
-                Failure::new(FailureKind::Timeout, why)
+                AttemptError::new(FailureKind::Timeout, why)
             }
             ureq::Error::Io(error) => {
                 match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -253,14 +254,14 @@ impl Transport {
     }
 }
 
-fn tls_failure(error: &rustls::Error, origin: &str, variable: &str) -> Failure {
+fn tls_failure(error: &rustls::Error, origin: &str, variable: &str) -> AttemptError {
     match error {
         rustls::Error::InvalidCertificate(cause) => {
             let cause = match cause {
                 rustls::CertificateError::Other(other) => other.to_string(),
                 _ => cause.to_string(),
             };
-            Failure::permanent(format!(
+            AttemptError::permanent(format!(
                 "the certificate of {origin} is not trusted ({cause}); set AWS_CA_BUNDLE to the \
                  PEM file of its issuer, and use one of the certificate's names in {variable}"
             ))
@@ -270,7 +271,7 @@ fn tls_failure(error: &rustls::Error, origin: &str, variable: &str) -> Failure {
                 "TLS with {origin} failed ({error}); if the port has no TLS, write http:// in \
                  {variable}"
             );
-            Failure::new(FailureKind::Unreachable, why)
+            AttemptError::new(FailureKind::Unreachable, why)
         }
     }
 }

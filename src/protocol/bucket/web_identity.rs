@@ -9,7 +9,7 @@ use url::Url;
 
 use super::endpoint::{origin, sts_url};
 use super::environment::Settings;
-use super::error::{Failure, SettingError};
+use super::error::{AttemptError, SettingError};
 use super::profile::read_text;
 use super::refusal::Refusal;
 use super::retry::Retries;
@@ -43,14 +43,18 @@ impl WebIdentity {
     }
 
     /// See [`Session::renewed`].
-    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, Failure> {
+    pub fn renewed(
+        &self,
+        session: Option<Session>,
+        now: SystemTime,
+    ) -> Result<Session, AttemptError> {
         Session::renewed(session, now, &self.retries, &|| self.assume_role(now))
     }
 
     /// The file is read each time, because Kubernetes replaces the token before it expires.
-    fn assume_role(&self, now: SystemTime) -> Result<Session, Failure> {
+    fn assume_role(&self, now: SystemTime) -> Result<Session, AttemptError> {
         let token = read_text(&self.token_file).map_err(|why| {
-            Failure::permanent(format!("{why}; check AWS_WEB_IDENTITY_TOKEN_FILE"))
+            AttemptError::permanent(format!("{why}; check AWS_WEB_IDENTITY_TOKEN_FILE"))
         })?;
         let form = form_urlencoded::Serializer::new(String::new())
             .append_pair("Action", "AssumeRoleWithWebIdentity")
@@ -70,7 +74,7 @@ impl WebIdentity {
         read_session(&answer, now).ok_or_else(|| self.refusal(&answer, token.trim()))
     }
 
-    fn refusal(&self, answer: &Answer, token: &str) -> Failure {
+    fn refusal(&self, answer: &Answer, token: &str) -> AttemptError {
         let refusal = Refusal::read(answer);
         let why = format!(
             "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, the \
@@ -79,7 +83,7 @@ impl WebIdentity {
             refusal.detail(&[token]),
             self.token_file.display()
         );
-        Failure::new(refusal.kind(), why)
+        AttemptError::new(refusal.kind(), why)
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::error::ClientError;
-use crate::security::http::{Endpoint, Failure, Post};
+use crate::security::http::{Endpoint, HttpFailure, Post};
 use crate::security::tls::{SettingError, TlsSettings};
 use crate::security::{jwt, quoted, unix_seconds};
 use crate::tasks;
@@ -113,10 +113,11 @@ impl Tokens {
         loop {
             let request = self.request.clone();
             let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
-            let Failure { why, is_transient, body } = match fetched.map_err(|it| it.to_string())? {
-                Ok(text) => return Ok(text),
-                Err(failure) => failure,
-            };
+            let HttpFailure { why, is_transient, body } =
+                match fetched.map_err(|it| it.to_string())? {
+                    Ok(text) => return Ok(text),
+                    Err(failure) => failure,
+                };
             if !is_transient || self.retry_max < started.elapsed() + pause {
                 return Err(why + &self.reasons(&serde_json::from_str(&body).unwrap_or_default()));
             }

@@ -48,7 +48,7 @@ pub struct Post {
 
 /// Why nothing was fetched.
 #[derive(Debug)]
-pub struct Failure {
+pub struct HttpFailure {
     /// The place, and what went wrong.
     pub why: String,
     /// Whether asking again may help.
@@ -81,35 +81,36 @@ impl Endpoint {
     /// What stands there, without a byte order mark.
     ///
     /// # Errors
-    /// [`Failure`].
-    pub fn fetch(&self, post: Option<&Post>) -> Result<String, Failure> {
+    /// [`HttpFailure`].
+    pub fn fetch(&self, post: Option<&Post>) -> Result<String, HttpFailure> {
         match self {
-            Endpoint::File(path) => Ok(text(&read_file(path).map_err(Failure::lasting)?)),
-            Endpoint::Http(uri, tls) => ask(uri.clone(), tls.as_ref(), post)
-                .map_err(|failure| Failure { why: format!("{uri}: {}", failure.why), ..failure }),
+            Endpoint::File(path) => Ok(text(&read_file(path).map_err(HttpFailure::lasting)?)),
+            Endpoint::Http(uri, tls) => ask(uri.clone(), tls.as_ref(), post).map_err(|failure| {
+                HttpFailure { why: format!("{uri}: {}", failure.why), ..failure }
+            }),
         }
     }
 }
 
-impl Failure {
-    fn lasting(why: String) -> Failure {
-        Failure { why, is_transient: false, body: String::new() }
+impl HttpFailure {
+    fn lasting(why: String) -> HttpFailure {
+        HttpFailure { why, is_transient: false, body: String::new() }
     }
 }
 
-impl From<ureq::Error> for Failure {
-    fn from(error: ureq::Error) -> Failure {
-        let transient = |why| Failure { is_transient: true, ..Failure::lasting(why) };
+impl From<ureq::Error> for HttpFailure {
+    fn from(error: ureq::Error) -> HttpFailure {
+        let transient = |why| HttpFailure { is_transient: true, ..HttpFailure::lasting(why) };
         match error {
             ureq::Error::Timeout(_) => transient(format!("no answer within {WAIT_MAX:?}")),
             ureq::Error::BodyExceedsLimit(_) => {
-                Failure::lasting(format!("the answer has more than {ANSWER_BYTES_MAX} bytes"))
+                HttpFailure::lasting(format!("the answer has more than {ANSWER_BYTES_MAX} bytes"))
             }
             ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
-                    Failure::lasting(format!("{}; {TLS_OPTIONS}", explain(&error)))
+                    HttpFailure::lasting(format!("{}; {TLS_OPTIONS}", explain(&error)))
                 }
-                Some(_) => Failure::lasting(explain(&error)),
+                Some(_) => HttpFailure::lasting(explain(&error)),
                 None if error.kind() == io::ErrorKind::UnexpectedEof => {
                     transient("the answer is cut off".to_owned())
                 }
@@ -118,7 +119,7 @@ impl From<ureq::Error> for Failure {
             ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => {
                 transient(error.to_string())
             }
-            other => Failure::lasting(other.to_string()),
+            other => HttpFailure::lasting(other.to_string()),
         }
     }
 }
@@ -127,7 +128,7 @@ fn ask(
     mut uri: Uri,
     tls: Option<&Arc<ClientConfig>>,
     post: Option<&Post>,
-) -> Result<String, Failure> {
+) -> Result<String, HttpFailure> {
     let started = Instant::now();
     let has_certificate = tls.is_some_and(|it| it.client_auth_cert_resolver.has_certs());
     for _ in 0..=REDIRECTS_MAX {
@@ -139,9 +140,9 @@ fn ask(
             return read(answer);
         };
         let has_credentials = has_certificate || post.is_some();
-        uri = redirected(&uri, location, has_credentials).map_err(Failure::lasting)?;
+        uri = redirected(&uri, location, has_credentials).map_err(HttpFailure::lasting)?;
     }
-    Err(Failure::lasting(format!("it redirects more than {REDIRECTS_MAX} times")))
+    Err(HttpFailure::lasting(format!("it redirects more than {REDIRECTS_MAX} times")))
 }
 
 /// An agent over our TLS that leaves redirects and error statuses to its caller. Like Java, it
@@ -170,11 +171,11 @@ fn send(agent: &Agent, uri: &Uri, post: Option<&Post>) -> Result<Response<Body>,
         .send(form.as_str())
 }
 
-fn read(mut answer: Response<Body>) -> Result<String, Failure> {
+fn read(mut answer: Response<Body>) -> Result<String, HttpFailure> {
     let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
     match answer.status().as_u16() {
         200 | 201 => Ok(text(&body?)),
-        status => Err(Failure {
+        status => Err(HttpFailure {
             why: format!("HTTP status {status}"),
             is_transient: matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 506..),
             body: text(&body.unwrap_or_default()),

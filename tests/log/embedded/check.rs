@@ -9,7 +9,7 @@ use super::history::{Promises, State};
 
 /// A log as it was found.
 #[derive(Clone)]
-pub struct Found {
+pub struct RecoveredLog {
     pub log: Log,
     pub state: State,
 }
@@ -21,7 +21,12 @@ pub fn options_of(version: u64, durability: Durability) -> LogOptions {
 }
 
 /// Panics if a promise is broken. Returns `None` if the log is absent, as it may be.
-pub fn log(store: &Store, name: &str, promises: &Promises, tier: Durability) -> Option<Found> {
+pub fn log(
+    store: &Store,
+    name: &str,
+    promises: &Promises,
+    tier: Durability,
+) -> Option<RecoveredLog> {
     let states = &promises.states;
     let log = match store.log(name).wait() {
         Ok(log) => log,
@@ -37,13 +42,13 @@ pub fn log(store: &Store, name: &str, promises: &Promises, tier: Durability) -> 
     let Some(&state) = states.iter().flatten().rfind(fits) else {
         panic!("{log:?} with {options:?} is none of {states:?}");
     };
-    let found = Found { log, state };
+    let found = RecoveredLog { log, state };
     compare(&found, &read_appends(&found), promises);
     Some(found)
 }
 
 /// Reads the whole log, and returns the first offset of each append.
-fn read_appends(Found { log, state }: &Found) -> BTreeMap<AppendId, u64> {
+fn read_appends(RecoveredLog { log, state }: &RecoveredLog) -> BTreeMap<AppendId, u64> {
     let mut offsets = BTreeMap::new();
     let mut sequences = BTreeMap::new();
     let mut due: Option<Key> = None;
@@ -75,7 +80,11 @@ fn read_appends(Found { log, state }: &Found) -> BTreeMap<AppendId, u64> {
     offsets
 }
 
-fn compare(Found { log, state }: &Found, offsets: &BTreeMap<AppendId, u64>, promises: &Promises) {
+fn compare(
+    RecoveredLog { log, state }: &RecoveredLog,
+    offsets: &BTreeMap<AppendId, u64>,
+    promises: &Promises,
+) {
     for (append, offset) in &promises.offsets {
         if append.incarnation == state.incarnation && state.start < offset + append.count() {
             let stored = offsets.get(append);

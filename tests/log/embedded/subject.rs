@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use uringlog::{Error, LogOptions, Pending, Store, StoreOptions};
 
 use super::appends::AppendId;
-use super::check::{self, Found, options_of};
+use super::check::{self, RecoveredLog, options_of};
 use super::child::Task;
 use super::history::{Event, History, NAMES, Promises, State};
 
@@ -15,7 +15,7 @@ pub struct Subject {
     pub store: Store,
     pub history: History,
     task: Task,
-    logs: [Mutex<Option<Found>>; NAMES.len()],
+    logs: [Mutex<Option<RecoveredLog>>; NAMES.len()],
     versions: AtomicU64,
 }
 
@@ -49,7 +49,7 @@ impl Subject {
         }
     }
 
-    pub fn found(&self, log: usize) -> Option<Found> {
+    pub fn found(&self, log: usize) -> Option<RecoveredLog> {
         self.slot(log).clone()
     }
 
@@ -66,7 +66,7 @@ impl Subject {
         self.history.note(log, Event::Asked(Some(state)));
         let options = options_of(state.version, self.task.durability());
         let handle = self.store.open_or_create(NAMES[log], options).wait()?;
-        self.changed(log, Some(Found { log: handle, state }));
+        self.changed(log, Some(RecoveredLog { log: handle, state }));
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl Subject {
         result.map(drop)
     }
 
-    fn changed(&self, log: usize, found: Option<Found>) {
+    fn changed(&self, log: usize, found: Option<RecoveredLog>) {
         self.history.note(log, Event::Changed);
         *self.slot(log) = found;
     }
@@ -122,7 +122,7 @@ impl Subject {
         self.versions.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn slot(&self, log: usize) -> MutexGuard<'_, Option<Found>> {
+    fn slot(&self, log: usize) -> MutexGuard<'_, Option<RecoveredLog>> {
         self.logs[log].lock().expect("a panic ends the process")
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::kraft_snapshot::{Snapshot, SnapshotId};
-use uringlog::replica::observer::{Answer, LogEnd, Piece, Request, Wanted};
+use uringlog::replica::observer::{Answer, FetchTarget, LogEnd, Piece, Request};
 use uringlog::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, TopicName};
 
@@ -189,17 +189,17 @@ impl Leader {
 
     fn serve(&self, request: &Request, batches_max: usize) -> Answer {
         match request.wanted {
-            Wanted::Log { from, .. } => {
+            FetchTarget::Log { from, .. } => {
                 assert!(from.epoch <= request.epoch, "a controller would call that invalid");
                 self.fetch(from, batches_max)
             }
-            Wanted::Snapshot { id, position } if Some(id) == self.snapshot_id() => {
+            FetchTarget::Snapshot { id, position } if Some(id) == self.snapshot_id() => {
                 let bytes = self.snapshot();
                 let rest = &bytes[position.0 as usize..];
                 let part = BytesMut::from(&rest[..rest.len().min(100 * batches_max)]);
                 Answer::Piece(Piece { id, size: bytes.len() as u64, position, bytes: part })
             }
-            Wanted::Snapshot { .. } => Answer::Failed,
+            FetchTarget::Snapshot { .. } => Answer::Failed,
         }
     }
 

@@ -6,7 +6,7 @@ use uringlog::replica::follower::Key;
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
 use super::controller::{BROKERS, CONTROLLER};
-use super::node::Failure;
+use super::node::LogFault;
 use super::world::World;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -37,7 +37,7 @@ pub enum Fault {
     RecreateTopic,
     EvictSessions,
     Throttle,
-    FailReplica(Failure),
+    FailReplica(LogFault),
     Checkpoint,
 }
 
@@ -67,8 +67,8 @@ pub const CLEAN: &[Fault] = &[
     Fault::RecreateTopic,
     Fault::EvictSessions,
     Fault::Throttle,
-    Fault::FailReplica(Failure::NoSpace),
-    Fault::FailReplica(Failure::Damaged),
+    Fault::FailReplica(LogFault::NoSpace),
+    Fault::FailReplica(LogFault::Damaged),
     Fault::Checkpoint,
 ];
 
@@ -233,7 +233,7 @@ fn delete_records(world: &mut World, key: Key) {
     }
 }
 
-fn fail_replica(world: &mut World, key: Key, id: BrokerId, failure: Failure) {
+fn fail_replica(world: &mut World, key: Key, id: BrokerId, failure: LogFault) {
     let may_fail = world.is_up(id) && is_redundant(world, key, id);
     let node = world.nodes.get_mut(&id).filter(|it| may_fail && it.stores.0.contains_key(&key));
     node.into_iter().for_each(|it| it.fail(key, failure, world.now));

@@ -9,7 +9,7 @@ use rustix::process::Pid;
 
 use super::{Confinement, KAFKA_SCRIPT, Process, Server, free_port, script};
 use crate::cell::{Context, EngineName};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 
 const BROKERS: [&str; 3] = ["1", "2", "3"];
 const CONTROLLER: &str = "100";
@@ -42,7 +42,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts it in a folder of the engine's name.
-    pub fn start(context: &Context, engine: EngineName) -> Result<Cluster, Failure> {
+    pub fn start(context: &Context, engine: EngineName) -> Result<Cluster, ExperimentError> {
         let top = context.folder.join(engine.name());
         let port = free_port()?;
         let mut format = kafka("format-controllers")?;
@@ -73,11 +73,11 @@ impl Cluster {
     }
 
     /// It does nothing until [`Cluster::resume`].
-    pub fn pause(&self) -> Result<(), Failure> {
+    pub fn pause(&self) -> Result<(), ExperimentError> {
         self.brokers.iter().chain([&self.controller]).try_for_each(Server::pause)
     }
 
-    pub fn resume(&self) -> Result<(), Failure> {
+    pub fn resume(&self) -> Result<(), ExperimentError> {
         [&self.controller].into_iter().chain(&self.brokers).try_for_each(Server::resume)
     }
 }
@@ -87,7 +87,7 @@ fn up(
     context: &Context,
     nodes: &[(PathBuf, u16)],
     java: &[(&str, &str)],
-) -> Result<Vec<Server>, Failure> {
+) -> Result<Vec<Server>, ExperimentError> {
     let started = finish(kafka("up")?.args(nodes.iter().map(|it| &it.0)).envs(java.to_vec()));
     let adopt = |(folder, port): &(PathBuf, u16)| {
         let pid = Pid::from_raw(fs::read_to_string(folder.join("pid")).ok()?.trim().parse().ok()?)?;
@@ -105,17 +105,17 @@ fn up(
     started.map(|()| servers)
 }
 
-fn kafka(subcommand: &str) -> Result<Command, Failure> {
+fn kafka(subcommand: &str) -> Result<Command, ExperimentError> {
     let mut command = Command::new(script(KAFKA_SCRIPT)?);
     command.arg(subcommand).stdin(Stdio::null()).process_group(0);
     Ok(command)
 }
 
-fn finish(command: &mut Command) -> Result<(), Failure> {
+fn finish(command: &mut Command) -> Result<(), ExperimentError> {
     let output = command.output().doing("start scripts/kafka")?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::Wrong(format!("kafka did not start: {}: {}", output.status, said.trim())))
+    Err(ExperimentError::Wrong(format!("kafka did not start: {}: {}", output.status, said.trim())))
 }

@@ -11,7 +11,7 @@ use crate::engines::reach::{Reach, shown_way};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
 use crate::experiments::appends;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
@@ -28,7 +28,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     by_producers(context, reach, recorder).await?;
     recorder.forget("codec");
     by_the_log(context, reach, recorder).await?;
@@ -70,7 +70,7 @@ async fn by_producers(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let values = values(&context.parameters, context.seed);
     let at = now();
     let plain = packed(&values, Codec::None, at);
@@ -107,16 +107,16 @@ async fn by_producers(
     Ok(())
 }
 
-fn first_stored(sink: &Sink) -> Result<stored::StoredBatch, Failure> {
+fn first_stored(sink: &Sink) -> Result<stored::StoredBatch, ExperimentError> {
     let first = stored::batches(&sink.directory(0))?.into_iter().next();
-    first.ok_or_else(|| Failure::Wrong("the batch is not in the file".to_owned()))
+    first.ok_or_else(|| ExperimentError::Wrong("the batch is not in the file".to_owned()))
 }
 
 /// The median of so many rounds, and what came of the last one.
 fn timed<T>(
     context: &Context,
-    mut work: impl FnMut() -> Result<T, Failure>,
-) -> Result<(T, Duration), Failure> {
+    mut work: impl FnMut() -> Result<T, ExperimentError>,
+) -> Result<(T, Duration), ExperimentError> {
     let mut latency = Latency::new();
     let mut made = work()?;
     for _ in 0..context.parameters.number("codec_rounds") {
@@ -134,7 +134,7 @@ async fn by_the_log(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let Reach::Library(_, engine) = reach else { return Ok(()) };
     let values = values(&context.parameters, context.seed);
     let plain = packed(&values, Codec::None, now());

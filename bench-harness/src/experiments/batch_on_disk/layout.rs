@@ -11,7 +11,7 @@ use crate::cell::Context;
 use crate::engines::reach::Reach;
 use crate::engines::stored::{self, StoredBatch};
 use crate::engines::{batches, files};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{u64_of, usize_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 
@@ -50,7 +50,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let is_known = !context.parameters.is_any_set(OF_THE_LAYOUT);
     let sink = reach.topic("layout", 1, SETTINGS).await?;
     let sent = if is_known { known() } else { as_set(context) };
@@ -108,7 +108,7 @@ fn as_set(context: &Context) -> Vec<RecordBatch> {
 }
 
 /// Counts the bytes of each batch that belong to no key, value or header.
-fn overhead(stored: &[StoredBatch]) -> Result<Vec<u64>, Failure> {
+fn overhead(stored: &[StoredBatch]) -> Result<Vec<u64>, ExperimentError> {
     let length = |bytes: Option<&[u8]>| u64_of(bytes.map_or(0, <[u8]>::len));
     let mut overhead = Vec::new();
     for batch in stored {
@@ -122,7 +122,7 @@ fn overhead(stored: &[StoredBatch]) -> Result<Vec<u64>, Failure> {
     Ok(overhead)
 }
 
-fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), Failure> {
+fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let columns = [
         "baseOffset",
         "lastOffset",

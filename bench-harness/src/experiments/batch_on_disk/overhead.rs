@@ -10,7 +10,7 @@ use crate::cell::Context;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::{batches, stored};
 use crate::experiments::appends;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
@@ -21,7 +21,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let counts = context.parameters.numbers("batch_records");
     let sizes = context.parameters.numbers("record_sizes");
     sizes_on_disk(context, reach, recorder).await?;
@@ -36,7 +36,7 @@ pub async fn run(
     Ok(())
 }
 
-fn batch(context: &Context, count: u64, size: u64) -> Result<RecordBatch, Failure> {
+fn batch(context: &Context, count: u64, size: u64) -> Result<RecordBatch, ExperimentError> {
     let value = batches::bytes(usize_of(size), context.seed);
     let gap = context.parameters.number("record_gap_ms");
     let first = batches::first_time(now(), count, gap, "record_gap_ms")?;
@@ -53,7 +53,7 @@ async fn sizes_on_disk(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let counts = context.parameters.numbers("batch_records");
     let columns = ["value", "records", "bytes of the batch", "overhead per record", "share"];
     let mut table = Table::new("Bytes beside the values", &columns);
@@ -97,7 +97,7 @@ async fn cost(
     reach: &Reach<'_>,
     count: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let size = context.parameters.number("cost_record_size");
     let rounds = context.parameters.number("cost_batches");
     let sink = reach.topic(&format!("cost-{count}"), 1, SETTINGS).await?;

@@ -17,7 +17,7 @@ use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::sink::Sink;
 use crate::experiments::load::Kind;
 use crate::experiments::page_cache::sync_file_system;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::u64_of;
 use crate::record::unit;
 
@@ -49,9 +49,9 @@ pub const BACKUP: Part = Part {
 const TWO_SHARDS: &[(&str, &str)] = &[(SHARDS, "2")];
 const COMPACTION_MAX: Duration = Duration::from_secs(600);
 
-type Case = fn(&Context, &mut Rows<'_>) -> Result<(), Failure>;
+type Case = fn(&Context, &mut Rows<'_>) -> Result<(), ExperimentError>;
 
-fn each(context: &Context, rows: &mut Rows<'_>, cases: &[Case]) -> Result<(), Failure> {
+fn each(context: &Context, rows: &mut Rows<'_>, cases: &[Case]) -> Result<(), ExperimentError> {
     in_turn(context, cases).into_iter().try_for_each(|case| case(context, rows))
 }
 
@@ -62,8 +62,8 @@ fn row(
     case: &str,
     server: &Server,
     kind: Kind,
-    work: impl FnOnce() -> Result<Option<f64>, Failure>,
-) -> Result<(), Failure> {
+    work: impl FnOnce() -> Result<Option<f64>, ExperimentError>,
+) -> Result<(), ExperimentError> {
     let (waits, seconds) = paced_beside(context, server, kind, || {
         let began = Instant::now();
         Ok(work()?.unwrap_or_else(|| began.elapsed().as_secs_f64()))
@@ -72,7 +72,7 @@ fn row(
     Ok(())
 }
 
-fn nothing_to_fetch_beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn nothing_to_fetch_beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     with_server(context, &[], |server| {
         row(context, rows, "nothing", server, Kind::Fetch, || idle(context).map(|_| None))
     })
@@ -82,7 +82,7 @@ fn many_partitions(context: &Context) -> u32 {
     u32::try_from(context.parameters.number("many_partitions")).expect("bounded by the table")
 }
 
-fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let partitions = many_partitions(context);
     with_server(context, &[], |server| {
         let create = || block_on(Sink::wire(server, TOPIC, partitions, &[])).map(|_| None);
@@ -98,7 +98,7 @@ fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     })
 }
 
-fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let metrics = free_address()?;
     let bytes = context.parameters.number("case_mb") * MB;
     let records = bytes / 100;
@@ -146,20 +146,20 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     )
 }
 
-fn no_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn no_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     with_server(context, TWO_SHARDS, |server| {
         settle(context)?;
         row(context, rows, "nothing", server, Kind::Produce, || idle(context).map(|_| None))
     })
 }
 
-fn large_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn large_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let batches = context.parameters.number("backup_mb") * MB / 250_000;
     let load = Load { partitions: &[0, 1, 2, 3], record_bytes: 250_000, in_flight: 16, batches };
     backups(context, rows, load)
 }
 
-fn wide_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn wide_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let count = many_partitions(context);
     let partitions = &Vec::from_iter(0..count.cast_signed());
     backups(
@@ -170,7 +170,7 @@ fn wide_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 }
 
 /// The first backup of what the load has written, and later ones.
-fn backups(context: &Context, rows: &mut Rows<'_>, load: Load<'_>) -> Result<(), Failure> {
+fn backups(context: &Context, rows: &mut Rows<'_>, load: Load<'_>) -> Result<(), ExperimentError> {
     let partitions = u32::try_from(load.partitions.len()).expect("bounded by the table");
     let bytes = load.batches * u64_of(load.record_bytes);
     let what = format!("{} MB in {partitions} partitions", bytes.div_ceil(MB));
@@ -195,12 +195,15 @@ fn backups(context: &Context, rows: &mut Rows<'_>, load: Load<'_>) -> Result<(),
 }
 
 /// Returns the bytes that it had to copy.
-fn back_up(server: &Server) -> Result<u64, Failure> {
+fn back_up(server: &Server) -> Result<u64, ExperimentError> {
     let mut command = Command::new(std::env::current_exe().doing("find this program")?);
     command.args(["backup", "--json"]).arg(&server.data).arg(server.data.with_file_name("backup"));
     let output = command.output().doing("run the backup")?;
     let summary = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default();
     summary["copied_bytes"].as_u64().filter(|_| output.status.success()).ok_or_else(|| {
-        Failure::Wrong(format!("the backup failed: {}", String::from_utf8_lossy(&output.stderr)))
+        ExperimentError::Wrong(format!(
+            "the backup failed: {}",
+            String::from_utf8_lossy(&output.stderr)
+        ))
     })
 }

@@ -20,7 +20,7 @@ use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::load::drive::drive;
 use crate::experiments::load::{Kind, Pace, Plan, Reach, Tally};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::f64_of;
 use crate::parameters::Scale;
 
@@ -59,7 +59,7 @@ impl Load<'_> {
         context: &Context,
         server: &Server,
         connection: &Connection,
-    ) -> Result<Took, Failure> {
+    ) -> Result<Took, ExperimentError> {
         let batch = self.batch();
         let mut waiting = VecDeque::new();
         let mut latencies = Histogram::new(3).expect("3 digits are fine");
@@ -92,12 +92,12 @@ pub fn quantile(latencies: &Histogram<u64>, at: f64) -> f64 {
     f64_of(latencies.value_at_quantile(at))
 }
 
-pub async fn connect(server: &Server) -> Result<Connection, Failure> {
+pub async fn connect(server: &Server) -> Result<Connection, ExperimentError> {
     Ok(Connection::open(&server.address, &ConnectionOptions::default()).await?)
 }
 
 /// Keeps this thread, and what it starts, off the core of the first shard.
-pub fn leave_first_core() -> Result<(), Failure> {
+pub fn leave_first_core() -> Result<(), ExperimentError> {
     let mut cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
     if let [first, _, ..] = allowed_cores()[..] {
         cores.unset(first);
@@ -111,8 +111,8 @@ pub fn paced_beside<T>(
     context: &Context,
     server: &Server,
     kind: Kind,
-    work: impl FnOnce() -> Result<T, Failure>,
-) -> Result<(Histogram<u64>, T), Failure> {
+    work: impl FnOnce() -> Result<T, ExperimentError>,
+) -> Result<(Histogram<u64>, T), ExperimentError> {
     // A fetch from an empty partition would wait.
     let first = batches::uniform(&[&[0; 100]], uringlog::now());
     block_on(async {
@@ -133,7 +133,7 @@ pub fn paced_beside<T>(
                 // The requests that were due during the work are the ones that may wait longest.
                 let is_over = worked.try_recv() == Err(TryRecvError::Disconnected)
                     && *due.get_or_insert(tally.scheduled_count()) <= tally.answers();
-                if is_over { Err(Failure::Interrupted) } else { context.check() }
+                if is_over { Err(ExperimentError::Interrupted) } else { context.check() }
             };
             block_on(drive(plan, &mut watch)).map(|it| it.tally)
         });
@@ -143,7 +143,7 @@ pub fn paced_beside<T>(
         context.check()?;
         let outcome = outcome.expect("a load that has begun is watched")?;
         match tally.first_error() {
-            Some(error) => Err(Failure::Wrong(format!("a request failed: {error}"))),
+            Some(error) => Err(ExperimentError::Wrong(format!("a request failed: {error}"))),
             None => Ok((tally.latencies.total(), outcome)),
         }
     })
@@ -167,8 +167,8 @@ fn paced(context: &Context, server: &Server, kind: Kind) -> Plan {
 /// Repeats a step for `beside_ms`; returns the mean seconds of one.
 pub fn repeat(
     context: &Context,
-    mut step: impl FnMut() -> Result<(), Failure>,
-) -> Result<f64, Failure> {
+    mut step: impl FnMut() -> Result<(), ExperimentError>,
+) -> Result<f64, ExperimentError> {
     let length = Duration::from_millis(context.parameters.number("beside_ms"));
     let began = Instant::now();
     let mut steps = 0;
@@ -181,31 +181,33 @@ pub fn repeat(
 }
 
 /// The work of a case that has none.
-pub fn idle(context: &Context) -> Result<f64, Failure> {
+pub fn idle(context: &Context) -> Result<f64, ExperimentError> {
     repeat(context, || {
         thread::sleep(Duration::from_millis(50));
         Ok(())
     })
 }
 
-pub fn free_address() -> Result<String, Failure> {
+pub fn free_address() -> Result<String, ExperimentError> {
     Ok(format!("127.0.0.1:{}", free_port()?))
 }
 
 /// The sum of the series whose names, after `uringlog_`, begin so.
-pub fn metric(address: &str, name: &str) -> Result<u64, Failure> {
+pub fn metric(address: &str, name: &str) -> Result<u64, ExperimentError> {
     let page = Http::open(address)?.ask("GET /metrics", &[])?;
     let name = format!("uringlog_{name}");
     let series = page.lines().filter(|it| it.starts_with(&name));
     let values = series.filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
-    values.reduce(|sum, it| sum + it).ok_or_else(|| Failure::Wrong(format!("no metric {name}")))
+    values
+        .reduce(|sum, it| sum + it)
+        .ok_or_else(|| ExperimentError::Wrong(format!("no metric {name}")))
 }
 
 /// A connection that is kept between requests.
 pub struct Http(BufReader<TcpStream>);
 
 impl Http {
-    pub fn open(address: &str) -> Result<Http, Failure> {
+    pub fn open(address: &str) -> Result<Http, ExperimentError> {
         let stream = TcpStream::connect(address).doing("connect to the HTTP port")?;
         let limit = Some(Duration::from_secs(60));
         stream.set_nodelay(true).and(stream.set_read_timeout(limit)).doing("set up a socket")?;
@@ -213,10 +215,10 @@ impl Http {
     }
 
     /// Sends NDJSON to `METHOD /PATH`; returns the answer's body if its status is 200.
-    pub fn ask(&mut self, route: &str, body: &[u8]) -> Result<String, Failure> {
+    pub fn ask(&mut self, route: &str, body: &[u8]) -> Result<String, ExperimentError> {
         match self.exchange(route, body).doing("ask over HTTP")? {
             (status, answer) if status.starts_with("HTTP/1.1 200") => Ok(answer),
-            (status, answer) => Err(Failure::Wrong(format!("{route}: {status}: {answer}"))),
+            (status, answer) => Err(ExperimentError::Wrong(format!("{route}: {status}: {answer}"))),
         }
     }
 

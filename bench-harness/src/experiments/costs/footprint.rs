@@ -9,7 +9,7 @@ use crate::cell::{Context, Tier};
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::engines::usage::Usage;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::unit;
 
@@ -30,7 +30,7 @@ pub const PART: Part = Part {
     run,
 };
 
-fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let batches = context.parameters.number("round_trips");
     let load = Load { partitions: &[0], record_bytes: 100, in_flight: 1, batches };
     let asked = SystemTime::now();
@@ -42,7 +42,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             let start = launched.and_then(|it| it.modified()).unwrap_or(asked).elapsed();
             let start = start.unwrap_or_default().as_secs_f64();
             settle(context)?;
-            let ended = || Failure::Wrong("the server has ended".to_owned());
+            let ended = || ExperimentError::Wrong("the server has ended".to_owned());
             let memory = f64_of(Usage::of(server.pid()).ok_or_else(ended)?.memory_bytes);
             let topic = Sink::wire(server, TOPIC, 1, &[]).await?;
             leave_first_core()?;

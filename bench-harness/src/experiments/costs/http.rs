@@ -12,7 +12,7 @@ use crate::engines::librdkafka::Librdkafka;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::experiments::load::Kind;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::record::unit;
 
@@ -42,7 +42,7 @@ pub const BESIDE: Part = Part {
 const CONNECTIONS: u64 = 5;
 const BODY_BYTES: usize = 1_000_000;
 
-fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let librdkafka = Librdkafka::find(context)?;
     let bodies = context.parameters.number("case_mb") / CONNECTIONS;
     for size in [1000, 200] {
@@ -84,7 +84,7 @@ fn post_at_once(
     rest: &str,
     body: &str,
     times: u64,
-) -> Result<Duration, Failure> {
+) -> Result<Duration, ExperimentError> {
     let began = Instant::now();
     let each = || {
         let mut http = Http::open(rest)?;
@@ -97,7 +97,7 @@ fn post_at_once(
     Ok(began.elapsed())
 }
 
-fn beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let body = body(999);
     for (case, is_posting) in in_turn(context, &[("nothing", false), ("10 MB/s over HTTP", true)]) {
         with_rest(context, |server, rest| {
@@ -128,8 +128,8 @@ fn beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 /// A server with the topic, and the address of its REST port.
 fn with_rest(
     context: &Context,
-    work: impl FnOnce(&Server, &str) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl FnOnce(&Server, &str) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let rest = free_address()?;
     with_server(context, &[("uringlog.rest", rest.as_str())], |server| {
         block_on(Sink::wire(server, TOPIC, 1, &[]))?;
@@ -137,11 +137,11 @@ fn with_rest(
     })
 }
 
-fn post(http: &mut Http, body: &str) -> Result<(), Failure> {
+fn post(http: &mut Http, body: &str) -> Result<(), ExperimentError> {
     http.ask(&format!("POST /topics/{TOPIC}"), body.as_bytes()).map(drop)
 }
 
-fn records_of(server: &Server) -> Result<u64, Failure> {
+fn records_of(server: &Server) -> Result<u64, ExperimentError> {
     block_on(async { Sink::attach(server, TOPIC, 1).await?.appended().await })
 }
 

@@ -11,7 +11,7 @@ use super::{CPU_PER_BATCH, MB, Part, Rows, THROUGHPUT, in_turn, warm, with_serve
 use crate::cell::{Context, Tier};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::unit;
 
@@ -41,7 +41,7 @@ const FOLLOWS: &str = "uringlog.connection.follow.enable";
 /// More than the requests after which a connection moves.
 const WARM_UP_BATCHES: u64 = 200;
 
-fn hand_over(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn hand_over(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     // The shard that the connection begins on, and whether it may move to the partition's.
     let cases = [
         ("on the connection's shard", 0, true),
@@ -90,7 +90,7 @@ async fn connect_to_shard(
     server: &Server,
     metrics: &str,
     shard: usize,
-) -> Result<Connection, Failure> {
+) -> Result<Connection, ExperimentError> {
     let opened = || metric(metrics, &format!("connections_opened_total{{shard=\"{shard}\"}}"));
     let before = opened()?;
     let mut missed = Vec::new();
@@ -101,10 +101,13 @@ async fn connect_to_shard(
         }
         missed.push(connection);
     }
-    Err(Failure::Wrong(format!("none of {} connections came to shard {shard}", missed.len())))
+    Err(ExperimentError::Wrong(format!(
+        "none of {} connections came to shard {shard}",
+        missed.len()
+    )))
 }
 
-fn spread(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn spread(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let partitions = Vec::from_iter(0..16);
     let load = large(context, &partitions);
     let bytes = context.parameters.number("case_mb") * MB;

@@ -10,7 +10,7 @@ use super::{MB, Part, Rows, in_turn, warm, with_server};
 use crate::cell::{Context, Tier};
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::record::unit;
 
@@ -27,7 +27,7 @@ pub const PART: Part = Part {
     run,
 };
 
-fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let [key, certificate] = certificate(context)?;
     let bytes = context.parameters.number("case_mb") * MB;
     let batches = bytes / 250_000;
@@ -70,7 +70,11 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 }
 
 /// Returns how many of the load's batches came back.
-async fn fetch_all(context: &Context, client: &Client, load: Load<'_>) -> Result<u64, Failure> {
+async fn fetch_all(
+    context: &Context,
+    client: &Client,
+    load: Load<'_>,
+) -> Result<u64, ExperimentError> {
     let length = load.batch().len();
     let mut batches = 0;
     let bytes_max = i32::try_from(4 * length).expect("a megabyte");
@@ -87,14 +91,18 @@ async fn fetch_all(context: &Context, client: &Client, load: Load<'_>) -> Result
 }
 
 /// The paths of a new key and its self-signed certificate.
-fn certificate(context: &Context) -> Result<[String; 2], Failure> {
+fn certificate(context: &Context) -> Result<[String; 2], ExperimentError> {
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=costs \
                      -days 365 -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out cert.pem";
     let mut command = Command::new("openssl");
     let made = command.args(arguments.split(' ')).current_dir(&context.folder).output();
-    let made = made.map_err(|error| Failure::Skipped(format!("openssl does not run: {error}")))?;
+    let made =
+        made.map_err(|error| ExperimentError::Skipped(format!("openssl does not run: {error}")))?;
     if !made.status.success() {
-        return Err(Failure::Wrong(format!("openssl: {}", String::from_utf8_lossy(&made.stderr))));
+        return Err(ExperimentError::Wrong(format!(
+            "openssl: {}",
+            String::from_utf8_lossy(&made.stderr)
+        )));
     }
     Ok(["key.pem", "cert.pem"].map(|it| context.folder.join(it).display().to_string()))
 }

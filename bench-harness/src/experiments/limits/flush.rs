@@ -10,7 +10,7 @@ use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
 use crate::experiments::appends::timed;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
@@ -27,7 +27,7 @@ fn record(recorder: &mut Recorder, prefix: &str, latency: &Latency, started: Ins
 }
 
 /// One record after the other through the library, each acknowledged before the next.
-pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     each(context, recorder, "flush_messages", |every, recorder| {
         let mut options = library::options(context)?;
         options.directory = context.folder.join(format!("flush-{every}"));
@@ -51,7 +51,7 @@ pub fn through_the_wire(
     context: &Context,
     server: &Server,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let warm_up = context.parameters.number("flush_warm_up");
     block_on(async {
         let setting = [("max.message.bytes", BATCH_BYTES_MAX)];
@@ -78,7 +78,7 @@ pub fn through_the_wire(
 }
 
 /// So many records, one in a batch.
-async fn appends(context: &Context, sink: &Sink, count: u64) -> Result<Latency, Failure> {
+async fn appends(context: &Context, sink: &Sink, count: u64) -> Result<Latency, ExperimentError> {
     let value = batches::bytes(context.parameters.length("flush_record_size"), context.seed);
     timed(context, sink, &batches::uniform(&[&value], now()), count).await
 }

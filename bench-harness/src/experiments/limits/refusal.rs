@@ -4,7 +4,7 @@ use uringlog::client::{Client, ClientError, NewTopic};
 
 use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::record::{Recorder, Table, unit};
 
 /// The limit of Kafka 4.3.
@@ -12,7 +12,11 @@ const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const KAFKA: &str = "Kafka 4.3.1";
 
 /// Asks for the refused value, for the last one that is refused and for the first that is not.
-pub fn run(context: &Context, server: &Server, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    server: &Server,
+    recorder: &mut Recorder,
+) -> Result<(), ExperimentError> {
     let asked = context.parameters.number("refused_segment_bytes");
     let values = [asked, SEGMENT_BYTES_MIN - 1, SEGMENT_BYTES_MIN];
     let answers = block_on(async {
@@ -46,7 +50,7 @@ pub fn run(context: &Context, server: &Server, recorder: &mut Recorder) -> Resul
 }
 
 /// The broker's words when it refuses; `None` when it doesn't.
-async fn answer(client: &Client, value: u64) -> Result<Option<String>, Failure> {
+async fn answer(client: &Client, value: u64) -> Result<Option<String>, ExperimentError> {
     let topic = NewTopic {
         name: format!("segments-of-{value}"),
         partitions: 1,

@@ -15,7 +15,7 @@ use crate::engines::reach::{NO_LIMIT, Reach, Settings};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
 use crate::experiments::appends;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::u64_of;
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
@@ -34,7 +34,7 @@ const RULE: &str = "the rule";
 const HOURS: Unit = Unit { name: "hours", better: Better::None };
 
 /// Every sweep, and the table of what came of it.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut table = Table::new(
         "What each setting does",
         &["setting", "value", "segments", "bytes of closed indexes", "readable from offset"],
@@ -50,21 +50,21 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(table: &mut Table, setting: &str, value: u64, found: &Found) {
+fn row(table: &mut Table, setting: &str, value: u64, found: &LogOnDisk) {
     let cells = [value, u64_of(found.segments.len()), found.closed_index_bytes(), found.log_start];
     let cells = cells.iter().map(u64::to_string);
     table.row([setting.to_owned()].into_iter().chain(cells).collect());
 }
 
 /// What lies on disk, and from where it can be read.
-struct Found {
+struct LogOnDisk {
     segments: Vec<Segment>,
     log_start: u64,
 }
 
-impl Found {
-    async fn of(log: &Sink) -> Result<Found, Failure> {
-        Ok(Found { segments: log.settled_segments(0).await?, log_start: log.start(0).await? })
+impl LogOnDisk {
+    async fn of(log: &Sink) -> Result<LogOnDisk, ExperimentError> {
+        Ok(LogOnDisk { segments: log.settled_segments(0).await?, log_start: log.start(0).await? })
     }
 
     fn closed_index_bytes(&self) -> u64 {
@@ -82,8 +82,8 @@ impl Found {
 fn filled(
     context: &Context,
     settings: Settings<'_>,
-    fill: impl AsyncFnOnce(&Sink) -> Result<(), Failure>,
-) -> Result<Found, Failure> {
+    fill: impl AsyncFnOnce(&Sink) -> Result<(), ExperimentError>,
+) -> Result<LogOnDisk, ExperimentError> {
     let folder = tempfile::tempdir_in(&context.folder).doing("make a folder for a log")?;
     let mut options = library::options(context)?;
     options.directory = folder.path().join("data");
@@ -96,12 +96,12 @@ fn filled(
     library::with_engine(context, options, async |engine| {
         let log = Reach::Library(&unsynced, engine).topic("settings", 1, &settings).await?;
         fill(&log).await?;
-        Found::of(&log).await
+        LogOnDisk::of(&log).await
     })
 }
 
 /// An hour apart, the last one half an hour ago: no age is a whole number of hours.
-async fn hourly(log: &Sink) -> Result<(), Failure> {
+async fn hourly(log: &Sink) -> Result<(), ExperimentError> {
     let last = now().0 - (HOUR_MS / 2).cast_signed();
     for hours in (0..HOURLY).rev() {
         let at = Timestamp(last - (hours * HOUR_MS).cast_signed());
@@ -115,7 +115,7 @@ fn by_rolling(
     context: &Context,
     recorder: &mut Recorder,
     table: &mut Table,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let batch = batches::uniform(&[&batches::bytes(VALUE_BYTES, context.seed)], now());
     let with_batches = |settings: Settings<'_>, count: u64| {
         let fill = async |log: &Sink| appends::timed(context, log, &batch, count).await.map(drop);
@@ -163,7 +163,7 @@ fn by_retention(
     context: &Context,
     recorder: &mut Recorder,
     table: &mut Table,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let asked = context.parameters.numbers("retention_hours");
     let mut points = asked.clone();
     points.sort_unstable_by(|one, other| other.cmp(one));
@@ -197,20 +197,24 @@ fn first_kept(hours: u64) -> u64 {
 
 /// Until retention has moved the log's start as far as it is to and the files have followed, and
 /// one pass more, which must not move it further.
-async fn after_passes(context: &Context, log: &Sink, expected: u64) -> Result<Found, Failure> {
+async fn after_passes(
+    context: &Context,
+    log: &Sink,
+    expected: u64,
+) -> Result<LogOnDisk, ExperimentError> {
     const MOST: Duration = Duration::from_secs(10);
     let pass = Duration::from_millis(2 * RETENTION_MS);
     let until = Instant::now() + MOST;
     while Instant::now() < until {
         context.check()?;
-        let Found { segments, log_start } = Found::of(log).await?;
+        let LogOnDisk { segments, log_start } = LogOnDisk::of(log).await?;
         if expected <= log_start && segments.first().is_some_and(|it| expected <= it.base) {
             break;
         }
         tokio::time::sleep(pass / 4).await;
     }
     tokio::time::sleep(pass).await;
-    Found::of(log).await
+    LogOnDisk::of(log).await
 }
 
 /// What the sweeps look like.

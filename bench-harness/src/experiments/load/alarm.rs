@@ -13,7 +13,7 @@ use rustix::time::{
 };
 use tokio::io::unix::AsyncFd;
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 
 /// One timer; one task waits for it at a time.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Alarm {
         deprecated,
         reason = "its successor is for types that may lend a closed descriptor; OwnedFd never does"
     )]
-    pub fn new() -> Result<Alarm, Failure> {
+    pub fn new() -> Result<Alarm, ExperimentError> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let made = timerfd_create(TimerfdClockId::Monotonic, flags);
         let timer = made.map_err(std::io::Error::from).and_then(AsyncFd::new);

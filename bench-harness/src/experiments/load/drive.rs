@@ -15,7 +15,7 @@ use super::{consume, send};
 use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::block_on;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{self, f64_of, u64_of, usize_of};
 use crate::record::Latency;
 use crate::sys::priority::punctually;
@@ -166,7 +166,7 @@ pub struct Run {
 }
 
 /// Is told how long the load has gone on, and may look at what came of it; an error ends it.
-pub type Watch<'a> = &'a mut dyn FnMut(Duration, &mut Tally) -> Result<(), Failure>;
+pub type Watch<'a> = &'a mut dyn FnMut(Duration, &mut Tally) -> Result<(), ExperimentError>;
 
 /// How often it is.
 const WATCH_EVERY: Duration = Duration::from_millis(50);
@@ -182,7 +182,7 @@ const NEW_TOPIC_MAX: Duration = Duration::from_secs(10);
 /// # Errors
 /// When it can't begin. What ends it early stands in [`Measured::broken_off`], beside what had
 /// been measured by then.
-pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
+pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentError> {
     let client = if plan.is_direct {
         None
     } else {
@@ -233,7 +233,7 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
 ///
 /// # Errors
 /// Any request that failed or was not answered.
-pub fn drive_whole(context: &Context, plan: Plan) -> Result<Measured, Failure> {
+pub fn drive_whole(context: &Context, plan: Plan) -> Result<Measured, ExperimentError> {
     let is_paced = matches!(plan.pace, Pace::Rate(_));
     let work = || block_on(drive(Plan { is_sliced: false, ..plan }, &mut |_, _| context.check()));
     let measured = if is_paced { punctually(work) } else { work() };
@@ -269,7 +269,7 @@ async fn measured(
 }
 
 /// Ends with what the watch says.
-async fn watched(run: &Run, watch: Watch<'_>) -> Failure {
+async fn watched(run: &Run, watch: Watch<'_>) -> ExperimentError {
     loop {
         tokio::time::sleep(WATCH_EVERY).await;
         let seen = watch(run.start.elapsed(), &mut run.tally.borrow_mut());
@@ -382,7 +382,7 @@ fn partitions_of(plan: &Plan, connection: i32) -> Vec<i32> {
     }
 }
 
-async fn create_topic(client: &Client, plan: &Plan) -> Result<(), Failure> {
+async fn create_topic(client: &Client, plan: &Plan) -> Result<(), ExperimentError> {
     let known = client.metadata(Some(&[plan.topic.as_str()])).await?;
     if known.topics.iter().any(|topic| topic.error_code == 0) {
         return Ok(());
@@ -401,7 +401,7 @@ async fn connect(
     client: Option<&Client>,
     plan: &Plan,
     partition: i32,
-) -> Result<Connection, Failure> {
+) -> Result<Connection, ExperimentError> {
     let set = ConnectionOptions {
         client_id: "bench-harness".to_owned(),
         in_flight_max: plan.in_flight,
@@ -423,7 +423,7 @@ async fn connect(
 }
 
 /// Where each partition ends now.
-async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, Failure> {
+async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, ExperimentError> {
     let Some(client) = client.filter(|_| plan.reach != Reach::Keyed) else {
         // Nobody reads them, and asking would add to the server's CPU time.
         return Ok((0..plan.partitions).map(|_| 0).collect());

@@ -8,7 +8,7 @@ use uringlog::wire::versions::api;
 
 use super::drive::Plan;
 use super::send::PRODUCE_TIMEOUT_MS;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 const FLEXIBLE_FROM: i16 = 9;
 const SIZE_BYTES: usize = size_of::<u32>();
@@ -52,12 +52,15 @@ pub fn encode(
 }
 
 /// Fails unless the response acknowledges so many batches.
-pub fn check(body: BytesMut, batches: usize) -> Result<(), Failure> {
-    let codes = error_codes(body).map_err(|it| Failure::Wrong(it.to_string()))?;
+pub fn check(body: BytesMut, batches: usize) -> Result<(), ExperimentError> {
+    let codes = error_codes(body).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
     match codes.iter().find(|it| **it != 0) {
-        Some(code) => Err(Failure::Wrong(format!("a batch was refused with error {code}"))),
+        Some(code) => Err(ExperimentError::Wrong(format!("a batch was refused with error {code}"))),
         None if codes.len() == batches => Ok(()),
-        None => Err(Failure::Wrong(format!("{} of {batches} batches were answered", codes.len()))),
+        None => Err(ExperimentError::Wrong(format!(
+            "{} of {batches} batches were answered",
+            codes.len()
+        ))),
     }
 }
 

@@ -9,14 +9,14 @@ use serde_json::json;
 
 use super::Options;
 use super::tally::{Measured, ms};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::f64_of;
 use crate::record::latency;
 
 const NS_PER_MS: f64 = 1e6;
 
 /// Prints the summary and writes the files that were asked for; fails when requests did.
-pub fn write(measured: &Measured, options: &Options) -> Result<(), Failure> {
+pub fn write(measured: &Measured, options: &Options) -> Result<(), ExperimentError> {
     println!("{}", summary(measured, options));
     if let Some(why) = measured.bottleneck() {
         println!("the harness itself is the bottleneck: {why}");
@@ -32,10 +32,10 @@ pub fn write(measured: &Measured, options: &Options) -> Result<(), Failure> {
     let tally = &measured.tally;
     match (tally.first_error(), tally.open()) {
         (Some(error), _) => {
-            Err(Failure::Wrong(format!("{} failed: {error}", tally.failed_count())))
+            Err(ExperimentError::Wrong(format!("{} failed: {error}", tally.failed_count())))
         }
         (None, 0) => Ok(()),
-        (None, open) => Err(Failure::Wrong(format!("{open} requests were never answered"))),
+        (None, open) => Err(ExperimentError::Wrong(format!("{open} requests were never answered"))),
     }
 }
 

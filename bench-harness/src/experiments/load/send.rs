@@ -13,7 +13,7 @@ use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
 use super::drive::{Kind, Reach, Run};
 use super::multi_batch;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// Run and due time in front of a record's value.
 pub const STAMP_BYTES: usize = 16;
@@ -85,7 +85,7 @@ async fn answer(
     answering: Answering,
     version: i16,
     bytes: usize,
-) -> Result<usize, Failure> {
+) -> Result<usize, ExperimentError> {
     let connection = answering.connection().clone();
     let body = answering.body().await?;
     if run.plan.kind == Kind::Fetch {

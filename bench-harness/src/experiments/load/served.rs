@@ -8,7 +8,7 @@ use super::tally::{Measured, Tally};
 use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Better, Recorder, Unit, unit};
 
@@ -110,7 +110,7 @@ pub fn observe(
     plan: Plan,
     every: Duration,
     each: Each<'_>,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     let pid = server.pid();
     let warm_up = plan.warm_up;
     let watcher = Watcher::start(every, move || Usage::of(pid))?;
@@ -119,10 +119,10 @@ pub fn observe(
     let mut watch = |elapsed: Duration, tally: &mut Tally| {
         context.check()?;
         if let Some(error) = tally.first_error() {
-            return Err(Failure::Wrong(format!("a request failed: {error}")));
+            return Err(ExperimentError::Wrong(format!("a request failed: {error}")));
         }
         let Some(read) = watcher.read() else {
-            return Err(Failure::Wrong("the server has ended".to_owned()));
+            return Err(ExperimentError::Wrong("the server has ended".to_owned()));
         };
         samples.extend(read.iter().map(|usage| (elapsed, *usage)));
         if begin.is_none() && warm_up <= elapsed {
@@ -137,18 +137,20 @@ pub fn observe(
     if measured.broken_off.is_none()
         && let Some(error) = measured.tally.first_error()
     {
-        measured.broken_off = Some(Failure::Wrong(format!("a request failed: {error}")));
+        measured.broken_off = Some(ExperimentError::Wrong(format!("a request failed: {error}")));
     }
     measured.broken_off = measured.broken_off.map(|failure| explained(server, failure));
     Ok(Observed { measured, samples, begin, end })
 }
 
 /// A lost connection says less than that the server has ended.
-pub fn explained(server: &mut Server, failure: Failure) -> Failure {
+pub fn explained(server: &mut Server, failure: ExperimentError) -> ExperimentError {
     match failure {
-        Failure::Interrupted | Failure::Usage(_) | Failure::Skipped(_) => failure,
+        ExperimentError::Interrupted | ExperimentError::Usage(_) | ExperimentError::Skipped(_) => {
+            failure
+        }
         _ => match server.ending(END_AFTER_FAILURE) {
-            Some(how) => Failure::Wrong(how),
+            Some(how) => ExperimentError::Wrong(how),
             None => failure,
         },
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use super::drive::{Pace, Plan};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::Latency;
 
@@ -50,7 +50,7 @@ pub struct Measured {
     pub after: Duration,
     pub tally: Tally,
     /// What ended it early.
-    pub broken_off: Option<Failure>,
+    pub broken_off: Option<ExperimentError>,
 }
 
 impl Tally {
@@ -152,14 +152,14 @@ impl Tally {
 
 impl Measured {
     /// Itself, if it went on to its end and every request was answered without an error.
-    pub fn whole(mut self) -> Result<Measured, Failure> {
+    pub fn whole(mut self) -> Result<Measured, ExperimentError> {
         self.broken_off.take().map_or(Ok(()), Err)?;
         if let Some(error) = self.tally.first_error() {
-            return Err(Failure::Wrong(format!("a request failed: {error}")));
+            return Err(ExperimentError::Wrong(format!("a request failed: {error}")));
         }
         match self.tally.open() {
             0 => Ok(self),
-            open => Err(Failure::Wrong(format!("{open} requests were not answered"))),
+            open => Err(ExperimentError::Wrong(format!("{open} requests were not answered"))),
         }
     }
 

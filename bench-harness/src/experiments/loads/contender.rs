@@ -13,7 +13,7 @@ use crate::engines::cgroup::Cgroup;
 use crate::engines::server::{Confinement, SHARDS, Server};
 use crate::engines::usage::{Watcher, memory_of};
 use crate::experiments::page_cache;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_cpu, process_cpu};
 use crate::parameters::Scale;
 use crate::record::Latency;
@@ -103,7 +103,7 @@ impl<'a> Contender<'a> {
         cgroup: Option<&'a Cgroup>,
         cores: &Cores,
         has_all: bool,
-    ) -> Result<Contender<'a>, Failure> {
+    ) -> Result<Contender<'a>, ExperimentError> {
         let often = (context.parameters.number("turn_ms") / 2).to_string();
         let settings = [
             ("log.initial.task.delay.ms", "0"),
@@ -121,7 +121,7 @@ impl<'a> Contender<'a> {
         cores: &Cores,
         has_all: bool,
         settings: &[(&str, &str)],
-    ) -> Result<Contender<'a>, Failure> {
+    ) -> Result<Contender<'a>, ExperimentError> {
         let mut settings = settings.to_vec();
         let is_kafka = engine == EngineName::Kafka;
         if is_kafka {
@@ -151,14 +151,17 @@ impl<'a> Contender<'a> {
     }
 
     /// Ends the server, and deletes its records.
-    pub fn remove(self) -> Result<(), Failure> {
+    pub fn remove(self) -> Result<(), ExperimentError> {
         let data = self.server.data.clone();
         self.server.kill()?;
         fs::remove_dir_all(&data).doing_to("remove", &data)
     }
 
     /// Lets the server run for as long as the work takes.
-    pub fn awake<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    pub fn awake<T>(
+        &self,
+        work: impl FnOnce() -> Result<T, ExperimentError>,
+    ) -> Result<T, ExperimentError> {
         self.server.resume()?;
         let done = work()?;
         self.server.pause()?;
@@ -170,8 +173,8 @@ impl<'a> Contender<'a> {
         &self,
         context: &Context,
         spent: &mut Spent,
-        work: impl FnOnce(&mut Moved) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        work: impl FnOnce(&mut Moved) -> Result<(), ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         let mut memory_with_cache = None;
         spent.count(context, slice::from_ref(&self.server), |moved| {
             work(moved).inspect(|()| memory_with_cache = self.cgroup.map(Cgroup::used_bytes))
@@ -180,7 +183,7 @@ impl<'a> Contender<'a> {
         Ok(())
     }
 
-    pub fn settle(&self, context: &Context) -> Result<(), Failure> {
+    pub fn settle(&self, context: &Context) -> Result<(), ExperimentError> {
         settle(context, slice::from_ref(&self.server))
     }
 }
@@ -191,8 +194,8 @@ impl Spent {
         &mut self,
         context: &Context,
         servers: &[Server],
-        work: impl FnOnce(&mut Moved) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        work: impl FnOnce(&mut Moved) -> Result<(), ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         let pids = Vec::from_iter(servers.iter().map(Server::pid));
         let resident = move || pids.iter().copied().map(memory_of).sum::<Option<u64>>();
         let read = || servers.iter().map(|it| page_cache::device_bytes_of(it.pid())).sum::<u64>();
@@ -217,7 +220,7 @@ impl Spent {
 }
 
 /// Waits until the servers are idle and the page cache is clean.
-pub fn settle(context: &Context, servers: &[Server]) -> Result<(), Failure> {
+pub fn settle(context: &Context, servers: &[Server]) -> Result<(), ExperimentError> {
     settle_within(context, servers, QUIET_AFTER_MAX)
 }
 
@@ -226,7 +229,7 @@ pub fn settle_within(
     context: &Context,
     servers: &[Server],
     patience: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let until = Instant::now() + patience;
     loop {
         context.check()?;
@@ -260,7 +263,7 @@ pub fn compiler_cpu(server: &Server) -> Duration {
 }
 
 /// Confines the calling thread, and so whatever it starts, to these cores.
-pub fn run_on(cores: &[usize]) -> Result<(), Failure> {
+pub fn run_on(cores: &[usize]) -> Result<(), ExperimentError> {
     let mut set = CpuSet::new();
     cores.iter().for_each(|it| set.set(*it));
     sched_setaffinity(None, &set).doing("choose the cores of a thread")

@@ -28,7 +28,7 @@ use crate::engines::server::{SHARDS, Server};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Measured, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, pin, usize_of};
 use crate::parameters::{Parameter, Scale, Scaled, number, numbers, scaled, sweep};
 use crate::record::{Picture, Recorder, Table, picture, unit};
@@ -77,7 +77,7 @@ const LOADS: [(&str, Reach, usize, usize); 3] = [
     ("batches of 250 KB", Reach::OnePartition, 250, 1000),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = allowed_cores();
     let half = cores.len() / 2;
@@ -139,7 +139,7 @@ fn measure(
     shards: u64,
     generators: &[usize],
     plan: &Plan,
-) -> Result<[f64; 4], Failure> {
+) -> Result<[f64; 4], ExperimentError> {
     let count = shards.to_string();
     // A start writes its journals in full, which would be most of a quick run.
     let journal = (context.scale == Scale::Quick).then_some(("journal.bytes", "4194304"));

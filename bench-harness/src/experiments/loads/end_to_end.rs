@@ -29,7 +29,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{Server, block_on};
 use crate::experiments::load::served::{Observed, explained};
 use crate::experiments::load::{self, Kind, Pace, Plan};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::parameters::{
     Parameter, Parameters, Scale, Scaled, choice, decimal, number, numbers, same, scaled,
@@ -161,7 +161,7 @@ struct Sweep<'a> {
     acks: &'a str,
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     pictures::declare(context, recorder);
     notes(recorder);
@@ -278,7 +278,7 @@ impl Sweep<'_> {
         points: &mut Points<'_>,
         server: &mut Server,
         plan: &Plan,
-    ) -> Result<Option<f64>, Failure> {
+    ) -> Result<Option<f64>, ExperimentError> {
         let parameters = &points.context.parameters;
         if self.kind == Kind::Fetch {
             let batches = (parameters.number("fetch_data_mib") * MIB).div_ceil(plan.batch_bytes());
@@ -294,7 +294,7 @@ impl Sweep<'_> {
             maximum = Some(found.bytes_rate().round());
         }
         if rate <= 0.0 {
-            return Err(Failure::Wrong(format!(
+            return Err(ExperimentError::Wrong(format!(
                 "no request that counts was answered while the maximum of {} was looked for; \
                  raise --set maximum_seconds",
                 name(self.kind)
@@ -329,7 +329,7 @@ fn offer(
     server: &mut Server,
     mut plan: Plan,
     label: &str,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     if plan.kind == Kind::Fetch {
         return points.measure(server, plan, label);
     }
@@ -358,7 +358,7 @@ fn limit(plan: &mut Plan, bytes_max: u64) -> bool {
     share < 1.0
 }
 
-fn delete(server: &mut Server, topic: &str) -> Result<(), Failure> {
+fn delete(server: &mut Server, topic: &str) -> Result<(), ExperimentError> {
     let deleted = block_on(async { Ok(server.client().await?.delete_topic(topic).await?) });
     deleted.map_err(|failure| explained(server, failure))
 }

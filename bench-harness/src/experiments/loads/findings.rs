@@ -9,7 +9,7 @@ use super::work::{IN_FLIGHT, KEYED_RECORDS, LARGE_FOLDER, Load, at_rate, keyed_b
 use crate::cell::{Context, EngineName};
 use crate::engines::files;
 use crate::experiments::page_cache;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, file_system, usize_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 
@@ -25,7 +25,10 @@ pub struct Findings<'a> {
 }
 
 impl<'a> Findings<'a> {
-    pub fn new(context: &Context, recorder: &'a mut Recorder) -> Result<Findings<'a>, Failure> {
+    pub fn new(
+        context: &Context,
+        recorder: &'a mut Recorder,
+    ) -> Result<Findings<'a>, ExperimentError> {
         let is_checked = ["ext4", "xfs"].contains(&file_system(&context.folder)?.as_str());
         if !is_checked {
             recorder.note(
@@ -44,7 +47,7 @@ impl<'a> Findings<'a> {
         load: Load,
         contender: &Contender<'_>,
         spent: &Spent,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let engine = contender.engine;
         let moved = &spent.moved;
         self.recorder.vary("load", name);
@@ -95,7 +98,12 @@ impl<'a> Findings<'a> {
     }
 
     /// Whether the load was what its name says.
-    fn check(&mut self, load: Load, of: &Contender<'_>, spent: &Spent) -> Result<(), Failure> {
+    fn check(
+        &mut self,
+        load: Load,
+        of: &Contender<'_>,
+        spent: &Spent,
+    ) -> Result<(), ExperimentError> {
         let bytes = unit::BYTES.told();
         self.recorder.figure("read_bytes", spent.read_bytes, bytes);
         match load {
@@ -145,12 +153,13 @@ impl<'a> Findings<'a> {
 }
 
 /// Reads the end of the log, and sees how much of it the device has to give.
-fn uncached_share(contender: &Contender<'_>) -> Result<f64, Failure> {
+fn uncached_share(contender: &Contender<'_>) -> Result<f64, ExperimentError> {
     let folder = contender.server.data.join(LARGE_FOLDER);
     let segments = files::segments(&folder)?;
     let sizes = segments.iter().filter_map(|it| Some((it.base, it.log?.bytes)));
     let newest = sizes.rev().find(|it| NEWEST_BYTES <= it.1);
-    let (base, length) = newest.ok_or_else(|| Failure::Wrong("the log is empty".to_owned()))?;
+    let (base, length) =
+        newest.ok_or_else(|| ExperimentError::Wrong("the log is empty".to_owned()))?;
     let path = folder.join(format!("{base:020}.log"));
     let mut buffer = vec![0; usize_of(NEWEST_BYTES)];
     let before = page_cache::device_bytes();

@@ -26,7 +26,7 @@ use crate::engines::server::{FLOOR, Server};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
 use crate::record::{Recorder, Table, unit};
@@ -73,7 +73,7 @@ struct Entrant {
     warm_up_bytes: u64,
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     let chosen = context.parameters.choice("shape");
@@ -145,7 +145,7 @@ fn full_speed(plan: &Plan) -> Pace {
 }
 
 /// Returns the floor first, and then the engines.
-fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>, Failure> {
+fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>, ExperimentError> {
     let mut entrants = Vec::new();
     // The server that starts first gets the first blocks of the device for its journal.
     for at in rounds::order(context.engines.len() + 1, context.round) {
@@ -176,7 +176,7 @@ impl Entrant {
         engine: Option<EngineName>,
         cores: &Cores,
         plan: &Plan,
-    ) -> Result<Entrant, Failure> {
+    ) -> Result<Entrant, ExperimentError> {
         let server = if let Some(engine) = engine {
             let server = Contender::start_with(context, engine, None, cores, false, &[])?.server;
             server.resume()?;
@@ -243,7 +243,7 @@ fn stored_bytes(
     floor: &Server,
     plan: &Plan,
     expected: u64,
-) -> Result<u64, Failure> {
+) -> Result<u64, ExperimentError> {
     floor.resume()?;
     let until = Instant::now() + WRITE_OUT_PATIENCE;
     loop {

@@ -15,7 +15,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::batches;
 use crate::experiments::load::{Kind, Plan};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{u64_of, usize_of};
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled, sweep};
 use crate::record::{Picture, Recorder, picture};
@@ -48,7 +48,7 @@ const CONNECTIONS: i32 = 4;
 const IN_FLIGHT_BYTES: u64 = 2 << 20;
 const IN_FLIGHT_MAX: u64 = 64;
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     declare_pictures(context, recorder);
     let parameters = &context.parameters;

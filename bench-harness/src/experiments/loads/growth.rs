@@ -16,7 +16,7 @@ use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::topic;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled, sweep};
 use crate::record::Recorder;
@@ -44,7 +44,7 @@ const PARAMETERS: &[Parameter] = &[
     warm::REST,
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     let parameters = &context.parameters;
@@ -74,7 +74,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     servers.into_iter().try_for_each(Server::discard)
 }
 
-fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), Failure> {
+fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), ExperimentError> {
     entrant.server.resume()?;
     block_on(async {
         let client = entrant.server.client().await?;

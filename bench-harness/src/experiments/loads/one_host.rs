@@ -14,7 +14,7 @@ use crate::engines::cgroup::Parent;
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server};
 use crate::experiments::load::{Kind, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, same, scaled};
 use crate::record::Recorder;
@@ -55,7 +55,7 @@ const PARAMETERS: &[Parameter] = &[
 const RETENTION: [(&str, &str); 2] =
     [("log.initial.task.delay.ms", "0"), ("log.retention.check.interval.ms", "10000")];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);

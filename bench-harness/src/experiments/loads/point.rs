@@ -33,7 +33,7 @@ use crate::experiments::load::drive::scheduled;
 use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Tally};
 use crate::experiments::warm::Warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -59,8 +59,8 @@ impl<'a> Points<'a> {
         context: &'a Context,
         recorder: &'a mut Recorder,
         title: &str,
-        work: impl FnOnce(&mut Points<'a>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        work: impl FnOnce(&mut Points<'a>) -> Result<T, ExperimentError>,
+    ) -> Result<T, ExperimentError> {
         let columns = [
             "point",
             "requests/s",
@@ -89,7 +89,7 @@ impl<'a> Points<'a> {
         server: &mut Server,
         plan: Plan,
         label: &str,
-    ) -> Result<Observed, Failure> {
+    ) -> Result<Observed, ExperimentError> {
         let load = name(plan.kind);
         let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
         self.table.row(row(label, &observed));
@@ -131,7 +131,7 @@ impl<'a> Points<'a> {
         server: &mut Server,
         plan: Plan,
         event: &str,
-    ) -> Result<Observed, Failure> {
+    ) -> Result<Observed, ExperimentError> {
         let every =
             (plan.length() / SAMPLES).clamp(Duration::from_millis(20), Duration::from_secs(1));
         let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(bytes_expected(&plan)));
@@ -157,7 +157,7 @@ impl<'a> Points<'a> {
 }
 
 /// Runs a load that is not recorded: a warm-up, or the data for fetches.
-pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), Failure> {
+pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), ExperimentError> {
     let observed = observe(context, server, plan, Duration::from_secs(1), &mut |_, _, _| ())?;
     observed.measured.broken_off.map_or(Ok(()), Err)
 }

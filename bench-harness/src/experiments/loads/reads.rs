@@ -36,7 +36,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{KAFKA_NO_SYNC, Server};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
 use crate::record::Recorder;
@@ -101,7 +101,7 @@ enum Reading {
     AtTail,
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);
@@ -129,7 +129,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 /// Creates the load's topic, and stores the records that it reads.
-fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), Failure> {
+fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), ExperimentError> {
     let plan = &load.producers;
     entrant.create_topic(plan)?;
     if load.reading == Reading::AtTail {
@@ -143,7 +143,7 @@ fn compare(
     recorder: &mut Recorder,
     entrants: &[Entrant<'_>],
     load: &Load,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let count = context.parameters.length("turns");
     let progress = context.progress(u64_of(count), "turns");
     for number in (0..).take(count) {

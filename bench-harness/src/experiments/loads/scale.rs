@@ -16,7 +16,7 @@ use crate::experiments::load::drive::drive;
 use crate::experiments::load::served::Observed;
 use crate::experiments::load::{Kind as Load, Pace, Plan};
 use crate::experiments::{page_cache, warm};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled, sweep};
 use crate::record::{Kind, Picture, Recorder, unit};
@@ -59,7 +59,7 @@ struct Point {
 
 const BASE: Point = Point { shards: 1, partitions: 16, connections: 16, has_cold_readers: false };
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     declare_pictures(recorder);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     recorder.note(&format!(
@@ -69,7 +69,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     Points::in_table(context, recorder, "the same load at every point", measure)
 }
 
-fn measure(points: &mut Points<'_>) -> Result<(), Failure> {
+fn measure(points: &mut Points<'_>) -> Result<(), ExperimentError> {
     let context = points.context;
     let mut base = None;
     for (case, point) in cases(context) {
@@ -83,7 +83,9 @@ fn measure(points: &mut Points<'_>) -> Result<(), Failure> {
         };
         server.discard()?;
         let Some(cpu) = observed.cost().map(|it| it.per_gigabyte()) else {
-            return Err(Failure::Wrong("nothing was counted; raise --set point_ms".to_owned()));
+            return Err(ExperimentError::Wrong(
+                "nothing was counted; raise --set point_ms".to_owned(),
+            ));
         };
         let tally = &observed.measured.tally;
         let recorder = &mut *points.recorder;
@@ -116,7 +118,7 @@ fn beside_cold_readers(
     server: &mut Server,
     plan: Plan,
     case: &str,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     let context = points.context;
     let cold = Plan { topic: COLD_TOPIC.to_owned(), ..plan.clone() };
     point::prepare(context, server, cold.fill(context.parameters.number("cold_batches")))?;

@@ -30,7 +30,7 @@ use crate::engines::server::{KAFKA_NO_SYNC, Server};
 use crate::engines::usage::memory_of;
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Measured, Pace, Plan};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
@@ -66,7 +66,7 @@ pub fn start(
     cgroup: Option<&Cgroup>,
     cores: &Cores,
     settings: &[(&str, &str)],
-) -> Result<Server, Failure> {
+) -> Result<Server, ExperimentError> {
     let own: &[_] = if engine == EngineName::Kafka { &KAFKA_DEFAULTS } else { &[] };
     let settings = [own, settings].concat();
     Ok(Contender::start_with(context, engine, cgroup, cores, false, &settings)?.server)
@@ -79,7 +79,7 @@ pub fn compare(
     entrants: &[Entrant<'_>],
     plan: &Plan,
     count: usize,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let progress = context.progress(u64_of(count), "turns");
     for number in (0..).take(count) {
         recorder.vary("turn", number);
@@ -98,7 +98,7 @@ impl Entrant<'_> {
         format!("{}-{}", plan.topic, self.name)
     }
 
-    pub fn create_topic(&self, plan: &Plan) -> Result<(), Failure> {
+    pub fn create_topic(&self, plan: &Plan) -> Result<(), ExperimentError> {
         let mut configs = plan.topic_settings.clone();
         if self.name == EngineName::Kafka.name() {
             configs.push(("flush.messages".to_owned(), "1".to_owned()));
@@ -111,12 +111,22 @@ impl Entrant<'_> {
     }
 
     /// Sends so many requests at full speed, however long that takes.
-    pub fn fill(&self, context: &Context, plan: &Plan, requests: u64) -> Result<(), Failure> {
+    pub fn fill(
+        &self,
+        context: &Context,
+        plan: &Plan,
+        requests: u64,
+    ) -> Result<(), ExperimentError> {
         self.turn(context, &plan.fill(requests)).map(drop)
     }
 
     /// Runs one turn that does not count. Kafka gets more, on all cores, while Java compiles.
-    pub fn warm_up(&self, context: &Context, cores: &Cores, plan: &Plan) -> Result<(), Failure> {
+    pub fn warm_up(
+        &self,
+        context: &Context,
+        cores: &Cores,
+        plan: &Plan,
+    ) -> Result<(), ExperimentError> {
         self.warm_up_with(context, cores, || Ok(self.turn(context, plan)?.compiler_share()))
     }
 
@@ -125,8 +135,8 @@ impl Entrant<'_> {
         &self,
         context: &Context,
         cores: &Cores,
-        turn: impl Fn() -> Result<f64, Failure>,
-    ) -> Result<(), Failure> {
+        turn: impl Fn() -> Result<f64, ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         if !self.is_kafka() {
             return turn().map(drop);
         }
@@ -149,7 +159,7 @@ impl Entrant<'_> {
     }
 
     /// The clocks run while the server does, so work that it put off in its last turn counts here.
-    fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, Failure> {
+    fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
         let server = self.server;
         let settle = || settle_within(context, slice::from_ref(server), QUIET_AFTER_MAX);
         let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];

@@ -28,7 +28,7 @@ use crate::engines::server::{Server, block_on};
 use crate::experiments::load::drive::drive;
 use crate::experiments::load::{Kind, Measured, Plan};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, pin, u64_of};
 use crate::record::{Recorder, Table, unit};
 
@@ -59,7 +59,7 @@ pub fn compare(
     setups: &[Setup],
     plan: &Plan,
     count: usize,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let cores = allowed_cores();
     // Who starts first gets the first blocks of the device for its journal.
     let setups =
@@ -103,7 +103,7 @@ fn measure(
     contenders: &[Contender<'_>],
     plan: &Plan,
     count: usize,
-) -> Result<Vec<Turns>, Failure> {
+) -> Result<Vec<Turns>, ExperimentError> {
     let mut turn_bytes = 0;
     for contender in contenders {
         if plan.kind == Kind::Fetch {
@@ -134,7 +134,11 @@ fn measure(
     Ok(all)
 }
 
-fn turn(context: &Context, contender: &Contender<'_>, plan: &Plan) -> Result<Measured, Failure> {
+fn turn(
+    context: &Context,
+    contender: &Contender<'_>,
+    plan: &Plan,
+) -> Result<Measured, ExperimentError> {
     context.check()?;
     let plan = Plan { bootstrap: contender.server.address.clone(), ..plan.clone() };
     contender.awake(|| block_on(drive(plan, &mut |_, _| context.check())))?.whole()

@@ -13,7 +13,7 @@ use crate::engines::{files, topic};
 use crate::experiments::load::drive::{Watch, drive};
 use crate::experiments::load::{Kind, Measured, Pace, Plan, Reach, Tally, keyed_batch};
 use crate::experiments::{page_cache, warm};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
 
 pub const KEYED_RECORDS: usize = 16;
@@ -66,7 +66,7 @@ impl Load {
 
 impl Work<'_> {
     /// Creates the load's topics, and the backlog.
-    pub fn prepare(&self, contender: &Contender<'_>, load: Load) -> Result<(), Failure> {
+    pub fn prepare(&self, contender: &Contender<'_>, load: Load) -> Result<(), ExperimentError> {
         let server = &contender.server;
         let bytes = self.number("turn_bytes");
         let segment = (bytes / 16).clamp(SEGMENT_BYTES_MIN, 1 << 30);
@@ -97,7 +97,7 @@ impl Work<'_> {
     }
 
     /// Deletes them on a server that stays, and waits until their files are gone.
-    pub fn clear(&self, contender: &Contender<'_>, load: Load) -> Result<(), Failure> {
+    pub fn clear(&self, contender: &Contender<'_>, load: Load) -> Result<(), ExperimentError> {
         let server = &contender.server;
         let is_left = |name: &str| load.topics().iter().any(|it| name.starts_with(it));
         let until = Instant::now() + PATIENCE;
@@ -109,7 +109,10 @@ impl Work<'_> {
             while list()?.flatten().any(|it| is_left(&it.file_name().to_string_lossy())) {
                 self.context.check()?;
                 if until < Instant::now() {
-                    return Err(Failure::Wrong(format!("{} keeps a topic", contender.engine)));
+                    return Err(ExperimentError::Wrong(format!(
+                        "{} keeps a topic",
+                        contender.engine
+                    )));
                 }
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -123,7 +126,7 @@ impl Work<'_> {
         contender: &Contender<'_>,
         load: Load,
         spent: &mut Spent,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let server = &contender.server;
         let bytes = self.number("turn_bytes");
         let time = Duration::from_millis(self.number("turn_ms"));
@@ -165,7 +168,7 @@ impl Work<'_> {
         time: Duration,
         turn_bytes: u64,
         moved: &mut Moved,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         // A fast disk is not to be filled.
         let pace = Pace::Closed { requests_max: turn_bytes / 2 / keyed_batch_bytes() };
         let measured = self.keyed(server, pace, time, &mut |_, _| self.context.check())?;
@@ -180,7 +183,7 @@ impl Work<'_> {
         time: Duration,
         rate: u64,
         moved: &mut Moved,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let measured = self.keyed(server, paced(rate), time, &mut |_, _| self.context.check())?;
         moved.bytes += measured.tally.bytes();
         moved.time += measured.after.saturating_sub(measured.plan.warm_up).max(time);
@@ -195,7 +198,7 @@ impl Work<'_> {
         bytes: u64,
         consumers: usize,
         moved: &mut Moved,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let records = bytes / LARGE_RECORD_BYTES;
         let first = end_offset(server)?;
         let client = self.client();
@@ -217,7 +220,9 @@ impl Work<'_> {
         moved.time += time;
         match end_offset(server)? - first {
             stored if stored == records => Ok(()),
-            stored => Err(Failure::Wrong(format!("{records} records became {stored} in the log"))),
+            stored => {
+                Err(ExperimentError::Wrong(format!("{records} records became {stored} in the log")))
+            }
         }
     }
 
@@ -227,8 +232,8 @@ impl Work<'_> {
         server: &Server,
         bytes: u64,
         moved: &mut Moved,
-    ) -> Result<(), Failure> {
-        let oldest = || -> Result<u64, Failure> {
+    ) -> Result<(), ExperimentError> {
+        let oldest = || -> Result<u64, ExperimentError> {
             let names = files::listing(&server.data.join(LARGE_FOLDER))?;
             let bases = names.iter().filter_map(|it| it.0.split_once(".log")?.0.parse().ok());
             Ok(bases.min().unwrap_or_default())
@@ -242,11 +247,11 @@ impl Work<'_> {
                 return Ok(());
             }
         }
-        Err(Failure::Wrong("retention deleted nothing while it was measured".to_owned()))
+        Err(ExperimentError::Wrong("retention deleted nothing while it was measured".to_owned()))
     }
 
     /// The producers begin before the consumer, and end with it.
-    fn drain(&self, server: &Server, bytes: u64, moved: &mut Moved) -> Result<(), Failure> {
+    fn drain(&self, server: &Server, bytes: u64, moved: &mut Moved) -> Result<(), ExperimentError> {
         let records = bytes / LARGE_RECORD_BYTES;
         let mut consumer: Option<Running> = None;
         let mut watch = |elapsed: Duration, tally: &mut Tally| {
@@ -282,7 +287,7 @@ impl Work<'_> {
         pace: Pace,
         counted: Duration,
         watch: Watch<'_>,
-    ) -> Result<Measured, Failure> {
+    ) -> Result<Measured, ExperimentError> {
         let plan = Plan {
             partitions: self.context.parameters.small("keyed_partitions"),
             pace,
@@ -313,7 +318,7 @@ impl Work<'_> {
 }
 
 /// Creates a topic, and waits until all its partitions are there.
-pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), Failure> {
+pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), ExperimentError> {
     let name = new.name.clone();
     let partitions = new.partitions;
     block_on(async {
@@ -341,7 +346,7 @@ fn add_latencies(moved: &mut Moved, tally: &Tally) {
     moved.late_p99 = moved.late_p99.max(tally.late_p99());
 }
 
-fn end_offset(server: &Server) -> Result<u64, Failure> {
+fn end_offset(server: &Server) -> Result<u64, ExperimentError> {
     block_on(async {
         let found = server.client().await?.list_offsets(LARGE, 0, timestamp::LATEST).await?;
         Ok(found.offset.unsigned_abs())

@@ -3,7 +3,7 @@
 use uringlog::format::batch::BatchHeader;
 use uringlog::{ByteCount, Offset, Partition, ReadError};
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 
 /// What one look at the log takes at most.
@@ -27,7 +27,7 @@ impl Consumer {
 
     /// Fetches once and takes at most so many records; gives how many it got. Behind the log start
     /// it goes on from there.
-    pub async fn take(&mut self, most: u64) -> Result<u64, Failure> {
+    pub async fn take(&mut self, most: u64) -> Result<u64, ExperimentError> {
         let read = self.partition.read(Offset(self.position), FETCH_BYTES).await;
         let records = match read {
             Ok(records) => records,
@@ -49,11 +49,12 @@ impl Consumer {
 
 /// The offset behind the last whole batch; `None` when there is none. Nothing is compacted, so that
 /// every offset between two is that of a record.
-pub fn end_of(mut records: &[u8]) -> Result<Option<u64>, Failure> {
+pub fn end_of(mut records: &[u8]) -> Result<Option<u64>, ExperimentError> {
     let mut end = None;
     while !records.is_empty() {
-        let header = BatchHeader::decode(records)
-            .map_err(|error| Failure::Wrong(format!("what was read is no batch: {error}")))?;
+        let header = BatchHeader::decode(records).map_err(|error| {
+            ExperimentError::Wrong(format!("what was read is no batch: {error}"))
+        })?;
         let Some((_, rest)) = records.split_at_checked(usize_of(header.size.0)) else { break };
         records = rest;
         end = header.last_offset().map(|it| it.0 + 1).or(end);

@@ -13,7 +13,7 @@ use uringlog::{
 use super::consumer::Consumer;
 use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
 
@@ -115,7 +115,7 @@ impl Seen {
 }
 
 /// Figures, series, latencies.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
     options.directory = context.folder.join("flow");
     options.retention_check_ms = CHECK_MS;
@@ -136,7 +136,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 impl Flow {
-    async fn open(context: &Context, engine: &Engine) -> Result<Rc<Flow>, Failure> {
+    async fn open(context: &Context, engine: &Engine) -> Result<Rc<Flow>, ExperimentError> {
         let parameters = &context.parameters;
         let spec = library::spec(context, TOPIC, 0, |config| {
             config.segment_bytes = ByteCount(parameters.number("segment_bytes"));
@@ -168,7 +168,7 @@ impl Flow {
     }
 
     /// At the rate asked for, without waiting for acknowledgements, unless too many are open.
-    async fn produce(self: &Rc<Self>, context: &Context) -> Result<(), Failure> {
+    async fn produce(self: &Rc<Self>, context: &Context) -> Result<(), ExperimentError> {
         let parameters = &context.parameters;
         let value = batches::bytes(parameters.length("record_size"), context.seed);
         let values = vec![value.as_slice(); usize_of(self.batch_records)];
@@ -213,7 +213,7 @@ impl Flow {
     }
 
     /// Gets each record as soon as it can be read.
-    async fn consume(&self, context: &Context) -> Result<(), Failure> {
+    async fn consume(&self, context: &Context) -> Result<(), ExperimentError> {
         let mut consumer = Consumer::new(&self.partition);
         loop {
             context.check()?;
@@ -244,7 +244,7 @@ impl Flow {
     }
 
     /// Gets all there are, and then does something else for a while.
-    async fn consume_slowly(&self, context: &Context) -> Result<(), Failure> {
+    async fn consume_slowly(&self, context: &Context) -> Result<(), ExperimentError> {
         let mut consumer = Consumer::new(&self.partition);
         while !self.is_over.get() {
             context.check()?;
@@ -264,7 +264,7 @@ impl Flow {
         Ok(())
     }
 
-    async fn watch(&self, context: &Context) -> Result<(), Failure> {
+    async fn watch(&self, context: &Context) -> Result<(), ExperimentError> {
         let every = Duration::from_secs_f64(context.parameters.decimal("seconds")) / SAMPLES;
         while !self.is_over.get() {
             context.check()?;

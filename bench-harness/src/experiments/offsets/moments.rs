@@ -10,7 +10,7 @@ use super::Workload;
 use super::consumer::Consumer;
 use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
@@ -29,7 +29,11 @@ struct Moment {
 }
 
 /// Appends, stops, looks; three times.
-pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    workload: &Workload,
+    recorder: &mut Recorder,
+) -> Result<(), ExperimentError> {
     let hook = FaultHook::new();
     let mut options = library::options(context)?;
     options.directory = context.folder.join("moments");
@@ -63,7 +67,7 @@ async fn moments(
     engine: &Engine,
     workload: &Workload,
     hook: &FaultHook,
-) -> Result<[Moment; 3], Failure> {
+) -> Result<[Moment; 3], ExperimentError> {
     let spec = library::spec(context, TOPIC, 0, |config| config.retention_ms = None);
     let partition = engine.open_or_create(spec).await?;
     let mut consumer = Consumer::new(&partition);
@@ -77,11 +81,11 @@ async fn moments(
     while consumer.position < workload.consumed {
         let left = workload.consumed - consumer.position;
         if consumer.take(left).await? == 0 {
-            return Err(Failure::Wrong("an acknowledged record can't be read".to_owned()));
+            return Err(ExperimentError::Wrong("an acknowledged record can't be read".to_owned()));
         }
     }
     let moved = partition.advance_log_start(Offset(workload.deleted));
-    moved.map_err(|error| Failure::Wrong(error.to_string()))?;
+    moved.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
     let first = Moment::of("acknowledged", &partition, &consumer).await?;
     hook.hold_syncs();
     let mut due = partition.cursors().next;
@@ -96,7 +100,7 @@ async fn moments(
     Ok([first, second, third])
 }
 
-fn append(partition: &Partition, value: &[u8], count: u64) -> Result<Offset, Failure> {
+fn append(partition: &Partition, value: &[u8], count: u64) -> Result<Offset, ExperimentError> {
     let values = vec![value; usize_of(count)];
     Ok(partition.append(batches::uniform(&values, now()))?.due)
 }
@@ -107,12 +111,12 @@ async fn stopped(
     partition: &Partition,
     hook: &FaultHook,
     due: Offset,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let until = Instant::now() + HELD_MAX;
     while partition.cursors().high_watermark < due && hook.syncs_waiting() == 0 {
         context.check()?;
         if until < Instant::now() {
-            return Err(Failure::Wrong("no sync begins".to_owned()));
+            return Err(ExperimentError::Wrong("no sync begins".to_owned()));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -124,7 +128,7 @@ impl Moment {
         name: &'static str,
         partition: &Partition,
         consumer: &Consumer,
-    ) -> Result<Moment, Failure> {
+    ) -> Result<Moment, ExperimentError> {
         let mut other = Consumer::new(partition);
         let mut readable = 0;
         while let taken @ 1.. = other.take(u64::MAX).await? {

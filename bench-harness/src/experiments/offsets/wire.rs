@@ -13,7 +13,7 @@ use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::usize_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -36,7 +36,11 @@ struct Answers {
 }
 
 /// Produces all records, consumes some of them, stops the server.
-pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    workload: &Workload,
+    recorder: &mut Recorder,
+) -> Result<(), ExperimentError> {
     let server = Server::start(context, "server", &[])?;
     let answers = server::block_on(answers(context, &server, workload))?;
     let checkpoint = server.data.join(CHECKPOINT);
@@ -70,7 +74,7 @@ async fn answers(
     context: &Context,
     server: &Server,
     workload: &Workload,
-) -> Result<Answers, Failure> {
+) -> Result<Answers, ExperimentError> {
     let sink = Sink::wire(server, TOPIC, 1, &[]).await?;
     let value = batches::bytes(usize_of(workload.record_size), context.seed);
     for count in workload.batches(workload.records) {
@@ -89,7 +93,7 @@ async fn answers(
         // All of a batch comes; only so many of its records are taken.
         let end = end_of(&fetched.records)?.unwrap_or(position);
         if end <= position && position < workload.consumed {
-            return Err(Failure::Wrong("an acknowledged record can't be read".to_owned()));
+            return Err(ExperimentError::Wrong("an acknowledged record can't be read".to_owned()));
         }
         position = position.max(end.min(workload.consumed));
         if position == workload.consumed {
@@ -108,21 +112,21 @@ async fn answers(
 
 /// Commits an offset for a group, and asks what it has committed: a group without members, as the
 /// consumer was given its partition.
-async fn committed(client: &Client, offset: u64) -> Result<i64, Failure> {
+async fn committed(client: &Client, offset: u64) -> Result<i64, ExperimentError> {
     let at = TopicPartition::new(TOPIC, 0);
     let offset = i64::try_from(offset).expect("records are few");
     let place = [at.clone()];
     let commit = Committed { at, offset, leader_epoch: -1, metadata: String::new() };
     client.commit_offsets(GROUP, &[commit]).await?;
     let found = client.committed_offsets_of(GROUP, &place).await?;
-    let nothing = || Failure::Wrong("what was committed is not there".to_owned());
+    let nothing = || ExperimentError::Wrong("what was committed is not there".to_owned());
     found.first().map(|it| it.offset).ok_or_else(nothing)
 }
 
 /// Reads the recovery point of the topic's only partition.
-fn recovery_point(path: &Path) -> Result<u64, Failure> {
+fn recovery_point(path: &Path) -> Result<u64, ExperimentError> {
     let bytes = std::fs::read(path).doing_to("read", path)?;
-    let wrong = |what: String| Failure::Wrong(format!("{}: {what}", path.display()));
+    let wrong = |what: String| ExperimentError::Wrong(format!("{}: {what}", path.display()));
     let offsets = checkpoint::parse_offsets(&bytes).map_err(|error| wrong(error.to_string()))?;
     let of_topic = offsets.iter().find(|it| it.topic.as_str() == TOPIC);
     let found = of_topic.ok_or_else(|| wrong(format!("it has no entry for {TOPIC}")))?;

@@ -14,7 +14,7 @@ use uringlog::{LeaderEpoch, NewRecord, Offset, Partition, RecordsIter, Timestamp
 
 use crate::cell::Context;
 use crate::engines::library;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
 use crate::record::picture::names;
@@ -37,7 +37,7 @@ struct Made {
 }
 
 /// Makes the file, and has the engine consume it.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
     options.directory = context.folder.join(TOPIC);
     let folder = options.directory.join(format!("{TOPIC}-0"));
@@ -62,7 +62,7 @@ struct Seen {
     control: u64,
 }
 
-async fn consume(context: &Context, partition: &Partition) -> Result<Seen, Failure> {
+async fn consume(context: &Context, partition: &Partition) -> Result<Seen, ExperimentError> {
     let cursors = partition.cursors();
     let start = cursors.log_start.0;
     let end = cursors.log_end.0;

@@ -11,7 +11,7 @@ use crate::cell::Context;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::sink::Sink;
 use crate::engines::stored;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
@@ -25,12 +25,12 @@ const BATCH_BYTES: usize = 100_000;
 ///
 /// # Errors
 /// Fewer partitions afterwards.
-pub fn check(context: &Context) -> Result<(), Failure> {
+pub fn check(context: &Context) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let before = parameters.number("partitions");
     match parameters.numbers("grown_partitions").into_iter().find(|it| *it < before) {
         None => Ok(()),
-        Some(after) => Err(Failure::Usage(format!(
+        Some(after) => Err(ExperimentError::Usage(format!(
             "grown_partitions={after} is below partitions={before}: a topic can only get more"
         ))),
     }
@@ -42,7 +42,7 @@ fn key(number: u64) -> Vec<u8> {
 
 /// Where a key's records were found.
 #[derive(Clone, Copy, Default)]
-struct Found {
+struct KeyPartitions {
     before: Option<u32>,
     after: Option<u32>,
 }
@@ -55,7 +55,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let before = parameters.number("partitions");
     let keys = parameters.number("keys");
@@ -98,7 +98,7 @@ async fn send(
     sink: &Sink,
     partitions: u64,
     value: &[u8],
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let at = now();
     let empty = || BatchBuilder::new(Codec::None);
     let mut open: Vec<BatchBuilder> = (0..partitions).map(|_| empty()).collect();
@@ -120,9 +120,9 @@ async fn send(
     Ok(())
 }
 
-fn read_back(sink: &Sink, keys: u64) -> Result<Vec<Found>, Failure> {
+fn read_back(sink: &Sink, keys: u64) -> Result<Vec<KeyPartitions>, ExperimentError> {
     let numbers: BTreeMap<Vec<u8>, usize> = (0..keys).map(|it| (key(it), usize_of(it))).collect();
-    let mut found = vec![Found::default(); usize_of(keys)];
+    let mut found = vec![KeyPartitions::default(); usize_of(keys)];
     for partition in 0..sink.partitions() {
         for batch in stored::batches(&sink.directory(partition))? {
             batch.each_record(|record| {
@@ -142,7 +142,7 @@ fn figures(
     context: &Context,
     before: u64,
     after: u64,
-    found: &[Found],
+    found: &[KeyPartitions],
     recorder: &mut Recorder,
 ) -> u64 {
     let both = found.iter().filter(|it| it.before.is_some() && it.after.is_some()).count();
@@ -164,7 +164,11 @@ fn figures(
 }
 
 /// Keys in each partition.
-fn spread(found: &[Found], partitions: u32, of: impl Fn(&Found) -> Option<u32>) -> Vec<u64> {
+fn spread(
+    found: &[KeyPartitions],
+    partitions: u32,
+    of: impl Fn(&KeyPartitions) -> Option<u32>,
+) -> Vec<u64> {
     let mut counts: BTreeMap<u32, u64> = (0..partitions).map(|it| (it, 0)).collect();
     for partition in found.iter().filter_map(of) {
         *counts.entry(partition).or_default() += 1;
@@ -184,7 +188,7 @@ fn even_share(before: u64, after: u64) -> f64 {
     1.0 - f64_of(before.min(after)) / f64_of(period)
 }
 
-fn first_keys(context: &Context, after: u64, found: &[Found], recorder: &mut Recorder) {
+fn first_keys(context: &Context, after: u64, found: &[KeyPartitions], recorder: &mut Recorder) {
     let example = context.parameters.number("example_key");
     let before = context.parameters.number("partitions");
     let title = format!("Keys and their partitions, {before} and then {after}");
@@ -193,7 +197,7 @@ fn first_keys(context: &Context, after: u64, found: &[Found], recorder: &mut Rec
     let first = (0..SHOWN.min(u64_of(found.len())))
         .chain((SHOWN <= example && example < u64_of(found.len())).then_some(example));
     for number in first {
-        let Found { before, after } = found[usize_of(number)];
+        let KeyPartitions { before, after } = found[usize_of(number)];
         let key = key(number);
         let hash = key_hash(&key).cast_signed().to_string();
         let name = String::from_utf8_lossy(&key).into_owned();
@@ -234,7 +238,8 @@ mod tests {
 
     #[test]
     fn keys_are_counted_by_partition() {
-        let found = [Some(1), Some(3), Some(1), None].map(|it| Found { before: it, after: None });
+        let found =
+            [Some(1), Some(3), Some(1), None].map(|it| KeyPartitions { before: it, after: None });
         assert_eq!(spread(&found, 4, |it| it.before), [0, 2, 0, 1]);
     }
 }

@@ -10,7 +10,7 @@ use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 
@@ -104,7 +104,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let sweep = context.parameters.numbers("sticky_partitions");
     let columns = ["partitions", "filled", "batches", "records a batch", "bytes", "most, least"];
     let mut table = Table::new("Records without keys", &columns);
@@ -136,7 +136,7 @@ async fn produce(
     context: &Context,
     sink: &Sink,
     partitioner: Partitioner,
-) -> Result<(Latency, f64), Failure> {
+) -> Result<(Latency, f64), ExperimentError> {
     let [records, linger, batch_bytes] =
         ["sticky_records", "linger_records", "batch_bytes"].map(|it| context.parameters.number(it));
     let value = batches::bytes(context.parameters.length("record_size"), context.seed);
@@ -167,7 +167,7 @@ fn read_back(
     partitioner: Partitioner,
     sent: u64,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let mut spread = Vec::new();
     let mut batches = 0;
     let mut bytes = 0;

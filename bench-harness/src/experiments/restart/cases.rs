@@ -17,7 +17,7 @@ use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::experiments::roll_by_size::workload::Workload;
 use crate::experiments::sparse_index::index;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
@@ -35,7 +35,7 @@ struct Before {
 }
 
 impl Before {
-    fn read(data: &Path, records: u64) -> Result<Before, Failure> {
+    fn read(data: &Path, records: u64) -> Result<Before, ExperimentError> {
         let directory = Scene::directory(data, 0);
         let mut segments = Vec::new();
         for segment in files::segments(&directory)? {
@@ -48,7 +48,7 @@ impl Before {
 }
 
 /// Used bytes of each `.index` of partition 0, by base offset.
-fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, Failure> {
+fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, ExperimentError> {
     let directory = Scene::directory(data, 0);
     let mut indexes = BTreeMap::new();
     for segment in files::segments(&directory)? {
@@ -62,7 +62,11 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, Failure> {
 }
 
 /// The cases on the workload's log.
-pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    workload: &Workload,
+    recorder: &mut Recorder,
+) -> Result<(), ExperimentError> {
     let partitions = workload.partition_count();
     let scene = Scene::make(context, partitions, &workload.settings(), async |sink| {
         workload.play(context, sink).await
@@ -115,7 +119,7 @@ fn opened(
     workload: &Workload,
     before: &Before,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let partitions = workload.partition_count();
     let points = scene::recovery_points(&scene.prepare(case)?, partitions);
     let known: Vec<u64> = points.iter().flatten().copied().collect();
@@ -209,7 +213,7 @@ fn started(
     partitions: u32,
     before: &Before,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let mut latency = Latency::new();
     let mut records = 0;
     let repeats = context.parameters.number("repeats");
@@ -244,7 +248,7 @@ fn started(
 }
 
 /// The indexes of partition 0 against those before the kill.
-fn rebuilt(data: &Path, before: &Before, recorder: &mut Recorder) -> Result<(), Failure> {
+fn rebuilt(data: &Path, before: &Before, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let after = indexes(data)?;
     let lengths = |of: &BTreeMap<u64, Vec<u8>>| -> Vec<u64> {
         of.values().map(|it| u64_of(it.len())).collect()

@@ -10,7 +10,7 @@ use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
 use crate::experiments::limits::each;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::parameters::Scale;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
@@ -21,7 +21,7 @@ const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed
 const FEW_CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint];
 
 /// Both sweeps.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let bytes = context.parameters.number("cost_partition_bytes");
     recorder.vary("sweep", "partitions");
     each(context, recorder, "cost_partitions", |count, to| measure(context, count, bytes, to))?;
@@ -38,7 +38,7 @@ fn measure(
     partitions: u64,
     bytes: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let segment_bytes = context.parameters.number("cost_segment_bytes");
     let settings = [("segment.bytes", segment_bytes)];
     let partitions = u32::try_from(partitions).expect("at most 10,000");
@@ -80,7 +80,7 @@ fn measure(
 }
 
 /// Batches of a length to all partitions by turns.
-async fn fill(context: &Context, sink: &Sink, bytes: u64) -> Result<(), Failure> {
+async fn fill(context: &Context, sink: &Sink, bytes: u64) -> Result<(), ExperimentError> {
     let length = context.parameters.number("cost_batch_bytes");
     let around = batches::length(1, 0) + 8;
     let value = batches::bytes(usize_of(length.saturating_sub(around)), context.seed);

@@ -13,7 +13,7 @@ use uringlog::{LogConfig, Offset};
 use super::scene::{Scene, TOPIC, recovery_points};
 use crate::cell::Context;
 use crate::engines::library;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
 
 /// What opening found and did.
@@ -43,7 +43,7 @@ pub fn open(
     data: &Path,
     partitions: u32,
     configure: impl Fn(&mut LogConfig),
-) -> Result<Opened, Failure> {
+) -> Result<Opened, ExperimentError> {
     // One shard, as the server has it.
     const SHARDS: u32 = 1;
     let path = data.join(properties::FILE_NAME);
@@ -82,6 +82,6 @@ pub fn open(
     Ok(Opened { journals, reports, took: replay + took })
 }
 
-fn wrong(path: &Path, what: &str) -> Failure {
-    Failure::Wrong(format!("{}: {what}", path.display()))
+fn wrong(path: &Path, what: &str) -> ExperimentError {
+    ExperimentError::Wrong(format!("{}: {what}", path.display()))
 }

@@ -9,7 +9,7 @@ use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Kind, Picture, Recorder, unit};
 
@@ -23,7 +23,7 @@ const SAMPLES: u64 = 200;
 ///
 /// # Errors
 /// Those of the server; an acknowledged record that is gone.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let count = context.parameters.number("outage_appends");
     let server = start(context, SERVER, &[])?;
     block_on(async {
@@ -58,7 +58,7 @@ async fn appends(
     sink: &Sink,
     count: u64,
     recorder: &mut Recorder,
-) -> Result<Instant, Failure> {
+) -> Result<Instant, ExperimentError> {
     let batch = batches::uniform(&[&batches::bytes(VALUE_BYTES, context.seed)], now());
     let start = sink.end(0).await?;
     let every = (count / SAMPLES).max(1);

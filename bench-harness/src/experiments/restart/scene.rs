@@ -14,7 +14,7 @@ use crate::cell::Context;
 use crate::engines::files;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 
 /// The topic that all partitions belong to.
@@ -90,8 +90,8 @@ impl<'a> Scene<'a> {
         context: &'a Context,
         partitions: u32,
         settings: &[(&str, u64)],
-        fill: impl AsyncFnOnce(&Sink) -> Result<(), Failure>,
-    ) -> Result<Scene<'a>, Failure> {
+        fill: impl AsyncFnOnce(&Sink) -> Result<(), ExperimentError>,
+    ) -> Result<Scene<'a>, ExperimentError> {
         let scene = Scene {
             context,
             partitions,
@@ -127,7 +127,7 @@ impl<'a> Scene<'a> {
 
     /// Until the checkpoint has every partition's full segments: these were synced when they were
     /// left.
-    async fn await_checkpoint(&self, sink: &Sink) -> Result<(), Failure> {
+    async fn await_checkpoint(&self, sink: &Sink) -> Result<(), ExperimentError> {
         let until = Instant::now() + CHECKPOINT_MAX;
         while Instant::now() < until {
             self.context.check()?;
@@ -150,7 +150,7 @@ impl<'a> Scene<'a> {
     ///
     /// # Errors
     /// Files that can't be copied, and more torn bytes than there are.
-    pub fn prepare(&self, case: Case) -> Result<PathBuf, Failure> {
+    pub fn prepare(&self, case: Case) -> Result<PathBuf, ExperimentError> {
         let data = self.data();
         remove(&data)?;
         let source = if case == Case::Clean { &self.clean } else { &self.killed };
@@ -174,7 +174,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Starts the server on what was prepared.
-    pub fn start(&self) -> Result<Server, Failure> {
+    pub fn start(&self) -> Result<Server, ExperimentError> {
         // A background sync would make what a start scans depend on when the kill comes.
         let is_ours = self.context.engine().is_some_and(|it| it.of_library().is_some());
         let own = is_ours.then_some(("uringlog.sync.interval.ms", "0"));
@@ -194,8 +194,8 @@ impl<'a> Scene<'a> {
     fn each_file(
         &self,
         data: &Path,
-        what: impl Fn(&Path, FileKind) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        what: impl Fn(&Path, FileKind) -> Result<(), ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         for partition in 0..self.partitions {
             let directory = Scene::directory(data, partition);
             for (name, _) in files::listing(&directory)? {
@@ -209,13 +209,14 @@ impl<'a> Scene<'a> {
     }
 
     /// Cuts the newest bytes of partition 0 off.
-    fn tear(&self, data: &Path) -> Result<(), Failure> {
+    fn tear(&self, data: &Path) -> Result<(), ExperimentError> {
         let directory = Scene::directory(data, 0);
         let segments = files::segments(&directory)?;
-        let last = segments.last().ok_or_else(|| Failure::Wrong("no segment".to_owned()))?;
+        let last =
+            segments.last().ok_or_else(|| ExperimentError::Wrong("no segment".to_owned()))?;
         let bytes = last.log.map_or(0, |it| it.bytes);
         let Some(left) = bytes.checked_sub(self.torn_bytes).filter(|it| 0 < *it) else {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "torn_bytes={}: the last segment has {bytes} bytes only; lower it",
                 self.torn_bytes
             )));
@@ -231,7 +232,7 @@ pub fn start(
     context: &Context,
     folder: &str,
     settings: &[(&str, &str)],
-) -> Result<Server, Failure> {
+) -> Result<Server, ExperimentError> {
     let journal = match context.parameters.choice("journal") {
         "always" => "true",
         "never" => "false",
@@ -259,7 +260,7 @@ pub fn recovery_points(data: &Path, partitions: u32) -> Vec<Option<u64>> {
 }
 
 /// A file or a folder, if it is there.
-fn remove(path: &Path) -> Result<(), Failure> {
+fn remove(path: &Path) -> Result<(), ExperimentError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -267,19 +268,19 @@ fn remove(path: &Path) -> Result<(), Failure> {
     }
 }
 
-fn set_modified(path: &Path, at: SystemTime) -> Result<(), Failure> {
+fn set_modified(path: &Path, at: SystemTime) -> Result<(), ExperimentError> {
     let file = File::options().append(true).open(path).doing_to("open", path)?;
     file.set_modified(at).doing_to("date back", path)
 }
 
 /// Copies a folder with its times; holes stay holes, which `fs::copy` does not promise.
-fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
+fn copy(from: &Path, to: &Path) -> Result<(), ExperimentError> {
     let copied = Command::new("cp").arg("-aT").args([from, to]).output().doing("run cp")?;
     if copied.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&copied.stderr);
-    Err(Failure::Wrong(format!("{} is not copied: {}", from.display(), said.trim())))
+    Err(ExperimentError::Wrong(format!("{} is not copied: {}", from.display(), said.trim())))
 }
 
 /// How many bytes two files differ in, the tail that only one has included.
@@ -289,7 +290,7 @@ pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
 }
 
 /// Records that are readable from the beginning to the end of a partition.
-pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, Failure> {
+pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, ExperimentError> {
     use uringlog::format::batch::BatchHeader;
     const ANSWER_BYTES: u32 = 1 << 20;
     let mut offset = 0;
@@ -307,7 +308,7 @@ pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, Failure> {
             rest = behind;
         }
         if offset == before {
-            return Err(Failure::Wrong(format!("offset {offset} of {end} can't be read")));
+            return Err(ExperimentError::Wrong(format!("offset {offset} of {end} can't be read")));
         }
     }
     Ok(records)

@@ -15,7 +15,7 @@ use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
 use crate::experiments::page_cache::sync_file_system;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -26,7 +26,7 @@ const STARTS: [(&str, bool, bool); 3] =
 const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segment", "descriptors"];
 
 /// Each start, `startup_repeats` times.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sealed = context.parameters.number("startup_segments");
     let server = fresh(context, 1, &[])?;
     let address = server.address.clone();
@@ -72,12 +72,12 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     start()?.0.discard()
 }
 
-fn usage(server: &Server) -> Result<Usage, Failure> {
-    Usage::of(server.pid()).ok_or_else(|| Failure::Wrong("the server has ended".to_owned()))
+fn usage(server: &Server) -> Result<Usage, ExperimentError> {
+    Usage::of(server.pid()).ok_or_else(|| ExperimentError::Wrong("the server has ended".to_owned()))
 }
 
 /// Copies a segment of one record to each further offset. No checksum covers a batch's offset.
-fn multiply(folder: &Path, copies: u64) -> Result<(), Failure> {
+fn multiply(folder: &Path, copies: u64) -> Result<(), ExperimentError> {
     let path = |base, kind| folder.join(SegmentFile::new(Offset(base), kind).to_string());
     let mut files = Vec::new();
     for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot] {
@@ -94,7 +94,7 @@ fn multiply(folder: &Path, copies: u64) -> Result<(), Failure> {
     sync_file_system(folder)
 }
 
-fn remove_snapshots(folder: &Path) -> Result<(), Failure> {
+fn remove_snapshots(folder: &Path) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(folder).doing_to("list", folder)? {
         let path = entry.doing_to("list", folder)?.path();
         if path.extension().is_some_and(|it| it == "snapshot") {

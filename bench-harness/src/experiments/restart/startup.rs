@@ -21,7 +21,7 @@ use crate::engines::batches;
 use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::page_cache;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
 
@@ -46,7 +46,7 @@ const STARTS: [(&str, bool, bool); 4] = [
 const TIMES: [&str; 4] = ["first_ack", "all_ready", "longest_connect", "longest_answer"];
 
 /// Every pair of partitions and bytes.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let all =
         ["startup_partitions", "startup_bytes"].map(|it| (it, context.parameters.numbers(it)));
     for partitions in &all[0].1 {
@@ -70,7 +70,7 @@ fn starts(
     partitions: u32,
     bytes: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let mut server = fresh(context, partitions, &[])?;
     let mut acknowledged = 0;
     let mut more = bytes;
@@ -117,7 +117,7 @@ pub(super) fn fresh(
     context: &Context,
     partitions: u32,
     settings: &[(&str, &str)],
-) -> Result<Server, Failure> {
+) -> Result<Server, ExperimentError> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let server = Server::start_on(context, SERVER, &address, settings)?;
     block_on(Sink::wire(&server, TOPIC, partitions, &[]))?;
@@ -137,7 +137,7 @@ pub(super) fn load(
     bytes: u64,
     rate: u64,
     sent: &dyn Fn(u64),
-) -> Result<Latency, Failure> {
+) -> Result<Latency, ExperimentError> {
     let length = context.parameters.number("cost_batch_bytes");
     let left = Rc::new(Cell::new(bytes.div_ceil(length)));
     let latency = Rc::new(RefCell::new(Latency::new()));
@@ -145,7 +145,7 @@ pub(super) fn load(
         let client = Rc::new(server.client().await?);
         // Learns the leaders once for all producers.
         client.list_offsets(TOPIC, 0, timestamp::LATEST).await?;
-        let mut producers = tokio::task::JoinSet::<Result<(), Failure>>::new();
+        let mut producers = tokio::task::JoinSet::<Result<(), ExperimentError>>::new();
         let began = Instant::now();
         let all = left.get();
         let due = move |left: u64| {
@@ -194,11 +194,11 @@ async fn start_at(due: Option<Instant>) -> Instant {
     Instant::now()
 }
 
-pub(super) fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
+pub(super) fn stored(server: &Server, partitions: u32) -> Result<u64, ExperimentError> {
     block_on(async { Sink::attach(server, TOPIC, partitions).await?.appended().await })
 }
 
-pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
+pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), ExperimentError> {
     if context.parameters.flag("drop_caches") {
         let switch = Path::new("/proc/sys/vm/drop_caches");
         rustix::fs::sync();
@@ -212,7 +212,7 @@ pub(super) fn timed_start(
     context: &Context,
     address: &str,
     partition: u32,
-) -> Result<(Server, [Duration; TIMES.len()]), Failure> {
+) -> Result<(Server, [Duration; TIMES.len()]), ExperimentError> {
     let began = Instant::now();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -235,7 +235,7 @@ async fn first_ack(
     address: &str,
     partition: u32,
     is_over: &AtomicBool,
-) -> Result<Instant, Failure> {
+) -> Result<Instant, ExperimentError> {
     let partition = i32::try_from(partition).expect("partitions are few");
     while !is_over.load(Ordering::Relaxed) {
         // The client would pause for longer after a refusal.
@@ -249,7 +249,7 @@ async fn first_ack(
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }
-    Err(Failure::Wrong("the server acknowledges nothing after its start".to_owned()))
+    Err(ExperimentError::Wrong("the server acknowledges nothing after its start".to_owned()))
 }
 
 /// For a connection or its refusal, and for an answer to ApiVersions.

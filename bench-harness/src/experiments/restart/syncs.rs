@@ -18,7 +18,7 @@ use super::startup::{fresh, load};
 use crate::cell::rounds::order;
 use crate::cell::{Context, Tier};
 use crate::experiments::warm::{self, Warm};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_stolen, machine_written, u64_of};
 use crate::record::{Recorder, Table, unit};
 use crate::stats::median_of_sorted;
@@ -43,9 +43,9 @@ pub fn run(
     partitions: u32,
     bytes: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     if context.engine().is_none_or(|it| it.of_library().is_none()) {
-        return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));
+        return Err(ExperimentError::Skipped("only uringlog syncs in the background".to_owned()));
     }
     let is_short = context.parameters.number("syncs_warm_up_bytes") == 0;
     let has_direct = is_short && context.tier() == Some(Tier::PageCache);
@@ -72,7 +72,7 @@ fn measure(
     bytes: u64,
     case: &str,
     recorder: &mut Recorder,
-) -> Result<Measured, Failure> {
+) -> Result<Measured, ExperimentError> {
     let settings = if case == "with" { &[][..] } else { &[("uringlog.sync.interval.ms", "0")] };
     let server = fresh(context, partitions, settings)?;
     warm::rest(context);
@@ -103,7 +103,7 @@ fn measure(
         };
         drop(sent);
         direct.map_or(Ok(()), |it| it.join().expect("it doesn't panic"))?;
-        Ok::<_, Failure>((latency, measured))
+        Ok::<_, ExperimentError>((latency, measured))
     })?;
     recorder.latency("load", &latency);
     recorder.figure("load_rate", measured.bytes_per_second, unit::BYTES_PER_SECOND);
@@ -113,7 +113,7 @@ fn measure(
 }
 
 /// Follows the lengths that it is told.
-fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), Failure> {
+fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), ExperimentError> {
     let mut piece = MmapMut::map_anon(DIRECT_BYTES).doing_to("find memory for", path)?;
     piece.fill(1);
     let opened =

@@ -22,7 +22,7 @@ use crate::engines::server::{Server, block_on_last_core};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
 use crate::experiments::page_cache::sync_file_system;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
@@ -80,7 +80,7 @@ pub fn run(
     context: &Context,
     server: Option<&Server>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let mut sweep = context.parameters.numbers("cost_segments");
     if !context.parameters.flag("details") {
         sweep = Vec::from_iter(sweep.into_iter().max());
@@ -111,7 +111,7 @@ pub fn run(
     Ok(())
 }
 
-fn by_library(context: &Context, point: &Point) -> Result<Measured, Failure> {
+fn by_library(context: &Context, point: &Point) -> Result<Measured, ExperimentError> {
     let folder = context.folder.join(format!("cost-{}", point.segments));
     let mut options = library::options(context)?;
     options.directory = folder.clone();
@@ -150,7 +150,11 @@ impl Latencies {
     }
 }
 
-async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<Measured, Failure> {
+async fn measure(
+    context: &Context,
+    reach: &Reach<'_>,
+    point: &Point,
+) -> Result<Measured, ExperimentError> {
     let partitions = u32::try_from(point.partitions).expect("at most 400");
     let old = format!("old-{}", point.segments);
     let busy = format!("busy-{}", point.segments);
@@ -210,7 +214,7 @@ struct Count {
     files: u64,
 }
 
-fn count(sink: &Sink) -> Result<Count, Failure> {
+fn count(sink: &Sink) -> Result<Count, ExperimentError> {
     let mut sum = Count::default();
     for directory in directories(sink) {
         sum.segments += u64_of(files::segments(&directory)?.len());
@@ -220,7 +224,7 @@ fn count(sink: &Sink) -> Result<Count, Failure> {
 }
 
 /// Logs of old segments with one record each, and an active one with a record of now.
-async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), Failure> {
+async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), ExperimentError> {
     let first = now().0 - OLD_MS;
     let progress = context.progress(point.most() + 1, "making old segments");
     for turn in 0..=point.most() {
@@ -247,7 +251,7 @@ async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), Failur
 }
 
 /// What has been sealed so far is on the device: its files no longer have to stay open.
-async fn flushed(context: &Context, partition: &Partition) -> Result<(), Failure> {
+async fn flushed(context: &Context, partition: &Partition) -> Result<(), ExperimentError> {
     let until = Instant::now() + GRACE;
     // Each record has a segment, so the last one is where the active one begins.
     let base = partition.cursors().next.0 - 1;
@@ -255,7 +259,9 @@ async fn flushed(context: &Context, partition: &Partition) -> Result<(), Failure
         context.check()?;
         if until < Instant::now() {
             let directory = partition.directory().display();
-            return Err(Failure::Wrong(format!("{directory}: a sealed segment isn't synced")));
+            return Err(ExperimentError::Wrong(format!(
+                "{directory}: a sealed segment isn't synced"
+            )));
         }
         pause().await;
     }
@@ -281,7 +287,7 @@ struct Busy {
 
 impl Busy {
     /// The distances are those asked for, or longer ones that leave the log idle for half the time.
-    async fn new(context: &Context, log: Sink) -> Result<Busy, Failure> {
+    async fn new(context: &Context, log: Sink) -> Result<Busy, ExperimentError> {
         const WARM_UP: u32 = 20;
         let value = batches::bytes(VALUE_BYTES, context.seed);
         let batch = batches::uniform(&[&value], now());
@@ -310,7 +316,7 @@ impl Busy {
         &mut self,
         context: &Context,
         is_over: impl Fn() -> bool,
-    ) -> Result<Vec<Turn>, Failure> {
+    ) -> Result<Vec<Turn>, ExperimentError> {
         let mut turns = Vec::new();
         let mut is_last = false;
         while !is_last {
@@ -321,7 +327,7 @@ impl Busy {
         Ok(turns)
     }
 
-    async fn turn(&mut self) -> Result<Turn, Failure> {
+    async fn turn(&mut self) -> Result<Turn, ExperimentError> {
         sleep(self.due.saturating_duration_since(Instant::now())).await;
         let due = self.due;
         let began = began(due);
@@ -333,7 +339,7 @@ impl Busy {
         self.appended += 1;
         if read.len() != self.batch.as_bytes().len() {
             let text = format!("{} of {bytes_max} acknowledged bytes can be read", read.len());
-            return Err(Failure::Wrong(text));
+            return Err(ExperimentError::Wrong(text));
         }
         self.due += self.interval;
         Ok(Turn { due, ended: Instant::now(), append, fetch: began.elapsed() })
@@ -348,7 +354,7 @@ fn began(due: Instant) -> Instant {
 
 /// Looks at directories from a thread of its own, so that looking takes no time of the shard's.
 struct Watch {
-    thread: Option<JoinHandle<Result<(Instant, Instant), Failure>>>,
+    thread: Option<JoinHandle<Result<(Instant, Instant), ExperimentError>>>,
     is_given_up: Arc<AtomicBool>,
 }
 
@@ -383,7 +389,7 @@ impl Watch {
                 }
                 if until < Instant::now() || flag.load(Ordering::Relaxed) {
                     let text = format!("{} logs still have files of deleted segments", left.len());
-                    return Err(Failure::Wrong(text));
+                    return Err(ExperimentError::Wrong(text));
                 }
                 std::thread::sleep(TIMER);
             }
@@ -396,8 +402,9 @@ impl Watch {
     }
 
     /// When the first file was renamed, and when the last one was gone.
-    fn end(mut self) -> Result<(Instant, Instant), Failure> {
-        let failed = || Failure::Wrong("the thread that looks at directories failed".to_owned());
+    fn end(mut self) -> Result<(Instant, Instant), ExperimentError> {
+        let failed =
+            || ExperimentError::Wrong("the thread that looks at directories failed".to_owned());
         let thread = self.thread.take().ok_or_else(failed)?;
         thread.join().map_err(|_| failed())?
     }
@@ -414,7 +421,7 @@ fn log_of(directory: &Path, base: u64) -> PathBuf {
 }
 
 /// Whether only the active segment is left, and no file of another.
-fn is_clean(directory: &Path) -> Result<bool, Failure> {
+fn is_clean(directory: &Path) -> Result<bool, ExperimentError> {
     let listing = files::listing(directory)?;
     let logs = listing.iter().filter(|it| it.0.contains(".log")).count();
     Ok(logs == 1 && !listing.iter().any(|it| it.0.ends_with(".deleted")))

@@ -7,7 +7,7 @@ use uringlog::{ByteCount, Engine, Timestamp, now};
 use super::{MS, pause};
 use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::record::{Recorder, Table, unit};
 
 const TOPIC: &str = "held";
@@ -37,11 +37,11 @@ pub struct Held {
 ///
 /// # Errors
 /// Whatever the log refuses, and a segment that doesn't go in the end.
-pub async fn run(context: &Context, engine: &Engine) -> Result<Held, Failure> {
+pub async fn run(context: &Context, engine: &Engine) -> Result<Held, ExperimentError> {
     let parameters = &context.parameters;
     let wait_ms = parameters.number("future_ms") + parameters.number("lifetime_retention_ms");
     if wait_ms < WAIT_MS_MIN {
-        return Err(Failure::Usage(format!(
+        return Err(ExperimentError::Usage(format!(
             "future_ms and lifetime_retention_ms are {wait_ms} ms together, too little to see what \
              is held meanwhile: raise them to {WAIT_MS_MIN} ms"
         )));

@@ -12,7 +12,7 @@ use uringlog::{Engine, Offset, Partition, now};
 use super::{MS, pause};
 use crate::cell::Context;
 use crate::engines::{batches, files, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
@@ -74,7 +74,7 @@ fn gone(appended: &[i64], bounds: &[u64], now: i64) -> Vec<Gone> {
 ///
 /// # Errors
 /// Whatever a log refuses, and segments that don't go.
-pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, Failure> {
+pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, ExperimentError> {
     let parameters = &context.parameters;
     let retention_ms = parameters.number("lifetime_retention_ms");
     let spans = parameters.numbers("span_ms");
@@ -102,7 +102,7 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, Fail
         }
         if until < Instant::now() {
             let text = "segments outlive retention.ms by a minute".to_owned();
-            return Err(Failure::Wrong(text));
+            return Err(ExperimentError::Wrong(text));
         }
         pause().await;
     }
@@ -123,7 +123,7 @@ impl Stream {
         }
     }
 
-    async fn turn(&mut self, records: u32) -> Result<(), Failure> {
+    async fn turn(&mut self, records: u32) -> Result<(), ExperimentError> {
         if self.next_at <= Instant::now() {
             let at = now();
             let due = self.partition.append(batches::uniform(&[b"a record"], at))?.due;

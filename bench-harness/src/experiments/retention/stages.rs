@@ -18,7 +18,7 @@ use crate::experiments::roll_by_size::phenomenon;
 use crate::experiments::roll_by_size::workload::{
     KAFKA, KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload,
 };
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
@@ -136,7 +136,7 @@ pub async fn run(
     topic: &str,
     rule: Rule,
     workload: &Workload,
-) -> Result<Stages, Failure> {
+) -> Result<Stages, ExperimentError> {
     let parameters = &context.parameters;
     let delay_ms = parameters.number("file_delete_delay_ms");
     let mut settings = workload.settings().to_vec();
@@ -179,7 +179,11 @@ impl<'a> Watch<'a> {
     }
 
     /// Appends everything, looking meanwhile: what is deleted early is not to be missed.
-    async fn play(&mut self, context: &Context, workload: &Workload) -> Result<(), Failure> {
+    async fn play(
+        &mut self,
+        context: &Context,
+        workload: &Workload,
+    ) -> Result<(), ExperimentError> {
         // All records bear the time at which the first is appended.
         self.begun = Instant::now();
         let sink = self.sink;
@@ -193,7 +197,7 @@ impl<'a> Watch<'a> {
         self.look().await
     }
 
-    async fn look(&mut self) -> Result<(), Failure> {
+    async fn look(&mut self) -> Result<(), ExperimentError> {
         let earliest = self.sink.start(0).await?;
         let listing = files::listing(&self.sink.directory(0))?;
         let look = Look::of(&listing);
@@ -238,7 +242,7 @@ impl<'a> Watch<'a> {
         context: &Context,
         rule: Rule,
         retention_ms: u64,
-    ) -> Result<Stages, Failure> {
+    ) -> Result<Stages, ExperimentError> {
         let delay_ms = context.parameters.number("file_delete_delay_ms");
         let until = Instant::now() + Duration::from_millis(retention_ms + delay_ms) + GRACE;
         self.seen.retention = Duration::from_millis(retention_ms);
@@ -258,7 +262,7 @@ impl<'a> Watch<'a> {
                 let start = self.seen.earliest;
                 let left = self.now.deleted_files;
                 let text = format!("{what} stands still: {left} files, log start {start}");
-                return Err(Failure::Wrong(text));
+                return Err(ExperimentError::Wrong(text));
             }
             pause().await;
             let deleted = u64_of(self.seen.deleted.len());
@@ -280,7 +284,7 @@ impl<'a> Watch<'a> {
         first <= self.seen.earliest
     }
 
-    async fn finish(self, latest: u64) -> Result<Stages, Failure> {
+    async fn finish(self, latest: u64) -> Result<Stages, ExperimentError> {
         let mut seen = self.seen;
         seen.latest = latest;
         // So that the picture shows what is left for a while.

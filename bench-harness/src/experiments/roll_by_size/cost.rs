@@ -13,7 +13,7 @@ use crate::cell::Context;
 use crate::engines::server::{Server, block_on_last_core};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure;
 use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
@@ -79,7 +79,7 @@ struct Latencies {
 }
 
 /// Every point of the sweep.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sweep = context.parameters.numbers("cost_partitions");
     for partitions in &sweep {
         let point = Point::new(context, *partitions);
@@ -90,8 +90,10 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             measure_point(context, engine, &point, recorder).await
         })?;
         // The next point is to find the disk as this one did.
-        std::fs::remove_dir_all(&options.directory)
-            .map_err(|source| Failure::Io { doing: "remove what was measured on", source })?;
+        std::fs::remove_dir_all(&options.directory).map_err(|source| ExperimentError::Io {
+            doing: "remove what was measured on",
+            source,
+        })?;
     }
     pictures(recorder, &sweep);
     notes(recorder);
@@ -103,7 +105,7 @@ async fn measure_point(
     engine: &Engine,
     point: &Point,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let change = |config: &mut LogConfig| {
         config.segment_bytes.0 = SEGMENT_BYTES;
         config.batch_bytes_max.0 = SEGMENT_BYTES;
@@ -145,7 +147,7 @@ async fn turns(
     partitions: &[Partition],
     point: &Point,
     recorder: &mut Recorder,
-) -> Result<Latencies, Failure> {
+) -> Result<Latencies, ExperimentError> {
     let what = format!("{} partitions roll together", point.partitions);
     let progress = context.progress(point.turns(), &what);
     let mut latencies = Latencies::default();
@@ -182,7 +184,7 @@ async fn turns(
 
 /// Measures the cost of rolls in one partition of a server with its default settings: one
 /// connection, one request under way. The first quarter of the turns only warms the server up.
-pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     recorder.vary("cost_partitions", 1);
     let point = Point::new(context, 1);
     let server = Server::start(context, "default-server", &[])?;
@@ -228,7 +230,7 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
 pub async fn one_turn(
     partitions: &[Partition],
     batch: &RecordBatch,
-) -> Result<Vec<Duration>, Failure> {
+) -> Result<Vec<Duration>, ExperimentError> {
     let copies = Vec::from_iter(partitions.iter().map(|_| batches::copy(batch)));
     let mut waiting = Vec::new();
     for (partition, copy) in partitions.iter().zip(copies) {
@@ -241,14 +243,14 @@ pub async fn one_turn(
 }
 
 /// The turns that were counted as rolls are those in which the files say that there was one.
-fn verify(partition: &Path, point: &Point) -> Result<(), Failure> {
+fn verify(partition: &Path, point: &Point) -> Result<(), ExperimentError> {
     let segments = files::segments(partition)?;
     let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
     let expected: Vec<u64> = (0..=point.rolls).map(|it| it * point.fit).collect();
     if bases == expected {
         return Ok(());
     }
-    Err(Failure::Wrong(format!("rolls were to be at {expected:?}, and are at {bases:?}")))
+    Err(ExperimentError::Wrong(format!("rolls were to be at {expected:?}, and are at {bases:?}")))
 }
 
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {

@@ -8,7 +8,7 @@ use super::workload::{
 use crate::cell::Context;
 use crate::engines::files::{self, Segment, Size};
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
@@ -79,11 +79,11 @@ pub async fn growth(
     sink: &Sink,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let every = workload.records.div_ceil(workload.batch_records * SAMPLES_MAX);
     let mut batches = 0_u64;
     let mut base = 0;
-    let look = || -> Result<(), Failure> {
+    let look = || -> Result<(), ExperimentError> {
         batches += 1;
         if batches.is_multiple_of(every)
             && let Some(active) = files::segments(&sink.directory(0))?.last()
@@ -113,7 +113,7 @@ pub async fn record(
     sink: &Sink,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     for partition in 0..sink.partitions() {
         if 1 < workload.partitions {
             recorder.vary("partition", partition);
@@ -143,13 +143,13 @@ pub async fn figures(
     sink: &Sink,
     partition: u32,
     recorder: &mut Recorder,
-) -> Result<(Vec<Segment>, u64), Failure> {
+) -> Result<(Vec<Segment>, u64), ExperimentError> {
     let folder = sink.directory(partition);
     let found = sink.settled_segments(partition).await?;
     let end = sink.end(partition).await?;
     let segments = found.as_slice();
     let Some((active, closed)) = segments.split_last() else {
-        return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));
+        return Err(ExperimentError::Wrong(format!("there is no segment in {}", folder.display())));
     };
     let logs = |it: &Segment| bytes(it.log);
     let bases = list(segments, |it| it.base);

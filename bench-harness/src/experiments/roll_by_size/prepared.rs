@@ -21,7 +21,7 @@ use uringlog::{Durability, EngineKind, RecordBatch, now};
 use super::cost::Point;
 use crate::cell::Context;
 use crate::engines::{batches, files};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
@@ -54,7 +54,7 @@ struct Set {
 ///
 /// # Errors
 /// Whatever the disk refuses, and sets that differ in the end.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sweep = context.parameters.numbers("cost_partitions");
     for partitions in &sweep {
         let point = Point::new(context, *partitions);
@@ -80,7 +80,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     Ok(())
 }
 
-fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, Failure> {
+fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, ExperimentError> {
     let mut disk = disk(context, 2 * point.partitions * FILES_OF_A_LOG)?;
     let mut sets = Vec::new();
     for is_prepared in [false, true] {
@@ -103,15 +103,15 @@ fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, F
     Ok(latencies)
 }
 
-fn disk(context: &Context, files_max: u64) -> Result<Box<dyn Disk>, Failure> {
+fn disk(context: &Context, files_max: u64) -> Result<Box<dyn Disk>, ExperimentError> {
     let files_max = u32::try_from(files_max).expect("two sets of at most 1,000 logs");
     let engine = context.engine().expect("the experiment has cells for engines");
-    let (kind, _) = engine.of_library().ok_or(Failure::Skipped("no library".to_owned()))?;
+    let (kind, _) = engine.of_library().ok_or(ExperimentError::Skipped("no library".to_owned()))?;
     Ok(match kind {
         EngineKind::Ring => {
             let options = RingOptions { files_max, ..RingOptions::default() };
             let ring = RingDisk::new(options);
-            Box::new(ring.map_err(|error| Failure::Wrong(error.to_string()))?)
+            Box::new(ring.map_err(|error| ExperimentError::Wrong(error.to_string()))?)
         }
         EngineKind::PlainFile => {
             let files_max = usize::try_from(files_max).expect("usize is 64 bits");
@@ -132,7 +132,7 @@ impl Set {
         root: &Path,
         point: &Point,
         is_prepared: bool,
-    ) -> Result<Set, Failure> {
+    ) -> Result<Set, ExperimentError> {
         std::fs::create_dir_all(root).doing_to("make", root)?;
         let partitions = u32::try_from(point.partitions).expect("at most 1,000");
         let mut config = LogConfig::defaults(context.durability());
@@ -162,12 +162,14 @@ impl Set {
         batch: &RecordBatch,
         turn: u64,
         latencies: &mut Latencies,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let mut plans = Vec::new();
         for log in &mut self.logs {
             log.append(batches::copy(batch), AppendOrigin::Unverified, now())?;
             let plan = log.plan(now());
-            plans.push(plan.ok_or_else(|| Failure::Wrong("no write for a batch".to_owned()))?);
+            plans.push(
+                plan.ok_or_else(|| ExperimentError::Wrong("no write for a batch".to_owned()))?,
+            );
         }
         let rolls = 0 < turn && turn.is_multiple_of(FIT);
         if self.is_prepared && rolls {
@@ -196,7 +198,7 @@ impl Set {
 }
 
 /// Flushes and closes what was sealed, so that the next turn finds a quiet disk.
-fn chores(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), Failure> {
+fn chores(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), ExperimentError> {
     while let Some(plan) = log.housekeeping(now()) {
         let completed = log.complete(done(disk.run(plan))?, now());
         for base in completed.sealed {
@@ -208,15 +210,18 @@ fn chores(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-fn done(finished: Finished) -> Result<Finished, Failure> {
+fn done(finished: Finished) -> Result<Finished, ExperimentError> {
     match &finished.result {
         Ok(()) => Ok(finished),
-        Err(failure) => Err(Failure::Wrong(format!("a write failed: {failure:?}"))),
+        Err(failure) => Err(ExperimentError::Wrong(format!("a write failed: {failure:?}"))),
     }
 }
 
 /// All of them at once; how long each took from then on.
-fn together(disk: &mut dyn Disk, plans: Vec<Plan>) -> Result<Vec<(Duration, Finished)>, Failure> {
+fn together(
+    disk: &mut dyn Disk,
+    plans: Vec<Plan>,
+) -> Result<Vec<(Duration, Finished)>, ExperimentError> {
     let count = plans.len();
     let started = Instant::now();
     for plan in plans {
@@ -266,20 +271,20 @@ fn is_segment_file(place: &Place) -> bool {
 }
 
 /// Names and bytes of every pair of logs that got the same batches.
-fn check_the_same(root: &Path, partitions: u64) -> Result<(), Failure> {
+fn check_the_same(root: &Path, partitions: u64) -> Result<(), ExperimentError> {
     for number in 0..u32::try_from(partitions).expect("at most 1,000") {
         let [one, other] = [false, true].map(|form| directory(root, form, number));
         if contents(&one)? != contents(&other)? {
             let one = one.display();
             let other = other.display();
-            return Err(Failure::Wrong(format!("{one} and {other} hold different files")));
+            return Err(ExperimentError::Wrong(format!("{one} and {other} hold different files")));
         }
     }
     Ok(())
 }
 
 /// Names in order, with lengths and a hash of what is in the files.
-fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, Failure> {
+fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, ExperimentError> {
     let mut found = Vec::new();
     for (name, size) in files::listing(directory)? {
         let path = directory.join(&name);

@@ -8,7 +8,7 @@ use uringlog::{LogConfig, RecordBatch, Timestamp, now};
 use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
@@ -81,7 +81,7 @@ impl Workload {
     ///
     /// # Errors
     /// A batch that doesn't fit a segment.
-    pub fn asked(parameters: &Parameters, usual: &Workload) -> Result<Workload, Failure> {
+    pub fn asked(parameters: &Parameters, usual: &Workload) -> Result<Workload, ExperimentError> {
         let number = |name: &str| parameters.values().get(name).and_then(Value::as_u64);
         let flag = |name: &str| parameters.values().get(name).and_then(Value::as_bool);
         let asked = Workload {
@@ -102,7 +102,7 @@ impl Workload {
     }
 
     /// Whether its batches fit its segments.
-    fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), ExperimentError> {
         let records = self.batch_records.min(self.records);
         let values = self.record_size.saturating_mul(records);
         let bytes = match values {
@@ -110,7 +110,7 @@ impl Workload {
             _ => values,
         };
         if self.segment_bytes < bytes {
-            return Err(Failure::Usage(format!(
+            return Err(ExperimentError::Usage(format!(
                 "batch_records={records} of record_size={} make batches of {bytes} bytes, and \
                  segment_bytes is {}: lower one of the two, or raise segment_bytes",
                 self.record_size, self.segment_bytes
@@ -162,7 +162,7 @@ impl Workload {
     }
 
     /// Appends everything, batches by turns over the partitions, each acknowledged before the next.
-    pub async fn play(&self, context: &Context, sink: &Sink) -> Result<(), Failure> {
+    pub async fn play(&self, context: &Context, sink: &Sink) -> Result<(), ExperimentError> {
         self.play_watched(context, sink, || Ok(())).await
     }
 
@@ -171,8 +171,8 @@ impl Workload {
         &self,
         context: &Context,
         sink: &Sink,
-        mut look: impl FnMut() -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        mut look: impl FnMut() -> Result<(), ExperimentError>,
+    ) -> Result<(), ExperimentError> {
         let now = now();
         let mut turns = (0..self.partition_count()).cycle();
         let mut next = || turns.next().expect("there is a partition");

@@ -5,7 +5,7 @@ use uringlog::{Timestamp, now};
 use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -17,7 +17,7 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let bytes = parameters.number("segment_index_bytes");
     let records = parameters.number("index_records");

@@ -8,7 +8,7 @@ use uringlog::now;
 use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
 use crate::record::figure::Better;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
@@ -26,13 +26,13 @@ pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let segment = Duration::from_millis(context.parameters.number("idle_segment_ms"));
     let whole = segment * u32::try_from(context.parameters.number("idle_spans")).expect("few");
     let settings =
         [("segment.ms", context.parameters.number("idle_segment_ms")), ("retention.ms", NO_LIMIT)];
     let sink = reach.topic("busy-and-idle", 2, &settings).await?;
-    let count = |partition: u32| -> Result<u64, Failure> {
+    let count = |partition: u32| -> Result<u64, ExperimentError> {
         Ok(u64_of(files::segments(&sink.directory(partition))?.len()))
     };
     let is_shown = reach.is_measured(context);

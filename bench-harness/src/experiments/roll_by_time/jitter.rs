@@ -13,7 +13,7 @@ use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files, library};
 use crate::experiments::limits::each;
 use crate::experiments::roll_by_size::cost::one_turn;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::figure::Better;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
@@ -31,7 +31,7 @@ struct Turn {
 }
 
 /// Every value of the sweep.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let columns = ["segment.jitter.ms", "first roll after, ms", "rolls", "most in one turn"];
     let mut table = Table::new("Segments that began together", &columns);
     each(context, recorder, "jitter_ms", |jitter, recorder| {
@@ -52,7 +52,7 @@ async fn point(
     engine: &Engine,
     jitter: u64,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let count = u32::try_from(context.parameters.number("jitter_partitions")).expect("bounded");
     let segment = context.parameters.number("jitter_segment_ms");
     let settings =
@@ -76,7 +76,7 @@ async fn point(
     Ok(row)
 }
 
-async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>, Failure> {
+async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>, ExperimentError> {
     let parameters = &context.parameters;
     let count = parameters.number("jitter_turns");
     let gap = parameters.number("jitter_gap_ms");

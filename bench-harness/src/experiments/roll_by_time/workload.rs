@@ -8,7 +8,7 @@ use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
 use crate::experiments::roll_by_size::phenomenon::{figures, listing};
 use crate::experiments::roll_by_size::workload::KAFKA;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
@@ -62,7 +62,7 @@ impl Workload {
         reach: &Reach<'_>,
         number: usize,
         recorder: &mut Recorder,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         recorder.vary("timestamps", self.timestamps.as_str());
         let topic = format!("segments-in-time-{number}");
         let began = Instant::now();
@@ -109,7 +109,7 @@ impl Workload {
     }
 
     /// The timestamp of the oldest record, when the newest one's is `last`.
-    fn first_time(&self, last: Timestamp) -> Result<Timestamp, Failure> {
+    fn first_time(&self, last: Timestamp) -> Result<Timestamp, ExperimentError> {
         let gap_ms = if self.timestamps == "none" { 0 } else { self.record_gap_ms };
         batches::first_time(last, self.records, gap_ms, "record_gap_ms")
     }

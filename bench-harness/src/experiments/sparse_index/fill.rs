@@ -5,7 +5,7 @@ use uringlog::{Engine, Partition, RecordBatch, now};
 use super::phenomenon::Contents;
 use crate::cell::Context;
 use crate::engines::{batches, files, library};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{u64_of, usize_of};
 
 /// Batches of one turn: its plan is one write.
@@ -43,12 +43,12 @@ pub async fn fill(
     engine: &Engine,
     topic: &str,
     shape: Shape,
-) -> Result<Filled, Failure> {
+) -> Result<Filled, ExperimentError> {
     let batch = single(shape.batch_bytes, context.seed);
     let batch_bytes = u64_of(batch.as_bytes().len());
     let fit = shape.segment_bytes / batch_bytes;
     if fit == 0 {
-        return Err(Failure::Usage(format!(
+        return Err(ExperimentError::Usage(format!(
             "a batch of {batch_bytes} bytes fits no segment of {}: lower the batch size, or raise \
              sweep_segment_bytes",
             shape.segment_bytes
@@ -82,7 +82,7 @@ pub async fn fill(
     if u64_of(sealed.len()) != shape.sealed {
         let found = sealed.len();
         let expected = shape.sealed;
-        return Err(Failure::Wrong(format!("{found} sealed segments, not {expected}")));
+        return Err(ExperimentError::Wrong(format!("{found} sealed segments, not {expected}")));
     }
     let sealed = sealed.iter().map(|it| Contents::read(partition.directory(), it));
     let sealed = sealed.collect::<Result<_, _>>()?;

@@ -11,7 +11,7 @@ use uringlog::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES,
 use uringlog::format::scan::{self, Scan, Window};
 use uringlog::units::Position;
 
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 
 /// What Kafka keeps warm at an index's end: 8,192 bytes, whatever an entry has (`AbstractIndex`).
@@ -125,7 +125,7 @@ impl Walk<'_> {
     }
 
     /// The next batch; `None` at the end.
-    pub fn next(&mut self) -> Result<Option<Batch>, Failure> {
+    pub fn next(&mut self) -> Result<Option<Batch>, ExperimentError> {
         loop {
             let window = Window { bytes: &self.window, at: self.window_at };
             match scan::header_at(window, self.at, self.end) {
@@ -133,29 +133,32 @@ impl Walk<'_> {
                 Scan::Batch { header, at, next } => {
                     self.at = next;
                     self.headers = self.headers + 1;
-                    let negative = || Failure::Wrong(format!("a negative offset at {}", at.0));
+                    let negative =
+                        || ExperimentError::Wrong(format!("a negative offset at {}", at.0));
                     return Batch::new(&header, at).ok_or_else(negative).map(Some);
                 }
                 Scan::NeedMore { .. } => self.read()?,
                 Scan::Invalid(fault) => {
                     let at = self.at.0;
-                    return Err(Failure::Wrong(format!("no batch at position {at}: {fault}")));
+                    return Err(ExperimentError::Wrong(format!(
+                        "no batch at position {at}: {fault}"
+                    )));
                 }
             }
         }
     }
 
-    fn read(&mut self) -> Result<(), Failure> {
+    fn read(&mut self) -> Result<(), ExperimentError> {
         let length = (self.end - self.at).0.min(WINDOW_BYTES);
         self.window.resize(usize_of(length), 0);
         self.window_at = self.at;
         self.reads += 1;
         let read = self.file.read_exact_at(&mut self.window, self.at.0);
-        read.map_err(|source| Failure::Io { doing: "read a .log", source })
+        read.map_err(|source| ExperimentError::Io { doing: "read a .log", source })
     }
 
     /// The first batch that ends at this offset or behind it.
-    pub fn find(&mut self, offset: u64) -> Result<Option<Batch>, Failure> {
+    pub fn find(&mut self, offset: u64) -> Result<Option<Batch>, ExperimentError> {
         while let Some(batch) = self.next()? {
             if offset <= batch.last {
                 return Ok(Some(batch));
@@ -166,7 +169,7 @@ impl Walk<'_> {
 }
 
 /// All batches of a `.log`.
-pub fn batches(log: &Path, bytes: u64) -> Result<Vec<Batch>, Failure> {
+pub fn batches(log: &Path, bytes: u64) -> Result<Vec<Batch>, ExperimentError> {
     let file = File::open(log).doing_to("open", log)?;
     let mut walk = Walk::new(&file, 0, bytes);
     let mut batches = Vec::new();

@@ -12,7 +12,7 @@ use super::index::{Search, floor};
 use crate::cell::Context;
 use crate::engines::library;
 use crate::experiments::page_cache::Resident;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::memory_bytes;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
@@ -24,7 +24,7 @@ const RESIDENT: Unit = Unit { name: "bytes", better: Better::Lower };
 const LOOKUPS: u32 = 64;
 
 /// Every interval, every number of partitions.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let intervals = parameters.numbers("memory_intervals");
     let counts = parameters.numbers("memory_partitions");
@@ -76,7 +76,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 /// The `.index` of a sealed segment with this interval.
-fn index(context: &Context, interval: u64) -> Result<Vec<u8>, Failure> {
+fn index(context: &Context, interval: u64) -> Result<Vec<u8>, ExperimentError> {
     let segment_bytes = context.parameters.number("memory_segment_bytes");
     let shape = Shape { batch_bytes: BATCH_BYTES, interval, segment_bytes, sealed: 1 };
     let mut options = library::options(context)?;
@@ -89,7 +89,7 @@ fn index(context: &Context, interval: u64) -> Result<Vec<u8>, Failure> {
 }
 
 /// Bytes of memory for so many copies of an index, on the heap and mapped.
-fn measure(context: &Context, index: &[u8], count: u64) -> Result<(u64, u64), Failure> {
+fn measure(context: &Context, index: &[u8], count: u64) -> Result<(u64, u64), ExperimentError> {
     let folder = context.folder.join("indexes");
     fs::create_dir_all(&folder).doing_to("make the folder", &folder)?;
     let progress = context.progress(3 * count, "indexes of many partitions");
@@ -123,7 +123,7 @@ fn measure(context: &Context, index: &[u8], count: u64) -> Result<(u64, u64), Fa
 }
 
 /// Maps an index and looks at all of it, as fetches of old and new offsets do in time.
-fn map(path: &Path) -> Result<memmap2::Mmap, Failure> {
+fn map(path: &Path) -> Result<memmap2::Mmap, ExperimentError> {
     let file = File::open(path).doing_to("open", path)?;
     let mapped =
         sys::map(&file).doing("map an index; vm.max_map_count bounds how many there are")?;

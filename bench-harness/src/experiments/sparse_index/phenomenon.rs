@@ -13,7 +13,7 @@ use super::index::{self, Batch, Search, Walk};
 use crate::engines::files::Segment;
 use crate::engines::sink::Sink;
 use crate::experiments::roll_by_size::workload::{KAFKA, KIB_RECORDS, Workload};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Recorder, Table, unit};
 
@@ -34,7 +34,7 @@ pub struct Contents {
 
 impl Contents {
     /// Reads a segment's indexes.
-    pub fn read(folder: &Path, segment: &Segment) -> Result<Contents, Failure> {
+    pub fn read(folder: &Path, segment: &Segment) -> Result<Contents, ExperimentError> {
         let path = |kind| folder.join(SegmentFile::new(Offset(segment.base), kind).to_string());
         let bytes = |kind| {
             let path = path(kind);
@@ -67,11 +67,11 @@ pub async fn record(
     workload: &Workload,
     offset: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let folder = sink.directory(0);
     let end = sink.end(0).await?;
     if end <= offset {
-        return Err(Failure::Usage(format!(
+        return Err(ExperimentError::Usage(format!(
             "lookup_offset={offset}: the log ends before {end}; give a smaller one, or more records"
         )));
     }
@@ -82,7 +82,7 @@ pub async fn record(
     let lookup = Lookup::run(&Contents::read(&folder, holder)?, offset)?;
     lookup.record(recorder);
     let read = sink.read(0, offset, 1).await?;
-    let header = BatchHeader::decode(&read).map_err(|it| Failure::Wrong(it.to_string()))?;
+    let header = BatchHeader::decode(&read).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
     let given = header.base().map_or(0, |it| it.0);
     recorder.figure("read_begins_at_offset", given, unit::OFFSET);
     recorder.expect("read_begins_at_offset", given, lookup.batch.base, "the batch that has it");
@@ -92,15 +92,15 @@ pub async fn record(
     Ok(())
 }
 
-fn no_segment(folder: &Path) -> Failure {
-    Failure::Wrong(format!("there is no segment in {}", folder.display()))
+fn no_segment(folder: &Path) -> ExperimentError {
+    ExperimentError::Wrong(format!("there is no segment in {}", folder.display()))
 }
 
 fn entries(
     contents: &Contents,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let entries = index::entries(&contents.index, contents.base);
     let (offsets, positions): (Vec<u64>, Vec<u64>) = entries.iter().copied().unzip();
     let batches = index::batches(&contents.log, contents.log_bytes)?;
@@ -169,7 +169,7 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn run(contents: &Contents, offset: u64) -> Result<Lookup, Failure> {
+    fn run(contents: &Contents, offset: u64) -> Result<Lookup, ExperimentError> {
         let entries = index::entries(&contents.index, contents.base);
         let mut probed = Vec::new();
         let floor = contents.floor(offset, |entry| probed.push(entries[entry].0));
@@ -178,7 +178,9 @@ impl Lookup {
         let mut walked = Vec::new();
         let batch = loop {
             let Some(batch) = walk.next()? else {
-                return Err(Failure::Wrong(format!("no batch behind {floor:?} has {offset}")));
+                return Err(ExperimentError::Wrong(format!(
+                    "no batch behind {floor:?} has {offset}"
+                )));
             };
             walked.push(batch);
             if offset <= batch.last {
@@ -244,22 +246,23 @@ impl Lookup {
 }
 
 /// Which record of a batch has the offset, read from its bytes, and how many there are.
-fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), Failure> {
+fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), ExperimentError> {
     use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; usize_of(batch.bytes)];
     let read = file.read_exact_at(&mut bytes, batch.at);
-    read.map_err(|source| Failure::Io { doing: "read a batch", source })?;
-    let header = BatchHeader::decode(&bytes).map_err(|it| Failure::Wrong(it.to_string()))?;
+    read.map_err(|source| ExperimentError::Io { doing: "read a batch", source })?;
+    let header =
+        BatchHeader::decode(&bytes).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
     let mut number = None;
     let mut count = 0;
     for record in RecordsIter::new(&header, &bytes[HEADER_BYTES..]) {
-        let record = record.map_err(|it| Failure::Wrong(it.to_string()))?;
+        let record = record.map_err(|it| ExperimentError::Wrong(it.to_string()))?;
         let delta = u64::try_from(record.offset_delta).unwrap_or(u64::MAX);
         if batch.base.checked_add(delta) == Some(offset) {
             number = Some(count);
         }
         count += 1;
     }
-    let missing = || Failure::Wrong(format!("no record of the batch has offset {offset}"));
+    let missing = || ExperimentError::Wrong(format!("no record of the batch has offset {offset}"));
     Ok((number.ok_or_else(missing)?, count))
 }

@@ -17,7 +17,7 @@ use super::index::{Search, WARM_BYTES, floor, mean, page, targets};
 use crate::cell::Context;
 use crate::engines::library;
 use crate::experiments::page_cache;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 use crate::sys;
@@ -48,7 +48,7 @@ impl Held {
     }
 
     /// Makes the bytes of the file available, and gives them to `search`.
-    fn with<T>(self, file: &File, search: impl FnOnce(&[u8]) -> T) -> Result<T, Failure> {
+    fn with<T>(self, file: &File, search: impl FnOnce(&[u8]) -> T) -> Result<T, ExperimentError> {
         match self {
             Held::Heap => {
                 let mut bytes = Vec::new();
@@ -66,7 +66,7 @@ impl Held {
 }
 
 /// Makes the index, and searches it.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let entries = context.parameters.number("search_entries");
     // No entry for the first batch; the next one after that segment is in the active one.
     let segment_bytes = (entries + 1) * BATCH_BYTES;
@@ -93,7 +93,7 @@ fn every_way(
     path: &Path,
     entries: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let index = std::fs::read(path).doing_to("read", path)?;
     page_cache::sync_file(path)?;
     let mut table = Table::new(
@@ -166,7 +166,7 @@ fn hot(
     held: Held,
     range: &Range<u64>,
     recorder: &mut Recorder,
-) -> Result<f64, Failure> {
+) -> Result<f64, ExperimentError> {
     let targets = relative(context.parameters.number("searches"), range, context.seed);
     let file = File::open(path).doing_to("open", path)?;
     let (latency, took) = held.with(&file, |bytes| {
@@ -203,7 +203,7 @@ fn cold(
     held: Held,
     range: &Range<u64>,
     recorder: &mut Recorder,
-) -> Result<Latency, Failure> {
+) -> Result<Latency, ExperimentError> {
     let count = context.parameters.number("cold_lookups");
     let mut latency = Latency::new();
     let before = page_cache::device_bytes();

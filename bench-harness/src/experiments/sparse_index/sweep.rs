@@ -16,7 +16,7 @@ use super::times::timed;
 use crate::cell::Context;
 use crate::engines::library;
 use crate::experiments::page_cache;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
@@ -32,7 +32,7 @@ const MEAN_BYTES: Unit = Unit { name: "bytes", better: Better::Exact };
 const MEAN_COUNT: Unit = Unit { name: "count", better: Better::Exact };
 
 /// Every point of both sweeps.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let mut batches = parameters.numbers("sweep_batches");
     let intervals = parameters.numbers("sweep_intervals");
@@ -73,7 +73,7 @@ fn point(
     batch_bytes: u64,
     interval: u64,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let segment_bytes = context.parameters.number("sweep_segment_bytes");
     let shape = Shape { batch_bytes, interval, segment_bytes, sealed: SEALED };
     let mut options = library::options(context)?;
@@ -123,7 +123,7 @@ fn scans(
     context: &Context,
     filled: &Filled,
     recorder: &mut Recorder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, ExperimentError> {
     let contents = &filled.sealed[0];
     let file = File::open(&contents.log).doing_to("open", &contents.log)?;
     let mut bytes = Vec::new();
@@ -134,7 +134,8 @@ fn scans(
         context.check()?;
         let (_, from) = contents.floor(offset, |_| {});
         let mut walk = Walk::new(&file, from, contents.log_bytes);
-        let missing = || Failure::Wrong(format!("offset {offset} is behind no index entry"));
+        let missing =
+            || ExperimentError::Wrong(format!("offset {offset} is behind no index entry"));
         let batch = walk.find(offset)?.ok_or_else(missing)?;
         bytes.push(batch.at + u64_of(HEADER_BYTES) - from);
         headers.push(walk.headers);
@@ -149,7 +150,7 @@ fn scans(
 }
 
 /// By the engine, the index on its heap and the `.log` in the page cache.
-async fn hot(context: &Context, filled: &Filled) -> Result<Latency, Failure> {
+async fn hot(context: &Context, filled: &Filled) -> Result<Latency, ExperimentError> {
     let contents = &filled.sealed[0];
     let count = context.parameters.number("hot_lookups");
     // The first one loads the segment.
@@ -164,7 +165,7 @@ const UNSHOWN_LOOKUPS_MAX: u64 = 20;
 
 /// By the engine, nothing of the segment in memory: its files are closed, its index is not loaded,
 /// and the page cache has none of it. With the bytes that the device gave for a lookup.
-async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Failure> {
+async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), ExperimentError> {
     let index = |contents: &Contents| contents.log.with_extension("index");
     for contents in &filled.sealed {
         page_cache::sync_file(&contents.log)?;
@@ -190,11 +191,11 @@ async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Fail
     Ok((latency, f64_of(bytes) / f64_of(count.max(1))))
 }
 
-async fn look_up(partition: &Partition, offset: u64) -> Result<(), Failure> {
+async fn look_up(partition: &Partition, offset: u64) -> Result<(), ExperimentError> {
     // One byte: the batch that has the offset and no more.
     match partition.locate(Offset(offset), ByteCount(1), true).await? {
         Some(_) => Ok(()),
-        None => Err(Failure::Wrong(format!("offset {offset} can't be found"))),
+        None => Err(ExperimentError::Wrong(format!("offset {offset} can't be found"))),
     }
 }
 

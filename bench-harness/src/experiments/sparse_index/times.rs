@@ -15,7 +15,7 @@ use crate::cell::Context;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files};
 use crate::experiments::page_cache;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
@@ -28,7 +28,7 @@ const MS: Unit = Unit { name: "ms", better: crate::record::Better::Exact };
 const RULE: &str = "a record each millisecond, the first one with offset 0";
 
 /// Appends records, one each millisecond up to now; returns the time of the first.
-async fn fill(context: &Context, sink: &Sink) -> Result<Timestamp, Failure> {
+async fn fill(context: &Context, sink: &Sink) -> Result<Timestamp, ExperimentError> {
     let count = context.parameters.number("time_records");
     let first = now().0 - i64::try_from(count).expect("records of a run are few");
     let value = batches::bytes(context.parameters.length("time_record_size"), context.seed);
@@ -61,20 +61,21 @@ pub async fn run(
     context: &Context,
     sink: &Sink,
     recorder: &mut Recorder,
-) -> Result<Timestamp, Failure> {
+) -> Result<Timestamp, ExperimentError> {
     let count = context.parameters.number("time_records");
     let wanted = context.parameters.number("lookup_ms");
     if count <= wanted {
-        return Err(Failure::Usage(format!(
+        return Err(ExperimentError::Usage(format!(
             "lookup_ms={wanted}: time_records={count} end before that; lower the one, or raise the \
              other"
         )));
     }
     let first = fill(context, sink).await?;
     let segments = files::settled_segments(&sink.directory(0)).await?;
-    let segment = segments.first().ok_or_else(|| Failure::Wrong("there is no segment".into()))?;
+    let segment =
+        segments.first().ok_or_else(|| ExperimentError::Wrong("there is no segment".into()))?;
     if segments.len() != 1 {
-        return Err(Failure::Wrong(format!("{} segments, not one", segments.len())));
+        return Err(ExperimentError::Wrong(format!("{} segments, not one", segments.len())));
     }
     let contents = Contents::read(&sink.directory(0), segment)?;
     let lookup = Lookup::run(&contents, first, wanted)?;
@@ -102,19 +103,19 @@ pub async fn latencies(
     first: Timestamp,
     reader: Pid,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let number = |name: &str| context.parameters.number(name);
     let offsets = |count: u64| targets(count, 0..number("time_records"), context.seed);
-    let read = async |offset: u64| -> Result<(), Failure> {
+    let read = async |offset: u64| -> Result<(), ExperimentError> {
         match sink.read(0, offset, 1).await?.is_empty() {
-            true => Err(Failure::Wrong(format!("nothing was read at offset {offset}"))),
+            true => Err(ExperimentError::Wrong(format!("nothing was read at offset {offset}"))),
             false => Ok(()),
         }
     };
-    let find = async |offset: u64| -> Result<(), Failure> {
+    let find = async |offset: u64| -> Result<(), ExperimentError> {
         match sink.offset_for_timestamp(0, at(first, offset)).await? {
             Some(found) if found == offset => Ok(()),
-            found => Err(Failure::Wrong(format!("{found:?} for the time of {offset}"))),
+            found => Err(ExperimentError::Wrong(format!("{found:?} for the time of {offset}"))),
         }
     };
     // Each kind has a pass of its own: taken in pairs, the second would find the batch in the
@@ -140,8 +141,8 @@ pub async fn timed(
     context: &Context,
     offsets: &[u64],
     cold: Option<&Path>,
-    look_up: &impl AsyncFn(u64) -> Result<(), Failure>,
-) -> Result<Latency, Failure> {
+    look_up: &impl AsyncFn(u64) -> Result<(), ExperimentError>,
+) -> Result<Latency, ExperimentError> {
     let progress = context.progress(u64_of(offsets.len()), "lookups");
     let mut latency = Latency::new();
     for offset in offsets {
@@ -167,7 +168,7 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn run(contents: &Contents, first: Timestamp, wanted: u64) -> Result<Lookup, Failure> {
+    fn run(contents: &Contents, first: Timestamp, wanted: u64) -> Result<Lookup, ExperimentError> {
         let target = at(first, wanted);
         let entries = index::time_entries(&contents.times, contents.base);
         let above = entries.partition_point(|it| it.0 <= target.0);
@@ -179,7 +180,9 @@ impl Lookup {
             match walk.next()? {
                 Some(batch) if batch.max_timestamp < target.0 => {}
                 Some(batch) => break batch,
-                None => return Err(Failure::Wrong(format!("no batch at {wanted} ms or later"))),
+                None => {
+                    return Err(ExperimentError::Wrong(format!("no batch at {wanted} ms or later")));
+                }
             }
         };
         let since = |ms: i64| u64::try_from(ms - first.0).unwrap_or_default();

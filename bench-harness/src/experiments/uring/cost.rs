@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{self, Traced, Traces, f64_of, u64_of};
 use crate::record::{Better, Latency, Recorder, Table, Unit, unit};
 
@@ -72,8 +72,8 @@ impl Cost {
     pub fn of(
         traces: &Traces,
         bytes: u64,
-        work: impl FnOnce() -> Result<Latency, Failure>,
-    ) -> Result<Cost, Failure> {
+        work: impl FnOnce() -> Result<Latency, ExperimentError>,
+    ) -> Result<Cost, ExperimentError> {
         let cpu = measure::process_cpu();
         let traced = traces.start();
         let started = Instant::now();
@@ -92,8 +92,8 @@ impl Cost {
         time: Duration,
         count_max: u64,
         bytes: u64,
-        mut operation: impl FnMut() -> Result<(), Failure>,
-    ) -> Result<Cost, Failure> {
+        mut operation: impl FnMut() -> Result<(), ExperimentError>,
+    ) -> Result<Cost, ExperimentError> {
         Cost::of(&Traces::of_this_thread(), bytes, || {
             let started = Instant::now();
             let mut latency = Latency::new();

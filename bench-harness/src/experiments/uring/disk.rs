@@ -11,7 +11,7 @@ use uringlog::disk::Aligned;
 use super::cost::{Cost, Side};
 use super::{new_file, point_time};
 use crate::cell::Context;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
 
@@ -31,7 +31,7 @@ const WAYS: [(Way, &str); 3] =
 const PATTERNS: [&str; 2] = ["sequential", "random"];
 
 /// Every block size, way and pattern.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let path = context.folder.join("written");
     let bytes = context.parameters.number("disk_bytes");
     let file = new_file(&path)?;
@@ -44,7 +44,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         if !block.is_multiple_of(4096) || bytes < block {
             let text = "--set block_bytes: blocks are multiples of 4096 and no longer than \
                         disk_bytes";
-            return Err(Failure::Usage(text.to_owned()));
+            return Err(ExperimentError::Usage(text.to_owned()));
         }
         recorder.vary("block_bytes", block);
         for (way, name) in super::in_turn(context, &WAYS) {
@@ -89,7 +89,7 @@ fn patterns(
     blocks: u64,
     block: u64,
     recorder: &mut Recorder,
-) -> Result<[f64; 2], Failure> {
+) -> Result<[f64; 2], ExperimentError> {
     let mut rates = [0.0; 2];
     for (rate, pattern) in rates.iter_mut().zip(PATTERNS) {
         context.check()?;
@@ -111,7 +111,7 @@ fn write(
     way: Way,
     order: &[u64],
     block: u64,
-) -> Result<Cost, Failure> {
+) -> Result<Cost, ExperimentError> {
     let mut options = File::options();
     options.read(true).write(true);
     if way == Way::Direct {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::{new_file, point_time};
 use crate::cell::Context;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 use crate::record::Recorder;
 use crate::sys::mapping::Mapping;
@@ -46,7 +46,7 @@ const WAYS: [Named<Way>; 4] = [
 ];
 
 /// With and without syncs.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut ratios = Ratios::new("Appends with index entries");
     for is_synced in [false, true] {
         let sync = if is_synced { "fdatasync" } else { "none" };
@@ -77,7 +77,7 @@ struct Files {
 }
 
 impl Files {
-    fn create(folder: &Path) -> Result<Files, Failure> {
+    fn create(folder: &Path) -> Result<Files, ExperimentError> {
         let paths = ["log", "index", "timeindex"].map(|end| folder.join(format!("indexed.{end}")));
         let [log, index, time_index] = [0, 1, 2].map(|number| new_file(&paths[number]));
         let log = log?;
@@ -90,7 +90,7 @@ impl Files {
     }
 
     /// What was appended is there, and every entry.
-    fn check(&self, appends: u64, bytes: u64, has_index: bool) -> Result<(), Failure> {
+    fn check(&self, appends: u64, bytes: u64, has_index: bool) -> Result<(), ExperimentError> {
         let length = self.log.metadata().doing_to("look at", &self.paths[0])?.len();
         let count = usize_of(if has_index { appends } else { 0 });
         let is_whole = length == appends * bytes
@@ -98,7 +98,7 @@ impl Files {
             && holds(&self.time_index, &TIME_ENTRY, count)?;
         match is_whole {
             true => Ok(()),
-            false => Err(Failure::Wrong(format!(
+            false => Err(ExperimentError::Wrong(format!(
                 "{appends} appends of {bytes} bytes have left {length} bytes, or other entries"
             ))),
         }
@@ -106,7 +106,7 @@ impl Files {
 }
 
 /// Whether the index holds so many entries, and zeros behind them.
-fn holds(index: &File, entry: &[u8], count: usize) -> Result<bool, Failure> {
+fn holds(index: &File, entry: &[u8], count: usize) -> Result<bool, ExperimentError> {
     let mut bytes = vec![0; (count + 1) * entry.len()];
     index.read_exact_at(&mut bytes, 0).doing("read an index")?;
     let (entries, behind) = bytes.split_at(count * entry.len());
@@ -118,7 +118,7 @@ fn measure_way(
     is_synced: bool,
     Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
-) -> Result<Outcome, Failure> {
+) -> Result<Outcome, ExperimentError> {
     let bytes = context.parameters.number("indexed_bytes");
     let files = Files::create(&context.folder)?;
     let mut appender = Appender::new(&files, way, is_synced, bytes)?;
@@ -145,7 +145,12 @@ struct Appender<'a> {
 }
 
 impl Appender<'_> {
-    fn new(files: &Files, way: Way, is_synced: bool, bytes: u64) -> Result<Appender<'_>, Failure> {
+    fn new(
+        files: &Files,
+        way: Way,
+        is_synced: bool,
+        bytes: u64,
+    ) -> Result<Appender<'_>, ExperimentError> {
         let ring = match way {
             Way::Chain => Some(Ring::new(8).doing("make a ring")?),
             _ => None,
@@ -161,7 +166,7 @@ impl Appender<'_> {
         Ok(Appender { files, way, is_synced, batch, appends: 0, ring, mappings })
     }
 
-    fn append(&mut self) -> Result<(), Failure> {
+    fn append(&mut self) -> Result<(), ExperimentError> {
         let at = self.appends * u64_of(self.batch.len());
         let index_at = self.appends * u64_of(ENTRY.len());
         let time_index_at = self.appends * u64_of(TIME_ENTRY.len());
@@ -192,7 +197,7 @@ fn chain(
     batch: &Bytes,
     is_synced: bool,
     [at, index_at, time_index_at]: [u64; 3],
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let write = |file: &File, bytes: Bytes, at| Op::Write {
         file: file.as_raw_fd(),
         parts: vec![bytes],
@@ -221,7 +226,7 @@ fn chain(
         true => Ok(()),
         false => {
             let results: Vec<&i32> = results.collect();
-            Err(Failure::Wrong(format!("a chain gave {results:?}, not {expected:?}")))
+            Err(ExperimentError::Wrong(format!("a chain gave {results:?}, not {expected:?}")))
         }
     }
 }

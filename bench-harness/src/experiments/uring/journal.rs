@@ -26,7 +26,7 @@ use super::plans::run::{Cell, Limits, Measured, Variant, journal_options};
 use super::plans::{self, Appends};
 use super::{in_turn, sizes};
 use crate::cell::{Context, Experiment};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::machine::{self, Where};
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::parameters::{
@@ -152,7 +152,7 @@ impl Options {
     }
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let is_chosen = |it: &Variant| parameters.choice("variants").split(',').contains(&it.name());
     let variants = in_turn(context, &Variant::all().filter(is_chosen).collect_vec());

@@ -15,7 +15,7 @@ use uringlog::shard::JournalOptions;
 use super::cost::{Cost, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{u64_of, usize_of};
 use crate::parameters::Scale;
 use crate::record::{Recorder, unit};
@@ -46,7 +46,7 @@ pub struct Appends {
 }
 
 /// Every point. One that several sweeps have in common is measured once, and recorded for each.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let points = points(context);
     let mut ratios = Ratios::new("Appends");
     let variants: Vec<Variant> = Variant::all().collect();
@@ -174,7 +174,7 @@ fn measure(
     point: Point,
     variant: Variant,
     recorder: &mut Recorder,
-) -> Result<Appends, Failure> {
+) -> Result<Appends, ExperimentError> {
     let plan_bytes_max = JournalOptions::default().plan_bytes_max.0;
     let journal = journal_options(context.parameters.number("journal_bytes"), plan_bytes_max);
     let measured =

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::{new_file, point_time};
 use crate::cell::Context;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
@@ -53,7 +53,7 @@ struct Load {
 }
 
 /// Every depth, with and without syncs.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut ratios = Ratios::new("Set-ups of a ring");
     let depths = context.parameters.numbers("depth");
     let total = u64_of(2 * depths.len() * WAYS.len());
@@ -92,10 +92,11 @@ fn measure_way(
     load: Load,
     Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
-) -> Result<Option<Outcome>, Failure> {
+) -> Result<Option<Outcome>, ExperimentError> {
     let paths: Vec<PathBuf> =
         (0..load.depth).map(|number| context.folder.join(format!("queue-{number}"))).collect();
-    let files: Result<Vec<File>, Failure> = paths.iter().map(|path| new_file(path)).collect();
+    let files: Result<Vec<File>, ExperimentError> =
+        paths.iter().map(|path| new_file(path)).collect();
     let files = files?;
     // Before a ring, whose polling thread is to be counted, too.
     let traces = Traces::of_this_thread();
@@ -132,14 +133,14 @@ fn ring(setup: RingSetup, files: &[File], load: Load) -> std::io::Result<WriteRi
 }
 
 /// The files hold what was written.
-fn check_files(files: &[File], writes: u64, bytes: u64) -> Result<(), Failure> {
+fn check_files(files: &[File], writes: u64, bytes: u64) -> Result<(), ExperimentError> {
     let mut total = 0;
     for file in files {
         total += file.metadata().doing("look at a file")?.len();
     }
     match total == writes * bytes {
         true => Ok(()),
-        false => Err(Failure::Wrong(format!(
+        false => Err(ExperimentError::Wrong(format!(
             "{writes} writes of {bytes} bytes have left {total} bytes in files"
         ))),
     }
@@ -149,7 +150,7 @@ fn is_over(started: Instant, load: Load, end: u64) -> bool {
     load.time <= started.elapsed() || FILE_BYTES_MAX <= end
 }
 
-fn by_ring(ring: &mut WriteRing, load: Load) -> Result<Latency, Failure> {
+fn by_ring(ring: &mut WriteRing, load: Load) -> Result<Latency, ExperimentError> {
     let started = Instant::now();
     let mut latency = Latency::new();
     let count = ring.files().len();
@@ -172,7 +173,9 @@ fn by_ring(ring: &mut WriteRing, load: Load) -> Result<Latency, Failure> {
         ring.reap(&mut over);
         for Appended { append, write, sync } in over.drain(..) {
             if i64::from(write) != i64::from(bytes) || sync != 0 {
-                return Err(Failure::Wrong(format!("a write gave {write}, its sync {sync}")));
+                return Err(ExperimentError::Wrong(format!(
+                    "a write gave {write}, its sync {sync}"
+                )));
             }
             ends[append.file] += load.bytes;
             let now = Instant::now();
@@ -187,7 +190,7 @@ fn by_calls(
     files: &[File],
     load: Load,
     mut record: impl FnMut(Duration, Duration),
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let started = Instant::now();
     let bytes = vec![0x5a; usize_of(load.bytes)];
     let mut free_since = vec![started; files.len()];
@@ -207,7 +210,7 @@ fn by_calls(
     Ok(())
 }
 
-fn by_threads(files: &[File], load: Load) -> Result<Latency, Failure> {
+fn by_threads(files: &[File], load: Load) -> Result<Latency, ExperimentError> {
     let latency = &Mutex::new(Latency::new());
     let share = files.len().div_ceil(THREADS_MAX);
     thread::scope(|scope| {
@@ -217,7 +220,7 @@ fn by_threads(files: &[File], load: Load) -> Result<Latency, Failure> {
                 by_calls(files, load, |at, took| taken.push((at, took)))?;
                 let mut latency = latency.lock().expect("nobody panics with it");
                 taken.into_iter().for_each(|(at, took)| latency.record_at(at, took));
-                Ok::<(), Failure>(())
+                Ok::<(), ExperimentError>(())
             })
         };
         let threads: Vec<_> = files.chunks(share).map(work).collect();

@@ -14,7 +14,7 @@ use rustix::fs::{Advice, fadvise};
 use super::cost::{Named, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, u64_of};
 use crate::record::{Better, Recorder, Unit};
 use many::{Many, fill, measure_many};
@@ -42,7 +42,7 @@ struct Point {
 ///
 /// # Errors
 /// Whatever the network or the disk refuses, and wrong bytes.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     if measure::cores() < 2 {
         recorder.note("uring, reads: left out, as server and readers need a core each.");
         return Ok(());
@@ -73,7 +73,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     super::remove(&path)
 }
 
-fn points(context: &Context) -> Result<Vec<Point>, Failure> {
+fn points(context: &Context) -> Result<Vec<Point>, ExperimentError> {
     let parameters = &context.parameters;
     let answer_bytes = parameters.number("middle_answer_bytes");
     let connections = parameters.number("middle_connections");
@@ -89,7 +89,7 @@ fn points(context: &Context) -> Result<Vec<Point>, Failure> {
     }
     match points.iter().find(|it| !it.answer_bytes.is_multiple_of(8)) {
         None => Ok(points),
-        Some(it) => Err(Failure::Usage(format!(
+        Some(it) => Err(ExperimentError::Usage(format!(
             "--set answer_bytes, middle_answer_bytes: answers are multiples of 8 bytes, not {}",
             it.answer_bytes
         ))),
@@ -108,7 +108,7 @@ fn measure_way(
     point: Point,
     Named { way: mode, name: way, side }: Named<Mode>,
     recorder: &mut Recorder,
-) -> Result<Outcome, Failure> {
+) -> Result<Outcome, ExperimentError> {
     if point.is_cold {
         fadvise(file, 0, None, Advice::DontNeed).doing("drop the file from the page cache")?;
     } else {
@@ -134,7 +134,7 @@ fn measure_way(
 }
 
 /// All of the file is in the page cache.
-fn touch(mut file: &File) -> Result<(), Failure> {
+fn touch(mut file: &File) -> Result<(), ExperimentError> {
     use std::io::{Seek, SeekFrom};
     file.seek(SeekFrom::Start(0)).doing("rewind the served file")?;
     std::io::copy(&mut file, &mut std::io::sink()).doing("read the served file").map(drop)

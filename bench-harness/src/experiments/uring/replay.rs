@@ -23,7 +23,7 @@ use super::plans::run::{self, Cell, Maker};
 use super::plans::shard::{Shard, remove_logs};
 use super::sizes;
 use crate::experiments::page_cache;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::machine::{self, FileSystem, Where};
 use crate::measure::usize_of;
 
@@ -75,7 +75,7 @@ struct Filled<'a> {
 }
 
 /// Fills and replays in every folder.
-pub fn run(options: &Options) -> Result<(), Failure> {
+pub fn run(options: &Options) -> Result<(), ExperimentError> {
     uringlog::ring::limits::raise_nofile();
     let mut machines = Vec::new();
     let mut rows = Vec::new();
@@ -115,7 +115,7 @@ fn journal_bytes(options: &Options) -> u64 {
 }
 
 /// Turns until the journal takes nothing more.
-fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>, Failure> {
+fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>, ExperimentError> {
     let settings = run::journal_options(journal_bytes(options), u64::MAX);
     let file = run::prepare(root, settings)?;
     let disk = Box::new(PlainDisk::new(FILES_MAX, None));
@@ -136,13 +136,17 @@ fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>,
         let bytes = std::fs::read(&path).doing("read a log")?;
         Ok((path, bytes))
     });
-    let logs = logs.collect::<Result<_, Failure>>()?;
+    let logs = logs.collect::<Result<_, ExperimentError>>()?;
     Ok(Filled { root, batch_bytes: cell.batch_bytes, journal, head, logs })
 }
 
 impl Filled<'_> {
     /// Crashes, replays, and checks that everything is there.
-    fn replay(&self, crash: Crash, is_cold: bool) -> Result<(Duration, JournalReplay), Failure> {
+    fn replay(
+        &self,
+        crash: Crash,
+        is_cold: bool,
+    ) -> Result<(Duration, JournalReplay), ExperimentError> {
         let journal = File::options().write(true).open(&self.journal).doing("open the journal")?;
         journal.write_all_at(&self.head, 0).doing("write the journal's head")?;
         for (path, bytes) in &self.logs {
@@ -163,21 +167,21 @@ impl Filled<'_> {
         let started = Instant::now();
         let replayed = replay_journals(self.root, DirectoryId([0; 16]), 1);
         let took = started.elapsed();
-        let replayed = replayed.map_err(|error| Failure::Wrong(error.to_string()))?;
+        let replayed = replayed.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         self.check(&replayed)?;
         Ok((took, replayed))
     }
 
-    fn check(&self, replayed: &JournalReplay) -> Result<(), Failure> {
+    fn check(&self, replayed: &JournalReplay) -> Result<(), ExperimentError> {
         if replayed.is_lossy() {
-            return Err(Failure::Wrong(replayed.to_string()));
+            return Err(ExperimentError::Wrong(replayed.to_string()));
         }
         for (path, bytes) in &self.logs {
             let found = std::fs::read(path).doing("read a log")?;
             // The batch of the last turn may have found the journal full.
             let is_there = bytes.len() <= found.len() + self.batch_bytes;
             if !is_there || !bytes.starts_with(&found) {
-                return Err(Failure::Wrong(format!("{} is not as it was", path.display())));
+                return Err(ExperimentError::Wrong(format!("{} is not as it was", path.display())));
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use super::point_time;
 use crate::cell::{Context, EngineName, Tier};
 use crate::experiments::load::{Kind, Pace, Plan};
 use crate::experiments::loads::turns::{self, Setup};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::Recorder;
 
@@ -23,7 +23,7 @@ const TURN_MIN: Duration = Duration::from_millis(15);
 const TURN_REQUESTS_MAX: u64 = 5000;
 
 /// Compares the servers at every number of requests in flight.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let context = &context.in_tier(Tier::PageCache);
     for in_flight in context.parameters.numbers("in_flight") {
         recorder.vary("in_flight", in_flight);

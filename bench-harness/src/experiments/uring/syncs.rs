@@ -16,7 +16,7 @@ use uringlog::disk::{Aligned, BLOCK_BYTES};
 use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 use crate::record::Recorder;
 use crate::sys::write_range_out;
@@ -66,7 +66,7 @@ impl Way {
         self.is_direct() || self == Way::Preallocated
     }
 
-    fn open(self, path: &Path) -> Result<File, Failure> {
+    fn open(self, path: &Path) -> Result<File, ExperimentError> {
         let mut options = File::options();
         options.read(true).write(true).create_new(true);
         if self.is_direct() {
@@ -86,7 +86,7 @@ impl Way {
 }
 
 /// Every size.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut ratios = Ratios::new("One durable append");
     let sizes = context.parameters.numbers("synced_bytes");
     let progress = context.progress(u64_of(sizes.len() * WAYS.len()), "ways to sync");
@@ -131,7 +131,7 @@ fn measure_way(
     bytes: u64,
     Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
-) -> Result<Option<Outcome>, Failure> {
+) -> Result<Option<Outcome>, ExperimentError> {
     let path = context.folder.join("synced");
     let file = match way.open(&path) {
         Ok(file) => file,
@@ -158,7 +158,7 @@ fn measure_way(
 }
 
 impl Appender {
-    fn new(way: Way, file: File, bytes: u64) -> Result<Appender, Failure> {
+    fn new(way: Way, file: File, bytes: u64) -> Result<Appender, ExperimentError> {
         let ring = match way {
             Way::RingLinked => {
                 let files = vec![file.try_clone().doing("share the file")?];
@@ -173,7 +173,7 @@ impl Appender {
         Ok(Appender { way, file, ring, batch, tail: Vec::new(), block, end: 0, rewritten: 0 })
     }
 
-    fn append(&mut self) -> Result<(), Failure> {
+    fn append(&mut self) -> Result<(), ExperimentError> {
         match self.way {
             Way::RingLinked => self.by_ring()?,
             Way::Direct | Way::DirectDsync => self.directly()?,
@@ -200,13 +200,13 @@ impl Appender {
         Ok(())
     }
 
-    fn write_out(&self) -> Result<(), Failure> {
+    fn write_out(&self) -> Result<(), ExperimentError> {
         let signed = |it: u64| i64::try_from(it).expect("files are below 8 EiB");
         let bytes = signed(u64_of(self.batch.len()));
         write_range_out(&self.file, signed(self.end), bytes).doing("sync_file_range")
     }
 
-    fn by_ring(&mut self) -> Result<(), Failure> {
+    fn by_ring(&mut self) -> Result<(), ExperimentError> {
         let ring = self.ring.as_mut().expect("this way has a ring");
         let bytes = u32::try_from(self.batch.len()).expect("at most 16 MiB");
         let append = Append { file: 0, at: self.end, bytes, is_synced: true };
@@ -219,14 +219,14 @@ impl Appender {
         match over.as_slice() {
             [Appended { write, sync: 0, .. }] if u32::try_from(*write) == Ok(bytes) => Ok(()),
             [Appended { write, sync, .. }, ..] => {
-                Err(Failure::Wrong(format!("a write gave {write}, its sync {sync}")))
+                Err(ExperimentError::Wrong(format!("a write gave {write}, its sync {sync}")))
             }
             [] => unreachable!("it waits for one"),
         }
     }
 
     /// The block at the end once more, from the copy, and what follows it.
-    fn directly(&mut self) -> Result<(), Failure> {
+    fn directly(&mut self) -> Result<(), ExperimentError> {
         let at = self.end - u64_of(self.tail.len());
         self.rewritten += u64_of(self.tail.len());
         let mut content = std::mem::take(&mut self.tail);
@@ -247,7 +247,7 @@ impl Appender {
     }
 
     /// The file holds as many batches as were appended, to the first and the last byte.
-    fn check(self, path: &Path, appends: u64) -> Result<(), Failure> {
+    fn check(self, path: &Path, appends: u64) -> Result<(), ExperimentError> {
         let whole = appends * u64_of(self.batch.len());
         if self.way.is_allocated() {
             self.file.set_len(whole).doing_to("cut", path)?;
@@ -262,7 +262,7 @@ impl Appender {
         }
         match length == whole && (appends == 0 || last == self.batch) {
             true => Ok(()),
-            false => Err(Failure::Wrong(format!(
+            false => Err(ExperimentError::Wrong(format!(
                 "{appends} appends of {} bytes have left {length} bytes, or others",
                 self.batch.len()
             ))),
@@ -270,10 +270,10 @@ impl Appender {
     }
 }
 
-fn whole(written: usize, wanted: usize) -> Result<(), Failure> {
+fn whole(written: usize, wanted: usize) -> Result<(), ExperimentError> {
     match written == wanted {
         true => Ok(()),
-        false => Err(Failure::Wrong(format!("{written} of {wanted} bytes were written"))),
+        false => Err(ExperimentError::Wrong(format!("{written} of {wanted} bytes were written"))),
     }
 }
 

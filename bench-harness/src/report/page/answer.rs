@@ -5,7 +5,7 @@ use super::Page;
 use super::loads::{self, GROWTH, growth_rows, row};
 use super::ratio::Direction::{self, Higher, Level, Lower};
 use super::row::{
-    Contender, DIRECT, FLOOR, KAFKA, PLAIN, RING, Row, SYNCING_KAFKA, Source, URINGLOG,
+    Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA, PLAIN, RING, Row, SYNCING_KAFKA, URINGLOG,
 };
 use crate::report::load::Run;
 
@@ -20,7 +20,7 @@ const CLAIMS: [(&str, Claim); 5] = [
 ];
 
 pub fn first_screen(page: &mut Page, runs: &[Run]) {
-    if Source::of(runs, "one-host").is_none() {
+    if ExperimentFigures::of(runs, "one-host").is_none() {
         page.text += "The answer comes from the experiment `one-host`, for which this run has no \
                       figures. `bench-harness figures` runs all that the page needs.\n\n";
         return;

@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::Page;
 use super::loads::{self, CLUSTER, GROWTH, Key, growth_rows, row};
 use super::row::{
-    Contender, DIRECT, FLOOR, KAFKA, PLAIN, SYNCING_KAFKA, Source, URINGLOG, amount, only,
+    Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA, PLAIN, SYNCING_KAFKA, URINGLOG, amount,
+    only,
 };
 use crate::record::{Line, Place};
 use crate::report::chart::{digits, unique};
@@ -87,7 +88,7 @@ pub fn add(page: &mut Page, runs: &[Run]) {
         ("Three brokers", CLUSTER, rows(&THREE_BROKERS)),
         ("More partitions", "growth", growth.flat_map(|it| growth_rows(runs, it)).collect()),
     ] {
-        if let Some(source) = Source::of(runs, experiment) {
+        if let Some(source) = ExperimentFigures::of(runs, experiment) {
             page.text += &format!("## {title}\n\n");
             page.compare(&rows, &RIVALS);
             page.text += &(notes(source.run, experiment) + "\n");
@@ -109,7 +110,7 @@ pub fn add(page: &mut Page, runs: &[Run]) {
          all rounds.\n\n{commands}\n",
         page.ratios.len(),
     );
-    if let Some(source) = &Source::of(runs, "restart") {
+    if let Some(source) = &ExperimentFigures::of(runs, "restart") {
         start_up(page, source);
     }
     runs.iter().for_each(|run| costs(page, run));
@@ -117,7 +118,7 @@ pub fn add(page: &mut Page, runs: &[Run]) {
 }
 
 fn reads(page: &mut Page, runs: &[Run]) {
-    let Some(source) = Source::of(runs, "reads") else { return };
+    let Some(source) = ExperimentFigures::of(runs, "reads") else { return };
     let rows = READS.map(|(what, load, figure)| source.row(what, figure, &only("load", load)));
     page.text += "## Reads\n\n";
     page.compare(&rows, &[URINGLOG, ("plain-file", "plain-file"), DIRECT, PLAIN, KAFKA]);
@@ -126,7 +127,7 @@ fn reads(page: &mut Page, runs: &[Run]) {
 
 /// The table of an experiment that is no part of the published set, and may have any engines.
 fn by_load(page: &mut Page, runs: &[Run], experiment: &str, figures: &[&str]) {
-    let Some(source) = Source::of(runs, experiment) else { return };
+    let Some(source) = ExperimentFigures::of(runs, experiment) else { return };
     let all = source.figures(figures[1], &[]);
     let loads = unique(all.iter().filter_map(|it| it.parameters.get("load")?.as_str()));
     let rows = iproduct!(loads, ["throughput"].iter().chain(figures)).map(|(load, figure)| {
@@ -152,7 +153,7 @@ fn with_range(of: Spread, shown: impl Fn(f64) -> String) -> String {
     if min == max { median } else { format!("{median} ({min} to {max})") }
 }
 
-fn start_up(page: &mut Page, source: &Source) {
+fn start_up(page: &mut Page, source: &ExperimentFigures) {
     let rows = STARTS.map(|(case, what)| source.row(what, "first_ack", &only("case", case)));
     let set = ["startup_bytes", "startup_partitions"].map(|it| rows[0].parameter(it));
     let [Some(bytes), Some(partitions)] = set else { return };

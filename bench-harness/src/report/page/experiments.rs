@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use itertools::{Itertools, iproduct};
 
 use super::Page;
-use super::row::{Contender, Only, PLAIN, RING, Row, Source, amount, only};
+use super::row::{Contender, ExperimentFigures, Only, PLAIN, RING, Row, amount, only};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -32,7 +32,7 @@ struct Subject {
     /// Names and what they are of; the one that the section is about comes first.
     latencies: [(&'static str, &'static str); 2],
     /// From the figures, and the parameters of the phenomenon's picture.
-    finding: for<'a> fn(&Source<'a>, &Only) -> Finding<'a>,
+    finding: for<'a> fn(&ExperimentFigures<'a>, &Only) -> Finding<'a>,
 }
 
 const SUBJECTS: [Subject; 3] = [
@@ -65,7 +65,7 @@ const SUBJECTS: [Subject; 3] = [
     },
 ];
 
-fn rolling<'a>(source: &Source<'a>, _: &Only) -> Finding<'a> {
+fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Finding<'a> {
     let median = |name| Some(source.row("", name, &[]).get(RING)?.of.median);
     let times = factor(median("wire_append_that_rolls_p50")? / median("wire_other_append_p50")?);
     Some((
@@ -74,7 +74,7 @@ fn rolling<'a>(source: &Source<'a>, _: &Only) -> Finding<'a> {
     ))
 }
 
-fn index<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
+fn index<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Finding<'a> {
     let by_default = [drawn, &only("sweep_intervals", 4096)].concat();
     let log = source.row("size of the segment", "sweep_log_bytes", &by_default);
     let index = source.row("size of its index", "sweep_index_bytes", &by_default);
@@ -88,7 +88,7 @@ fn index<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
     Some((text, vec![log, index, scan]))
 }
 
-fn retention<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
+fn retention<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Finding<'a> {
     let mut kept = source.row("", "kept_bytes", drawn);
     let limit = kept.parameter("retention_bytes")?;
     kept.what = format!("kept under a limit of {}", amount(limit, "bytes"));
@@ -102,7 +102,7 @@ fn retention<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
 /// Adds the sections that the runs have data for.
 pub fn sections(page: &mut Page, runs: &[Run]) {
     for subject in &SUBJECTS {
-        let Some(source) = Source::of(runs, subject.experiment) else { continue };
+        let Some(source) = ExperimentFigures::of(runs, subject.experiment) else { continue };
         let [phenomenon, latency] = subject.pictures.map(|it| declared(&source, it));
         let [drawn_with, timed_with] =
             [&phenomenon, &latency].map(|it| it.as_ref().map_or(&[][..], |it| &it.only));
@@ -134,25 +134,25 @@ pub fn sections(page: &mut Page, runs: &[Run]) {
 /// The histograms that the sections are drawn from.
 pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
     let of = |subject: &Subject| {
-        let source = Source::of(std::slice::from_ref(run), subject.experiment)?;
+        let source = ExperimentFigures::of(std::slice::from_ref(run), subject.experiment)?;
         let picture = declared(&source, subject.pictures[1])?;
         Some(subject.latencies.map(|it| files(&source, it.0, &picture.only)))
     };
     SUBJECTS.iter().filter_map(of).flatten().flatten().collect()
 }
 
-fn declared(source: &Source, name: &str) -> Option<Picture> {
+fn declared(source: &ExperimentFigures, name: &str) -> Option<Picture> {
     let all = pictures(std::slice::from_ref(source.run), &source.place.experiment);
     all.into_iter().find(|it| it.name == name)
 }
 
-fn files<'a>(source: &Source<'a>, name: &str, only: &Only) -> Vec<LatencyFile<'a>> {
+fn files<'a>(source: &ExperimentFigures<'a>, name: &str, only: &Only) -> Vec<LatencyFile<'a>> {
     let all = source.run.latencies(&source.place.experiment).into_iter();
     all.filter(|it| it.latency == name && source.has(it.place, it.parameters, only)).collect()
 }
 
 /// The phenomenon is the same on every engine, so one is drawn.
-fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
+fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart)> {
     let runs = std::slice::from_ref(source.run);
     let place = source.place;
     let mut charts = select::charts(runs, &place.experiment, &picture).into_iter();
@@ -173,7 +173,7 @@ fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
 
 fn histograms(
     page: &mut Page,
-    source: &Source,
+    source: &ExperimentFigures,
     kinds: &[(&str, &str)],
     contenders: [Contender; 2],
     picture: &Picture,

@@ -2,7 +2,7 @@
 
 use itertools::Itertools;
 
-use super::row::{Contender, DIRECT, KAFKA, PLAIN, RING, Row, Source, URINGLOG, only};
+use super::row::{Contender, DIRECT, ExperimentFigures, KAFKA, PLAIN, RING, Row, URINGLOG, only};
 use super::{Page, answer};
 use crate::report::chart::{Axis, Chart, Curve, Panel, Point, Scale};
 use crate::report::load::Run;
@@ -31,15 +31,16 @@ pub const GROWTH: [(&str, &str); 2] = [("CPU per batch", "cpu_per_batch"), ("p99
 /// The row is empty if the runs lack its experiment.
 pub fn row(runs: &[Run], (what, load, figure): Key) -> Row<'_> {
     let row = match load {
-        CLUSTER => Source::of(runs, CLUSTER).map(|it| it.row(what, figure, &[])),
-        _ => Source::of(runs, "one-host").map(|it| it.row(what, figure, &only("load", load))),
+        CLUSTER => ExperimentFigures::of(runs, CLUSTER).map(|it| it.row(what, figure, &[])),
+        _ => ExperimentFigures::of(runs, "one-host")
+            .map(|it| it.row(what, figure, &only("load", load))),
     };
     row.unwrap_or_default()
 }
 
 /// One row of `growth` for each number of partitions.
 pub fn growth_rows<'a>(runs: &'a [Run], (what, figure): (&str, &str)) -> Vec<Row<'a>> {
-    let Some(source) = Source::of(runs, "growth") else { return Vec::new() };
+    let Some(source) = ExperimentFigures::of(runs, "growth") else { return Vec::new() };
     let all = source.figures(figure, &[]).into_iter();
     let counts = all.filter_map(|it| it.parameters.get("partitions")?.as_u64()).sorted().dedup();
     let rows = counts.map(|count| {
@@ -68,7 +69,7 @@ pub fn bars(runs: &[Run], title: &str, keys: &[Key], contenders: &[Contender]) -
 }
 
 fn chart(runs: &[Run], of: &str, title: &str, panels: impl Iterator<Item = Panel>) -> Chart {
-    let setting = Source::of(runs, of).map(|it| super::setting(&it)).unwrap_or_default();
+    let setting = ExperimentFigures::of(runs, of).map(|it| super::setting(&it)).unwrap_or_default();
     let subtitle = format!("Median and middle half of the rounds; {setting}");
     Chart {
         title: title.to_owned(),

@@ -16,7 +16,7 @@ use crate::measure::{f64_of, usize_of};
 use crate::record::output::State;
 use crate::stats::spread;
 use ratio::{ROUNDS_MIN, Ratio};
-use row::{Contender, Row, Source};
+use row::{Contender, ExperimentFigures, Row};
 
 pub const TITLE: &str = "How fast is uringlog, and why?";
 
@@ -175,7 +175,7 @@ impl Page<'_> {
 }
 
 /// For a picture that is passed on alone.
-fn setting(source: &Source) -> String {
+fn setting(source: &ExperimentFigures) -> String {
     let machine = &source.run.machine;
     let place = source.place;
     let mode = if place.tier == "page-cache" { "page-cache mode, " } else { "" };

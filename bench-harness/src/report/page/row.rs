@@ -27,7 +27,7 @@ pub const DIRECT: Contender = ("plain-direct", "plain files with direct I/O");
 pub type Only = [(String, Value)];
 
 /// The figures of one experiment in one run, durability mode and file system.
-pub struct Source<'a> {
+pub struct ExperimentFigures<'a> {
     pub run: &'a Run,
     /// Its engine and round mean nothing.
     pub place: &'a Place,
@@ -46,13 +46,13 @@ pub struct Row<'a> {
     figures: Vec<&'a Figure>,
 }
 
-impl<'a> Source<'a> {
+impl<'a> ExperimentFigures<'a> {
     /// From the first run that has the experiment: its first file system, in device mode if it can.
-    pub fn of(runs: &'a [Run], experiment: &str) -> Option<Source<'a>> {
+    pub fn of(runs: &'a [Run], experiment: &str) -> Option<ExperimentFigures<'a>> {
         runs.iter().find_map(|run| {
             let places = run.figures.iter().map(|it| &it.place);
             let places = places.filter(|it| it.experiment == experiment);
-            Some(Source { run, place: places.min_by_key(|it| it.tier != "device")? })
+            Some(ExperimentFigures { run, place: places.min_by_key(|it| it.tier != "device")? })
         })
     }
 

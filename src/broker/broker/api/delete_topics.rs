@@ -84,7 +84,7 @@ pub(super) fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTo
 
 /// The topic, if the caller may delete it. Only who may describe it learns that a name exists, or
 /// which name an id has.
-fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> Wanted {
+fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> TopicToDelete {
     let check = |operation, name: &str| {
         caller
             .check_either(Operation::Delete, operation, Resource::Topic(name))
@@ -101,7 +101,7 @@ fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) ->
     right.map(|()| topic)
 }
 
-pub(super) fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
+pub(super) fn find(image: &Image, state: &DeleteTopicState) -> TopicToDelete {
     let id = TopicId(state.topic_id.into_bytes());
     match (&state.name, id == TopicId::ZERO) {
         (Some(name), true) => image.topic(name.as_str()).cloned().ok_or_else(|| {
@@ -117,10 +117,10 @@ pub(super) fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
     }
 }
 
-type Wanted = Result<std::sync::Arc<Topic>, Refusal>;
+type TopicToDelete = Result<std::sync::Arc<Topic>, Refusal>;
 
 /// A topic that a request names by its name and by its id is not deleted, as in Kafka.
-fn refuse_repeated(found: &mut [Wanted]) {
+fn refuse_repeated(found: &mut [TopicToDelete]) {
     let times = times(found.iter().flatten().map(|topic| topic.id));
     for wanted in found {
         if wanted.as_ref().is_ok_and(|topic| 1 < times[&topic.id]) {
@@ -149,7 +149,7 @@ mod tests {
     use crate::broker::metadata::image::Overrides;
     use crate::format::names::TopicName;
 
-    fn topic(id: u8) -> Wanted {
+    fn topic(id: u8) -> TopicToDelete {
         Ok(std::sync::Arc::new(Topic {
             name: TopicName::new("topic").expect("a legal name"),
             id: TopicId([id; 16]),

@@ -23,7 +23,7 @@ use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
 /// Which partitions of each topic are asked for; `None` for all.
-type Wanted = Option<HashMap<StrBytes, HashSet<i32>>>;
+type PartitionFilter = Option<HashMap<StrBytes, HashSet<i32>>>;
 
 /// Answers a request.
 pub async fn answer(
@@ -31,7 +31,7 @@ pub async fn answer(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     broker.served().await;
-    let wanted: Wanted = request.topics.map(|topics| {
+    let wanted: PartitionFilter = request.topics.map(|topics| {
         let mut wanted: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
         for topic in topics {
             wanted.entry(topic.topic.0).or_default().extend(topic.partitions);
@@ -60,7 +60,7 @@ pub fn is_cordoned(broker: &BrokerShard) -> bool {
 }
 
 /// Partitions that aren't open, or whose shard is unresponsive, are left out.
-async fn describe(broker: &BrokerShard, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
+async fn describe(broker: &BrokerShard, wanted: &PartitionFilter) -> Vec<DescribeLogDirsTopic> {
     let image = broker.image();
     let asked: Vec<_> = image.topics().map(|topic| (&**topic, numbers(topic, wanted))).collect();
     let locations = asked.iter().flat_map(|(topic, numbers)| {
@@ -94,7 +94,7 @@ fn measure(
 }
 
 /// The partitions of a topic that are asked for.
-fn numbers(topic: &Topic, wanted: &Wanted) -> Vec<i32> {
+fn numbers(topic: &Topic, wanted: &PartitionFilter) -> Vec<i32> {
     let all = 0..i32::try_from(topic.partition_count()).expect("31 bits");
     match wanted.as_ref().map(|wanted| wanted.get(&text(topic.name.as_str()))) {
         None => all.collect(),

@@ -89,12 +89,12 @@ fn refuse(wanted: &BTreeSet<String>, code: ErrorCode) -> Vec<DescribeTopicPartit
 }
 
 /// A topic with the partitions of it that come in this page; `None` when there is no such topic.
-type Found = Option<(std::sync::Arc<Topic>, std::ops::Range<u32>)>;
+type PagedTopic = Option<(std::sync::Arc<Topic>, std::ops::Range<u32>)>;
 
 /// What one answer tells.
 #[derive(PartialEq, Debug)]
 struct Page {
-    topics: Vec<(String, Found)>,
+    topics: Vec<(String, PagedTopic)>,
     next: Option<(String, u32)>,
 }
 

@@ -52,8 +52,8 @@ pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
 use self::limits::Limits;
 pub(super) use self::part::check_epoch;
-use self::part::{Consumer, Part, Reader, Reading, Wanted};
-use self::quiet::{Found, Seen};
+use self::part::{Consumer, Part, Reader, Reading, RequestedPartition};
+use self::quiet::{PartReadings, Seen};
 use crate::broker::api::caller::Caller;
 use crate::broker::clients::fetch_memory::Room;
 use crate::broker::clients::sessions::{Context, Subscribing};
@@ -79,7 +79,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// that asks without a wait would otherwise never get an older record at its first try.
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
-type Readings = Found<AnswerPart>;
+type Readings = PartReadings<AnswerPart>;
 
 /// A part that is being read, or waited for and then read.
 type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
@@ -244,7 +244,7 @@ impl<'a> Round<'a> {
         let count = request.partitions.len();
         let shards = broker.shared.shards;
         let mut by_shard = Vec::from_iter((0..shards).map(|_| Vec::with_capacity(count / shards)));
-        let mut readings = Found::unseen(count, Vec::new());
+        let mut readings = PartReadings::unseen(count, Vec::new());
         let mut partitions = request.partitions.iter().copied().enumerate();
         for group in &request.topics {
             let topic = rights::topic(broker, fetch.caller, request, &group.key);
@@ -252,7 +252,12 @@ impl<'a> Round<'a> {
                 match broker.replica_location(topic.as_deref(), asked.index) {
                     Ok(location) => {
                         let feed_key = subscribing.and_then(|subscribing| subscribing.keys[place]);
-                        by_shard[location.shard].push(Wanted { place, location, asked, feed_key });
+                        by_shard[location.shard].push(RequestedPartition {
+                            place,
+                            location,
+                            asked,
+                            feed_key,
+                        });
                     }
                     Err(code) => readings.news.push((place, Reading::refused(asked.index, code))),
                 }
@@ -360,10 +365,11 @@ impl<'a> Round<'a> {
         };
         Box::pin(async move {
             let Ok(readings) = broker.peers.ask_while_wanted(part.shard, call).await else {
-                let refuse =
-                    |it: &Wanted| (it.place, Reading::refused(it.asked.index, UNRESPONSIVE));
+                let refuse = |it: &RequestedPartition| {
+                    (it.place, Reading::refused(it.asked.index, UNRESPONSIVE))
+                };
                 let news = part.wanted.iter().map(refuse).collect();
-                return Found::unseen(part.wanted.len(), news);
+                return PartReadings::unseen(part.wanted.len(), news);
             };
             readings.map(|it| Some(it.receive(&broker.engine)))
         })

@@ -51,7 +51,7 @@ pub async fn answer(
     let mut wanted = wanted(request.topics, version);
     let creates = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
-    if let Wanted::Listed(listed) = &mut wanted {
+    if let TopicSelection::Listed(listed) = &mut wanted {
         let image = broker.image_for_clients();
         denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
         if creates {
@@ -64,10 +64,10 @@ pub async fn answer(
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
-        Wanted::All => {
+        TopicSelection::All => {
             image.topics().filter(is_visible).map(|topic| describe(view, topic)).collect()
         }
-        Wanted::Listed(listed) => {
+        TopicSelection::Listed(listed) => {
             listed.into_iter().map(|topic| find(view, &image, topic)).collect()
         }
     };
@@ -93,16 +93,16 @@ struct View<'a> {
 }
 
 /// Which topics a request wants to see.
-enum Wanted {
+enum TopicSelection {
     All,
     Listed(Vec<MetadataRequestTopic>),
 }
 
-fn wanted(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> Wanted {
+fn wanted(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> TopicSelection {
     match topics {
-        None => Wanted::All,
-        Some(listed) if listed.is_empty() && version == 0 => Wanted::All,
-        Some(listed) => Wanted::Listed(once_each(listed)),
+        None => TopicSelection::All,
+        Some(listed) if listed.is_empty() && version == 0 => TopicSelection::All,
+        Some(listed) => TopicSelection::Listed(once_each(listed)),
     }
 }
 
@@ -257,9 +257,11 @@ mod tests {
 
     #[test]
     fn null_means_all_and_an_empty_list_none_except_in_version_0() {
-        assert!(matches!(wanted(None, 1), Wanted::All));
-        assert!(matches!(wanted(Some(Vec::new()), 0), Wanted::All));
-        assert!(matches!(wanted(Some(Vec::new()), 1), Wanted::Listed(list) if list.is_empty()));
+        assert!(matches!(wanted(None, 1), TopicSelection::All));
+        assert!(matches!(wanted(Some(Vec::new()), 0), TopicSelection::All));
+        assert!(
+            matches!(wanted(Some(Vec::new()), 1), TopicSelection::Listed(list) if list.is_empty())
+        );
     }
 
     #[test]

@@ -102,8 +102,9 @@ async fn fetch(
     let image = broker.image();
     let name = group.group_id.0.to_string();
     let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-    let wanted = group.topics.map(|topics| Wanted::look_up(&image, caller, topics, version));
-    let offsets = wanted.as_ref().map(Wanted::offsets);
+    let wanted =
+        group.topics.map(|topics| RequestedTopics::look_up(&image, caller, topics, version));
+    let offsets = wanted.as_ref().map(RequestedTopics::offsets);
     // Version 8 on, where a member id that isn't sent is null.
     let member = group.member_id.filter(|_| version >= MEMBERS_FROM);
     let member = member.map(|member| (member.to_string(), group.member_epoch));
@@ -120,7 +121,7 @@ async fn fetch(
         }),
         Ok(_) => unreachable!("a fetch is answered as one"),
         Err(code) => {
-            let failed = wanted.map(Wanted::failed).unwrap_or_default();
+            let failed = wanted.map(RequestedTopics::failed).unwrap_or_default();
             // Version 1 has no other place for the error.
             let topics = if version < 2 { failed } else { Vec::new() };
             answer.with_error_code(code.to_wire()).with_topics(topics)
@@ -129,15 +130,15 @@ async fn fetch(
 }
 
 /// The topics asked for, each with why it is refused, if it is.
-struct Wanted(Vec<(OffsetFetchRequestTopics, Result<(), ErrorCode>)>);
+struct RequestedTopics(Vec<(OffsetFetchRequestTopics, Result<(), ErrorCode>)>);
 
-impl Wanted {
+impl RequestedTopics {
     fn look_up(
         image: &Image,
         caller: Caller<'_>,
         topics: Vec<OffsetFetchRequestTopics>,
         version: i16,
-    ) -> Wanted {
+    ) -> RequestedTopics {
         let checked = |topic: OffsetFetchRequestTopics| {
             let right = caller.check(Operation::Describe, Resource::Topic(&topic.name));
             (topic, right)
@@ -151,7 +152,7 @@ impl Wanted {
                 None => (topic, Err(ErrorCode::UnknownTopicId)),
             }
         });
-        Wanted(found.collect())
+        RequestedTopics(found.collect())
     }
 
     fn offsets(&self) -> Vec<WantedOffset> {

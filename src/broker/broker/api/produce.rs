@@ -17,7 +17,7 @@ mod txn_verification;
 
 mod append;
 mod pending;
-mod shares;
+mod shard_batches;
 
 mod acks;
 mod advice;
@@ -33,7 +33,7 @@ use smallvec::SmallVec;
 use self::acks::Acks;
 use self::append::PartitionAppend;
 use self::pending::{Patience, Pending, Pendings};
-use self::shares::Shares;
+use self::shard_batches::BatchesByShard;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
@@ -123,7 +123,7 @@ struct Request {
 impl Request {
     fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
         let refused = frame.partitions.iter().map(|it| PartitionAnswer::refused(it.index, error));
-        self.reply(frame.topics, refused.map(Pending::from).collect(), Shares::default())
+        self.reply(frame.topics, refused.map(Pending::from).collect(), BatchesByShard::default())
     }
 
     /// Takes the request apart: each batch goes to its partition.
@@ -140,7 +140,7 @@ impl Request {
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let count = frame.partitions.len();
         let mut pendings = Pendings::with_capacity(count);
-        let mut shares = Shares::default();
+        let mut by_shard = BatchesByShard::default();
         let mut partitions = frame.partitions.into_iter();
         let mut shards = SmallVec::<[_; 8]>::new();
         for group in &frame.topics {
@@ -172,7 +172,7 @@ impl Request {
                         }
                         match self.check(sent, topic, location, verified, follows_gap) {
                             Ok(it) if location.shard == broker.shard => it.append(&broker, now),
-                            Ok(it) => shares.add(&broker, it, place, count),
+                            Ok(it) => by_shard.add(&broker, it, place, count),
                             Err(refused) => refused.into(),
                         }
                     }
@@ -184,8 +184,8 @@ impl Request {
             }
         }
         connection.wants(shards.iter().copied());
-        shares.send(&broker, self.patience);
-        let reply = self.reply(frame.topics, pendings, shares);
+        by_shard.send(&broker, self.patience);
+        let reply = self.reply(frame.topics, pendings, by_shard);
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
@@ -235,10 +235,15 @@ impl Request {
     /// Waits until every batch is due, or has timed out. The frame counts against the
     /// limits of connection and shard until all are, answered or not: else a producer that is
     /// faster than the disk would fill the memory.
-    fn reply(self, topics: TopicGroups, mut pendings: Pendings, mut shares: Shares) -> Reply {
+    fn reply(
+        self,
+        topics: TopicGroups,
+        mut pendings: Pendings,
+        mut by_shard: BatchesByShard,
+    ) -> Reply {
         Reply::Later(Box::pin(async move {
             let is_due_here = pending::wait(&self.broker, &mut pendings, self.patience).await;
-            let is_due = shares.wait(&mut pendings).await && is_due_here;
+            let is_due = by_shard.wait(&mut pendings).await && is_due_here;
             if self.acks == 0 {
                 let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
                 return failed.map_or(Answer::Nothing, unanswered);
@@ -247,7 +252,7 @@ impl Request {
                 Answer::Parts(parts) if !is_due => {
                     let rest = async move {
                         pending::released(&self.broker, pendings).await;
-                        shares.released(&self.broker).await;
+                        by_shard.released(&self.broker).await;
                     };
                     Answer::Early(parts, Box::pin(rest))
                 }

@@ -22,7 +22,7 @@ const HOLD_MAX: Duration = Duration::from_secs(20);
 const GROUP_READS: u32 = 0o050;
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum SessionError {
     #[error(transparent)]
     Hold(#[from] HoldError),
     #[error(transparent)]
@@ -40,8 +40,8 @@ pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -
     let last = if [0, own, directory.uid()].contains(&peer.uid) || is_in_group {
         match converse(socket, &mut out, shards) {
             Ok(()) => Message::Released,
-            Err(Failure::Hold(error)) => Message::Retry(error.to_string()),
-            Err(Failure::Socket(error)) => return Err(error),
+            Err(SessionError::Hold(error)) => Message::Retry(error.to_string()),
+            Err(SessionError::Socket(error)) => return Err(error),
         }
     } else {
         Message::Refused(format!(
@@ -58,7 +58,7 @@ fn converse(
     mut socket: &UnixStream,
     out: &mut impl Write,
     shards: &[Mailbox<ShardCommand>],
-) -> Result<(), Failure> {
+) -> Result<(), SessionError> {
     hold::open_all(shards, || say(out, &Message::Waiting).and_then(|()| out.flush()).is_ok())?;
     let hold = Hold::begin(shards)?;
     let began = Instant::now();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::broker::files::deletion;
 use crate::broker::files::directory::{
-    DirectoryError, Found, PartitionKey, deleted_name, look_into,
+    DirectoryError, PartitionFolder, PartitionKey, deleted_name, look_into,
 };
 use crate::broker::state::BrokerShard;
 use crate::disk::Place;
@@ -14,7 +14,7 @@ use crate::shard::{EngineError, Partition};
 use crate::units::TopicId;
 
 /// Looks into a folder; `None` only if there is no such folder. Blocks.
-pub(super) fn look(folder: &Path) -> Result<Option<Found>, DirectoryError> {
+pub(super) fn look(folder: &Path) -> Result<Option<PartitionFolder>, DirectoryError> {
     match look_into(folder) {
         Err(error) if error.is_not_found() => Ok(None),
         // A folder that can't be looked into now may be full of somebody's records.

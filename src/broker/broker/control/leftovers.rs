@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::broker::control::folders;
 use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::files::directory::{
-    Found, PartitionKey, folder_in, is_of_topic, look_into, name_aside, warn_left_alone,
+    PartitionFolder, PartitionKey, folder_in, is_of_topic, look_into, name_aside, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -92,7 +92,7 @@ pub(crate) fn make_room(
     let made = (0..partitions).try_for_each(|number| {
         let key = (name.clone(), PartitionId(number));
         match folders::look(&place(shared, &key)).map_err(|it| it.to_string())? {
-            Some(Found { topic_id: None, has_records }) => adopts |= has_records,
+            Some(PartitionFolder { topic_id: None, has_records }) => adopts |= has_records,
             Some(other) => strays.extend(put_aside(shared, image, &key, other)?),
             None => {}
         }
@@ -111,24 +111,24 @@ pub(crate) fn arrival(
     is_start: bool,
 ) -> Result<Arrival, LoadFailure> {
     // Spares the listing, which recovery makes anyway.
-    let own = Found { topic_id: Some(topic), has_records: true };
+    let own = PartitionFolder { topic_id: Some(topic), has_records: true };
     let is_own = is_of_topic(&place(shared, key), topic);
     let found = if is_own { Some(own) } else { folders::look(&place(shared, key))? };
     match found {
-        Some(Found { topic_id: Some(id), .. }) if id == topic => {
+        Some(PartitionFolder { topic_id: Some(id), .. }) if id == topic => {
             Ok(refuse_second_name(shared, key, topic).map(|()| Arrival::Open)?)
         }
-        Some(other @ Found { topic_id: Some(_), .. }) => {
+        Some(other @ PartitionFolder { topic_id: Some(_), .. }) => {
             tell_strays(put_aside(shared, image, key, other)?.as_slice());
             Ok(Arrival::Create)
         }
         // Opening names what is wrong with the file; the checkpoints hold once it is mended.
-        Some(Found { topic_id: None, has_records: true })
+        Some(PartitionFolder { topic_id: None, has_records: true })
             if is_start && fs::exists(place(shared, key).join(partition_metadata::FILE_NAME)) =>
         {
             Ok(Arrival::Open)
         }
-        Some(Found { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
+        Some(PartitionFolder { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
         _ if is_start => Ok(refuse_mislaid(shared, key, topic).map(|()| Arrival::Create)?),
         _ => Ok(Arrival::Create),
     }
@@ -137,7 +137,7 @@ pub(crate) fn arrival(
 /// A partition whose directory was renamed, or whose disk is not mounted, must not begin anew.
 fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
     let own = place(shared, key);
-    let is_it = |(other, found): &(&PartitionKey, &Found)| {
+    let is_it = |(other, found): &(&PartitionKey, &PartitionFolder)| {
         other.1 == key.1 && found.topic_id == Some(topic)
     };
     if let Some((other, _)) =
@@ -191,7 +191,7 @@ fn put_aside(
     shared: &Shared,
     image: &Image,
     key: &PartitionKey,
-    found: Found,
+    found: PartitionFolder,
 ) -> Result<Option<PathBuf>, String> {
     let from = place(shared, key);
     if let Some(living) = found.topic_id.and_then(|id| image.topic_by_id(id)) {
@@ -214,7 +214,7 @@ fn is_in_use(image: &Image, (name, partition): &PartitionKey) -> bool {
     *name == TopicName::cluster_metadata() || partition.0 < count
 }
 
-fn is_over(found: Found, image: &Image) -> bool {
+fn is_over(found: PartitionFolder, image: &Image) -> bool {
     !found.has_records && found.topic_id.is_some_and(|id| image.was_deleted(id))
 }
 

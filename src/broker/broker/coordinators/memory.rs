@@ -1,7 +1,7 @@
-//! The share of the memory budget that all coordinators of one kind have together.
+//! The portion of the memory budget that all coordinators of one kind have together.
 //!
 //! One pool serves all shards, because an equal part for each coordinator would be too small for
-//! one large group. State grows up to the share, and is loaded up to twice the share. So a
+//! one large group. State grows up to the portion, and is loaded up to twice the portion. So a
 //! directory opens within the budget that it was written in, although a log that is not compacted
 //! yet replays state that was deleted later.
 
@@ -15,10 +15,10 @@ use crate::coordinator::Room;
 use crate::logger;
 use crate::units::{u64_of, usize_of};
 
-/// The limit of loading, as a multiple of the share.
+/// The limit of loading, as a multiple of the portion.
 const LOADED_SHARES_MAX: usize = 2;
 
-/// New groups and ids leave this fraction of the share to the existing ones.
+/// New groups and ids leave this fraction of the portion to the existing ones.
 const RESERVED_FRACTION: usize = 8;
 
 /// The log warns when the pool has filled to the first, and again after it fell to the second.
@@ -45,7 +45,7 @@ pub struct Pool {
     kind: Kind,
     budget: MemoryBudget,
     /// `None` without a budget.
-    share: Option<usize>,
+    portion: Option<usize>,
     /// The state of the coordinators that are loaded or being loaded.
     pub(super) used: Counter,
     /// The records that wait for the disk or for followers.
@@ -54,7 +54,7 @@ pub struct Pool {
     pub(super) unloaded: Counter,
     /// The number of coordinators that are being loaded.
     pub(super) loading: Counter,
-    /// Whether more than the share was loaded, which a larger budget has left.
+    /// Whether more than the portion was loaded, which a larger budget has left.
     is_overfull: AtomicBool,
     has_warned: AtomicBool,
     /// The largest budget that the log has advised.
@@ -95,7 +95,7 @@ impl Pool {
         Pool {
             kind,
             budget,
-            share: budget.share(MemoryUse::CoordinatorState).map(usize_of),
+            portion: budget.portion(MemoryUse::CoordinatorState).map(usize_of),
             used: Counter::default(),
             unwritten: Counter::default(),
             unloaded: Counter::default(),
@@ -113,12 +113,12 @@ impl Pool {
 
     /// The memory from which on new groups or ids are refused; `None` without a budget.
     pub fn bytes_max(&self) -> Option<usize> {
-        self.share.map(|share| share - share / RESERVED_FRACTION)
+        self.portion.map(|portion| portion - portion / RESERVED_FRACTION)
     }
 
     /// The memory that the next event of a coordinator may take.
     pub(super) fn room(&self) -> Room {
-        let Some((share, new_max)) = self.share.zip(self.bytes_max()) else {
+        let Some((portion, new_max)) = self.portion.zip(self.bytes_max()) else {
             return Room::UNLIMITED;
         };
         let writes_max = self.budget.limit(MemoryUse::CoordinatorWrites, usize::MAX);
@@ -128,7 +128,7 @@ impl Pool {
         }
         // The members of loaded groups must be able to join, also in a budget that was lowered.
         let is_overfull = self.is_overfull.load(Ordering::Relaxed);
-        let existing_max = if is_overfull { share + new_max } else { share };
+        let existing_max = if is_overfull { portion + new_max } else { portion };
         Room {
             new_bytes: new_max.saturating_sub(self.used.get()),
             existing_bytes: existing_max.saturating_sub(self.used.get()),
@@ -138,15 +138,15 @@ impl Pool {
 
     /// Whether loading may take so many more bytes.
     pub(super) fn may_load(&self, bytes: usize) -> bool {
-        let Some(share) = self.share else { return true };
+        let Some(portion) = self.portion else { return true };
         let total = self.used.get().saturating_add(bytes);
-        total <= share
-            || (total <= LOADED_SHARES_MAX * share && !process_memory::is_full(&self.budget))
+        total <= portion
+            || (total <= LOADED_SHARES_MAX * portion && !process_memory::is_full(&self.budget))
     }
 
     /// Notes that a coordinator has been loaded.
     pub(super) fn note_loaded(&self) {
-        let is_overfull = self.share.is_some_and(|share| share < self.used.get());
+        let is_overfull = self.portion.is_some_and(|portion| portion < self.used.get());
         self.is_overfull.store(is_overfull, Ordering::Relaxed);
     }
 
@@ -195,7 +195,7 @@ impl Pool {
     /// The budget that loads everything, with a margin for what was only estimated.
     fn needed_budget(&self) -> u64 {
         let budget = self.budget.bytes.map_or(0, |bytes| bytes.0);
-        let loaded_max = u64_of(LOADED_SHARES_MAX * self.share.unwrap_or(0)).max(1);
+        let loaded_max = u64_of(LOADED_SHARES_MAX * self.portion.unwrap_or(0)).max(1);
         let state = u64_of(self.used.get() + self.unloaded.get());
         let needed = state.saturating_mul(budget / loaded_max).max(budget);
         (needed + needed / 8).next_multiple_of(ADVICE_STEP_BYTES)

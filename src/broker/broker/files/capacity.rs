@@ -3,7 +3,7 @@
 //! For files that limits speed, not the number of partitions: further files are closed and
 //! opened again ([`crate::disk::reopening`]).
 
-use crate::config::{DescriptorShares, MemoryUse, ServerConfig};
+use crate::config::{DescriptorLimits, MemoryUse, ServerConfig};
 use crate::internals::OPENINGS_MAX;
 use crate::logger;
 use crate::ring::{RingOptions, limits};
@@ -61,7 +61,7 @@ fn divide_descriptors(config: &mut ServerConfig, limits: &limits::Limits, shards
     let Some(nofile) = limits.nofile else { return };
     let files_max = u64::from(config.ring_files_max) * u64_of(shards);
     let has_rest = config.rest.address.is_some();
-    let wanted = DescriptorShares {
+    let wanted = DescriptorLimits {
         files: u64_of(limits.descriptors_for_files()).min(files_max),
         connections: config.connections_max.into(),
         rest_connections: if has_rest { u64_of(config.rest.limits.connections_max) } else { 0 },

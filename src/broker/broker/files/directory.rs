@@ -139,7 +139,7 @@ fn remedy(error: &io::Error) -> &'static str {
 
 /// A directory of a partition in use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Found {
+pub struct PartitionFolder {
     /// What its `partition.metadata` says; `None` when it can't be read.
     pub topic_id: Option<TopicId>,
     /// Whether it has more than a kill in the middle of its creation leaves.
@@ -147,7 +147,7 @@ pub struct Found {
 }
 
 /// All directories of partitions in use.
-pub type FoundPartitions = BTreeMap<PartitionKey, Found>;
+pub type FoundPartitions = BTreeMap<PartitionKey, PartitionFolder>;
 
 /// The data directory, held by this process until it is dropped.
 #[derive(Debug)]
@@ -330,7 +330,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When it can't be looked into.
-    pub fn metadata_log(&self) -> Result<Option<Found>, DirectoryError> {
+    pub fn metadata_log(&self) -> Result<Option<PartitionFolder>, DirectoryError> {
         match look_into(&self.path.join(format!("{CLUSTER_METADATA}-0"))) {
             Err(error) if error.is_not_found() => Ok(None),
             found => found.map(Some),
@@ -605,12 +605,12 @@ fn line_of(bytes: &[u8], key: &str) -> usize {
 ///
 /// # Errors
 /// When it can't be listed, because it isn't there for example.
-pub fn look_into(directory: &Path) -> Result<Found, DirectoryError> {
+pub fn look_into(directory: &Path) -> Result<PartitionFolder, DirectoryError> {
     let failed = |error| DirectoryError::File { path: directory.to_owned(), error };
     // For the system's own words, which a listing doesn't keep.
     fs::read_dir(directory).map_err(|error| failed(broken_link(directory).unwrap_or(error)))?;
     let listed = list_directory(directory).map_err(|error| failed(io::Error::other(error)))?;
-    Ok(Found { topic_id: topic_id_in(directory), has_records: has_records(&listed) })
+    Ok(PartitionFolder { topic_id: topic_id_in(directory), has_records: has_records(&listed) })
 }
 
 /// What its `partition.metadata` says, if that can be read.
@@ -860,7 +860,8 @@ mod tests {
         let found = startup_state.found(directory.path()).clone();
         assert_eq!(
             found,
-            [(key("flights", 2), Found { topic_id: Some(id), has_records: false })].into()
+            [(key("flights", 2), PartitionFolder { topic_id: Some(id), has_records: false })]
+                .into()
         );
         assert_eq!(directory.deleted_partitions().expect("listed"), std::slice::from_ref(&deleted));
         directory.remove_deleted(&deleted).expect("removed");

@@ -225,7 +225,7 @@ impl Listener {
         let tls = protocol.has_tls.then(|| ServerTls::load(settings.tls(protocol.has_sasl)));
         let login_bytes_max = ByteCount(settings.number("sasl.server.max.receive.size"));
         let span = |name| Duration::from_millis(settings.number(name));
-        let handshakes_max = config.memory.share(MemoryUse::Handshakes);
+        let handshakes_max = config.memory.portion(MemoryUse::Handshakes);
         let policy = ListenerPolicy {
             number,
             tls: tls.transpose().map_err(|it| settings.fault(it))?.map(Arc::new),

@@ -21,7 +21,7 @@ use crate::net::{Admission, Answer, ConnectionInfo, Reply};
 use crate::security::quoted;
 use crate::wire::frame;
 use crate::wire::versions::api;
-use steps::{Failure, Login, Visit};
+use steps::{Login, LoginFailure, Visit};
 
 /// A client that logs in again sooner is told ILLEGAL_SASL_STATE.
 const RENEWAL_EVERY: Duration = Duration::from_secs(1);
@@ -73,8 +73,8 @@ async fn step(broker: Rc<BrokerShard>, frame: BytesMut, connection: ConnectionIn
     };
     connection.admit(Admission::Refused);
     match failure {
-        Failure::Malformed(reason) => Answer::Close(reason),
-        Failure::Denied(reason, frame) => {
+        LoginFailure::Malformed(reason) => Answer::Close(reason),
+        LoginFailure::Denied(reason, frame) => {
             broker.complain(|| format!("{}: login failed: {reason}", connection.peer));
             // A client that tries in a loop is slowed by its own wait; nobody else is.
             tokio::time::sleep(listener.policy.refusal_delay).await;

@@ -31,7 +31,7 @@ const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// What a connection remembers of its logins.
 #[derive(Default)]
 pub struct Login {
-    stage: Stage,
+    stage: LoginStep,
     /// The place among the listener's of the mechanism that has succeeded.
     proved_by: Option<usize>,
     /// When it last began to log in again.
@@ -39,7 +39,7 @@ pub struct Login {
 }
 
 #[derive(Default)]
-enum Stage {
+enum LoginStep {
     #[default]
     Start,
     /// ApiVersions has been answered.
@@ -61,30 +61,31 @@ pub struct Visit<'a> {
 }
 
 /// Why the connection ends.
-pub enum Failure {
+pub enum LoginFailure {
     /// At once, without a word.
     Malformed(String),
     /// After the delay, with this last frame.
     Denied(String, Option<Bytes>),
 }
 
-impl From<WireError> for Failure {
-    fn from(error: WireError) -> Failure {
-        Failure::Malformed(format!("before the login: {error}"))
+impl From<WireError> for LoginFailure {
+    fn from(error: WireError) -> LoginFailure {
+        LoginFailure::Malformed(format!("before the login: {error}"))
     }
 }
 
 impl Login {
     /// The frame that answers this one.
-    pub async fn step(&mut self, visit: Visit<'_>, frame: BytesMut) -> Result<Bytes, Failure> {
+    pub async fn step(&mut self, visit: Visit<'_>, frame: BytesMut) -> Result<Bytes, LoginFailure> {
         match (std::mem::take(&mut self.stage), frame::peek(&frame)) {
-            (Stage::Tokens(attempt), _) => self.token(visit, attempt, frame).await,
-            (Stage::Start, Some((api::API_VERSIONS, _))) | (_, Some((api::SASL_HANDSHAKE, _)))
+            (LoginStep::Tokens(attempt), _) => self.token(visit, attempt, frame).await,
+            (LoginStep::Start, Some((api::API_VERSIONS, _)))
+            | (_, Some((api::SASL_HANDSHAKE, _)))
                 if frame.len() <= REQUEST_BYTES_MAX =>
             {
                 self.opening(visit, frame)
             }
-            _ => Err(Failure::Malformed(format!(
+            _ => Err(LoginFailure::Malformed(format!(
                 "listener {} wants a SASL login first; the client's security.protocol probably \
                  lacks SASL",
                 visit.listener.name
@@ -92,7 +93,7 @@ impl Login {
         }
     }
 
-    fn opening(&mut self, visit: Visit<'_>, frame: BytesMut) -> Result<Bytes, Failure> {
+    fn opening(&mut self, visit: Visit<'_>, frame: BytesMut) -> Result<Bytes, LoginFailure> {
         let (header, body) = frame::split(frame)?;
         let RequestHeader { api_key, version, .. } = header;
         if api_key == api::API_VERSIONS && !versions::is_supported(api_key, version) {
@@ -101,7 +102,8 @@ impl Login {
         let name = match decode(&header, body)? {
             Request::ApiVersions(request) => {
                 let answer = api_versions::answer(visit.broker, &request, version);
-                self.stage = if answer.error_code == 0 { Stage::Greeted } else { Stage::Start };
+                self.stage =
+                    if answer.error_code == 0 { LoginStep::Greeted } else { LoginStep::Start };
                 return Ok(encode(&header, answer)?);
             }
             Request::Admin(SaslHandshake(request)) => request.mechanism,
@@ -113,10 +115,10 @@ impl Login {
         let Some(mechanism) = names().position(|it| it == name.as_str()) else {
             let answer = answer.with_error_code(ErrorCode::UnsupportedSaslMechanism.to_wire());
             let reason = format!("{} is not in sasl.enabled.mechanisms", quoted(&name));
-            return Err(Failure::Denied(reason, Some(encode(&header, answer)?)));
+            return Err(LoginFailure::Denied(reason, Some(encode(&header, answer)?)));
         };
         let attempt = Attempt { mechanism, is_bare: version == 0, exchange: Exchange::First };
-        self.stage = Stage::Tokens(Box::new(attempt));
+        self.stage = LoginStep::Tokens(Box::new(attempt));
         Ok(encode(&header, answer)?)
     }
 
@@ -125,9 +127,9 @@ impl Login {
         visit: Visit<'_>,
         mut attempt: Box<Attempt>,
         frame: BytesMut,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, LoginFailure> {
         if self.proved_by.is_some_and(|before| before != attempt.mechanism) {
-            return Err(Failure::Denied("it has changed its mechanism".to_owned(), None));
+            return Err(LoginFailure::Denied("it has changed its mechanism".to_owned(), None));
         }
         let (header, token) = if attempt.is_bare { (None, frame.freeze()) } else { unwrap(frame)? };
         let enabled = &visit.listener.mechanisms[attempt.mechanism];
@@ -137,7 +139,7 @@ impl Login {
                 .with_error_code(ErrorCode::SaslAuthenticationFailed.to_wire())
                 .with_error_message(Some(message.into()));
             let frame = header.as_ref().and_then(|header| encode(header, answer).ok());
-            Failure::Denied(format!("{}: {reason}", enabled.mechanism.name()), frame)
+            LoginFailure::Denied(format!("{}: {reason}", enabled.mechanism.name()), frame)
         };
         let (reply, user) = attempt.exchange.step(visit, enabled, &token).await.map_err(refuse)?;
         let mut lifetime_ms = 0;
@@ -147,7 +149,7 @@ impl Login {
                 self.proved_by = Some(attempt.mechanism);
                 enabled.successes.count();
             }
-            None => self.stage = Stage::Tokens(attempt),
+            None => self.stage = LoginStep::Tokens(attempt),
         }
         Ok(wrap(header.as_ref(), reply, lifetime_ms)?)
     }
@@ -184,10 +186,10 @@ fn decode(header: &RequestHeader, body: BytesMut) -> Result<Request, WireError> 
 }
 
 /// The token in a SaslAuthenticate.
-fn unwrap(frame: BytesMut) -> Result<(Option<RequestHeader>, Bytes), Failure> {
+fn unwrap(frame: BytesMut) -> Result<(Option<RequestHeader>, Bytes), LoginFailure> {
     let (header, body) = frame::split(frame)?;
     let denied =
-        |frame| Failure::Denied("another request came instead of a token".to_owned(), frame);
+        |frame| LoginFailure::Denied("another request came instead of a token".to_owned(), frame);
     // The decoders of the other APIs are not for strangers.
     let is_decoded = match header.api_key {
         api::API_VERSIONS | api::SASL_HANDSHAKE | api::METADATA => body.len() <= REQUEST_BYTES_MAX,

@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 1024;
 /// A quota. Its entity has two maps of its own: one for its names, and one for its quotas.
 const QUOTA_BYTES: usize = 4096;
 
-/// A topic's config. All images share it, and a topic's configs share one node of their map.
+/// A topic's config. All images portion it, and a topic's configs portion one node of their map.
 const TOPIC_CONFIG_BYTES: usize = 256;
 
 /// A text is in the published image, in the working one, in the next one, and in a snapshot.
@@ -146,15 +146,15 @@ pub fn check_records(
 /// # Errors
 /// POLICY_VIOLATION.
 pub fn check_growth(image: &Image, bytes: usize, budget: &MemoryBudget) -> Result<(), Refusal> {
-    let Some(share) = budget.share(MemoryUse::Metadata) else { return Ok(()) };
+    let Some(portion) = budget.portion(MemoryUse::Metadata) else { return Ok(()) };
     if bytes == 0 {
         return Ok(());
     }
-    if share < u64_of(used_bytes(image) + bytes) {
+    if portion < u64_of(used_bytes(image) + bytes) {
         let message = format!(
             "configs, ACLs, quotas and credentials would exceed their {} of the memory budget; \
              delete unused ones, or give the server more memory",
-            Mebibytes(share)
+            Mebibytes(portion)
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::{cuts, find, name, read, uptime};
 use crate::broker::share_state::{self, CallError, lost};
 use crate::broker::state::BrokerShard;
-use crate::broker::state::share_partitions::{Loaded, Stage, Stall};
+use crate::broker::state::share_partitions::{LoadState, Loaded, Stall};
 use crate::coordinator::share::{OffsetReset, ShareKey, SharePartition};
 use crate::shard::{Partition, now, runtime};
 use crate::units::{Offset, Timestamp};
@@ -89,7 +89,7 @@ async fn load_with_retries(broker: &Rc<BrokerShard>, loaded: &Loaded, mut latest
             }
             Err(error) => error,
         };
-        loaded.enter(Stage::Retrying);
+        loaded.enter(LoadState::Retrying);
         let is_awaited = previous_failure <= loaded.last_used.get();
         previous_failure = Instant::now();
         let is_overdue = pause == RETRY_AFTER_MAX && is_awaited;
@@ -164,13 +164,13 @@ async fn choose_start(
 
 async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), CallError> {
     while is_wanted(broker, loaded) {
-        if loaded.stage.get() == Stage::Loading {
+        if loaded.stage.get() == LoadState::Loading {
             let read = share_state::read(broker, &loaded.key, loaded.leader_epoch);
             let stored = Box::pin(read).await?;
             if loaded.look(|state| state.continues(&stored)) != Some(true) {
                 break;
             }
-            loaded.enter(Stage::Ready);
+            loaded.enter(LoadState::Ready);
         }
         let now = uptime(broker);
         let deadline = loaded.look(SharePartition::deadline).flatten();
@@ -203,7 +203,7 @@ fn is_wanted(broker: &BrokerShard, loaded: &Loaded) -> bool {
     if is_idle || find(broker, &loaded.key).is_err() {
         broker.shares.unload(loaded);
     }
-    loaded.stage.get() != Stage::Unloaded
+    loaded.stage.get() != LoadState::Unloaded
 }
 
 /// Returns `None` if the operator has nothing to repair. A client may fetch a partition that its

@@ -9,12 +9,12 @@ use futures_util::future::select_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::batches::Batch;
-use super::read::{Found, Read};
+use super::read::{Read, ReadOutcome};
 use super::{driver, find, key_of, uptime};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
-use crate::broker::state::share_partitions::{Loaded, Stage};
+use crate::broker::state::share_partitions::{LoadState, Loaded};
 use crate::coordinator::share::{Acquired, Demand, SessionKey, SharePartition};
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
@@ -53,7 +53,7 @@ pub struct Fetcher {
 
 /// A partition of a fetch.
 #[derive(Clone, Copy)]
-pub struct Wanted {
+pub struct PartitionToFetch {
     pub location: Location,
     /// Whether the session fetches it for the first time.
     pub is_new: bool,
@@ -71,7 +71,11 @@ pub type Outcomes = Vec<(Location, Result<Delivery, ErrorCode>)>;
 
 impl Fetcher {
     /// Visits the partitions in their order.
-    pub async fn visit(&mut self, broker: &Rc<BrokerShard>, wanted: &[Wanted]) -> Outcomes {
+    pub async fn visit(
+        &mut self,
+        broker: &Rc<BrokerShard>,
+        wanted: &[PartitionToFetch],
+    ) -> Outcomes {
         broker.open_all(wanted.iter().map(|wanted| wanted.location)).await;
         let mut outcomes = Vec::new();
         for wanted in wanted {
@@ -88,7 +92,12 @@ impl Fetcher {
     }
 
     /// Waits until another visit may find something, or until the deadline.
-    pub async fn wait(mut self, broker: &BrokerShard, wanted: &[Wanted], mut deadline: Instant) {
+    pub async fn wait(
+        mut self,
+        broker: &BrokerShard,
+        wanted: &[PartitionToFetch],
+        mut deadline: Instant,
+    ) {
         let mut watch = Watch::new(self.reader_end(), wanted.len());
         let mut all = Vec::new();
         for wanted in wanted {
@@ -107,8 +116,8 @@ impl Fetcher {
             watch.add(partition, if is_open { end } else { Offset::MAX });
             all.push(loaded);
         }
-        let has_loaded =
-            self.has_met_loading && all.iter().all(|loaded| loaded.stage.get() != Stage::Loading);
+        let has_loaded = self.has_met_loading
+            && all.iter().all(|loaded| loaded.stage.get() != LoadState::Loading);
         if has_loaded || deadline <= Instant::now() {
             return;
         }
@@ -131,7 +140,7 @@ impl Fetcher {
     async fn visit_one(
         &mut self,
         broker: &Rc<BrokerShard>,
-        wanted: &Wanted,
+        wanted: &PartitionToFetch,
         delivery: &mut Delivery,
     ) -> Result<(), ErrorCode> {
         let key = key_of(&self.session.group, wanted.location);
@@ -148,7 +157,7 @@ impl Fetcher {
             loaded.compare_with_stored();
         }
         loaded.last_used.set(Instant::now());
-        if loaded.stage.get() == Stage::Loading {
+        if loaded.stage.get() == LoadState::Loading {
             self.has_met_loading = true;
             return Ok(());
         }
@@ -211,15 +220,15 @@ impl Fetcher {
             let log_start = partition.cursors().log_start;
             broker.shares.update(loaded, |state| state.advance_start(log_start));
             let next = broker.shares.update(loaded, |state| match found {
-                Found::Batches(batches, _) if batches.is_empty() => Err(Miss::Failed),
-                Found::Batches(batches, bytes) => {
+                ReadOutcome::Batches(batches, _) if batches.is_empty() => Err(Miss::Failed),
+                ReadOutcome::Batches(batches, bytes) => {
                     let now = uptime(broker);
                     let acquired = &mut delivery.acquired;
                     let sent = self.take(state, batches, &mut rest, now, acquired);
                     delivery.batches.extend(sent.map(|range| bytes.narrow(range)));
                     Ok(rest.start)
                 }
-                Found::Gap(end) => {
+                ReadOutcome::Gap(end) => {
                     state.pass_over(rest.start..end);
                     Ok(end)
                 }
@@ -268,7 +277,7 @@ impl Fetcher {
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(loaded, state);
-            if loaded.stage.get() != Stage::Ready {
+            if loaded.stage.get() != LoadState::Ready {
                 return None;
             }
             state.wanted(within, &self.demand)

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::{driver, find, name};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::given_up::{Line, Subject};
-use crate::broker::state::share_partitions::Stage;
+use crate::broker::state::share_partitions::LoadState;
 use crate::coordinator::share::{GivenUpCause, ShareKey};
 use crate::internals::EngineInternals;
 use crate::logger;
@@ -97,7 +97,7 @@ async fn follow_log_start(broker: &Rc<BrokerShard>, stored: StoredStart) -> Opti
     drop(partition);
     // The state in memory may be from before a reset.
     loaded.compare_with_stored();
-    while loaded.stage.get() == Stage::Loading {
+    while loaded.stage.get() == LoadState::Loading {
         loaded.available.notified().await;
     }
     broker.shares.update(&loaded, |state| state.advance_start(log_start))

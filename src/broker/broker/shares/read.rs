@@ -33,7 +33,7 @@ pub struct Read<'a> {
 }
 
 /// The result of a read.
-pub enum Found {
+pub enum ReadOutcome {
     /// Consecutive batches of the log, and their bytes.
     Batches(Vec<Batch>, Transfer),
     /// The log has no batch before this offset.
@@ -41,7 +41,7 @@ pub enum Found {
 }
 
 impl Read<'_> {
-    pub async fn run(&self) -> Result<Found, Miss> {
+    pub async fn run(&self) -> Result<ReadOutcome, Miss> {
         if self.is_remote() {
             return Box::pin(self.download()).await;
         }
@@ -53,13 +53,13 @@ impl Read<'_> {
             // An active segment has no gaps but its corrupt ranges.
             let log = self.partition.cell().log();
             let may_lack = log.is_complete(Offset(self.end.0 - 1)) || log.has_corrupt_ranges();
-            return may_lack.then_some(Found::Gap(self.end)).ok_or(Miss::Pending);
+            return may_lack.then_some(ReadOutcome::Gap(self.end)).ok_or(Miss::Pending);
         };
         let aborted =
             self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
         let mut walk = Walk::new(usize_of(slice.length.0), &aborted.unwrap_or_default());
         let transfer = self.transfer(slice, &mut walk).await?;
-        Ok(Found::Batches(walk.batches, transfer))
+        Ok(ReadOutcome::Batches(walk.batches, transfer))
     }
 
     /// As for a Fetch, a small slice is copied if there is memory, and any other is lent.
@@ -108,7 +108,7 @@ impl Read<'_> {
         }
     }
 
-    async fn download(&self) -> Result<Found, Miss> {
+    async fn download(&self) -> Result<ReadOutcome, Miss> {
         let tier = self.broker.shared.tier.as_ref().ok_or(Miss::Failed)?;
         let reader = RemoteReader::new(tier, self.partition).ok_or(Miss::Pending)?;
         let offset = self.wanted.start;
@@ -116,15 +116,15 @@ impl Read<'_> {
         for (end, bytes_max) in [(self.wanted.end, self.bytes_max), (self.end, ByteCount(0))] {
             let read = RemoteRead { offset, end, bytes_max, at_least_one: true, is_committed };
             let Some(RemoteRecords { slice, aborted }) = reader.read(read).await? else {
-                return Ok(Found::Gap(reader.offsets.end.min(self.end)));
+                return Ok(ReadOutcome::Gap(reader.offsets.end.min(self.end)));
             };
             if slice.length() != 0 {
                 let mut walk = Walk::new(slice.length(), &aborted);
                 slice.look(|bytes| walk.take(bytes))?;
-                return Ok(Found::Batches(walk.batches, Transfer::Remote(Box::new(slice))));
+                return Ok(ReadOutcome::Batches(walk.batches, Transfer::Remote(Box::new(slice))));
             }
         }
-        Ok(Found::Gap(self.end))
+        Ok(ReadOutcome::Gap(self.end))
     }
 
     fn is_remote(&self) -> bool {

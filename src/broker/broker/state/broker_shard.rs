@@ -155,7 +155,9 @@ impl BrokerShard {
             replication: Replication::new(&shared.config),
             shares: SharePartitions::new(&shared.config),
             leaderships: Leaderships::default(),
-            fetch_memory: FetchMemory::new(shared.config.memory.share(MemoryUse::FetchPartitions)),
+            fetch_memory: FetchMemory::new(
+                shared.config.memory.portion(MemoryUse::FetchPartitions),
+            ),
             stopping: Stopping::default(),
             shard,
             config,

@@ -29,7 +29,7 @@ impl Replication {
             backoff_ms: i64::try_from(it.fetch.backoff_ms).unwrap_or(i64::MAX),
             answer_bytes_max: ByteCount(it.fetch.response_bytes_max.unsigned_abs().into()),
         });
-        let memory = ByteCount(config.memory.share(MemoryUse::Replication).unwrap_or(u64::MAX));
+        let memory = ByteCount(config.memory.portion(MemoryUse::Replication).unwrap_or(u64::MAX));
         let follower = settings.map(|it| Rc::new(RefCell::new(Follower::new(it).within(memory))));
         Replication { follower, ..Replication::default() }
     }

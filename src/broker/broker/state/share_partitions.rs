@@ -79,7 +79,7 @@ pub(crate) struct Loaded {
     pub leader_epoch: LeaderEpoch,
     /// `None` before it is loaded, and after it is unloaded.
     state: RefCell<Option<SharePartition>>,
-    pub stage: Cell<Stage>,
+    pub stage: Cell<LoadState>,
     /// The reason for which the loading keeps failing while consumers wait for it.
     pub stalled_by: Cell<Option<Stall>>,
     /// The greatest number among the sessions that have fetched it.
@@ -105,7 +105,7 @@ pub(crate) struct Loaded {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum LoadState {
     /// A new session waits for the stored state to be read, and no records are handed out.
     Loading,
     /// The last attempt to load has failed. Fetches do not wait for the next one.
@@ -191,7 +191,7 @@ impl SharePartitions {
             key: key.clone(),
             leader_epoch,
             state: RefCell::new(None),
-            stage: Stage::Loading.into(),
+            stage: LoadState::Loading.into(),
             stalled_by: Cell::new(None),
             newest_session: Cell::new(0),
             writes: Cell::default(),
@@ -213,17 +213,17 @@ impl SharePartitions {
 
     /// Takes the state that was loaded, unless the share-partition was unloaded meanwhile.
     pub(crate) fn install(&self, loaded: &Loaded, state: SharePartition) {
-        if loaded.stage.get() != Stage::Unloaded {
+        if loaded.stage.get() != LoadState::Unloaded {
             self.in_flight.update(|sum| sum + span(&state));
             let replaced = loaded.state.replace(Some(state));
             assert!(replaced.is_none());
-            loaded.enter(Stage::Ready);
+            loaded.enter(LoadState::Ready);
         }
     }
 
     /// Forgets the state with its locks, and wakes all who wait for it.
     pub(crate) fn unload(&self, loaded: &Loaded) {
-        if loaded.stage.replace(Stage::Unloaded) != Stage::Unloaded {
+        if loaded.stage.replace(LoadState::Unloaded) != LoadState::Unloaded {
             self.loaded.borrow_mut().remove(&loaded.key);
             self.places_left.update(|left| left + places(&loaded.key));
             if let Some(state) = loaded.state.take() {
@@ -294,13 +294,13 @@ impl Loaded {
     /// Hands out no records until the driver has found that no reset has replaced the state.
     pub fn compare_with_stored(&self) {
         self.last_compared.set(Instant::now());
-        self.stage.set(Stage::Loading);
+        self.stage.set(LoadState::Loading);
         self.work.notify_one();
     }
 
     /// Ends a reading of the stored state, and wakes the fetches that wait for that.
-    pub fn enter(&self, stage: Stage) {
-        if self.stage.get() != Stage::Unloaded {
+    pub fn enter(&self, stage: LoadState) {
+        if self.stage.get() != LoadState::Unloaded {
             self.stage.set(stage);
             self.available.notify_waiters();
         }
@@ -323,7 +323,7 @@ impl Loaded {
     pub fn is_at_rest(&self) -> bool {
         let WriteCounts { begun, durable } = self.writes.get();
         let is_busy = self.look(|state| state.has_change() || state.deadline().is_some());
-        self.stage.get() != Stage::Loading && begun == durable && is_busy != Some(true)
+        self.stage.get() != LoadState::Loading && begun == durable && is_busy != Some(true)
     }
 
     /// Waits for all changes until this call, and returns whether they are durable.
@@ -331,7 +331,7 @@ impl Loaded {
         let needs_write = self.look(SharePartition::has_change) == Some(true);
         let due = self.writes.get().begun + u64::from(needs_write);
         async move {
-            while self.writes.get().durable < due && self.stage.get() != Stage::Unloaded {
+            while self.writes.get().durable < due && self.stage.get() != LoadState::Unloaded {
                 self.written.notified().await;
             }
             due <= self.writes.get().durable

@@ -16,12 +16,12 @@ use crate::broker::state::BrokerShard;
 /// One shard's stage, and the wake-up of those who wait for the next.
 #[derive(Default)]
 pub struct Stopping {
-    stage: Cell<Stage>,
+    stage: Cell<StopPhase>,
     changed: Notify,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Stage {
+enum StopPhase {
     #[default]
     Serving,
     /// The broker is about to leave its cluster, and still leads partitions.
@@ -35,7 +35,7 @@ enum Stage {
 impl Stopping {
     /// Whether the requests of clients have to wait for [`Stopping::resumed`].
     pub fn is_paused(&self) -> bool {
-        self.stage.get() == Stage::Paused
+        self.stage.get() == StopPhase::Paused
     }
 
     /// Waits for the end of the pause; `false` if the connections are closing by then.
@@ -43,13 +43,13 @@ impl Stopping {
         while self.is_paused() {
             self.changed.notified().await;
         }
-        self.stage.get() != Stage::Closing
+        self.stage.get() != StopPhase::Closing
     }
 
     /// The outcome of a wait that a stop ends, such as a long poll; `None` if it has done so.
     pub async fn unless_closing<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         let closing = async {
-            while self.stage.get() != Stage::Closing {
+            while self.stage.get() != StopPhase::Closing {
                 self.changed.notified().await;
             }
         };
@@ -58,10 +58,10 @@ impl Stopping {
 
     /// Ends all waits. The connections must take no request from here on.
     pub fn close(&self) {
-        self.enter(Stage::Closing);
+        self.enter(StopPhase::Closing);
     }
 
-    fn enter(&self, stage: Stage) {
+    fn enter(&self, stage: StopPhase) {
         if self.stage.replace(stage) != stage {
             self.changed.notify_waiters();
         }
@@ -76,12 +76,12 @@ impl BrokerShard {
         let leads = image.topics().any(|topic| {
             topic.partitions().any(|number| image.role(topic, number, node) == Role::Leader)
         });
-        self.stopping.enter(if leads { Stage::Paused } else { Stage::HandedOver });
+        self.stopping.enter(if leads { StopPhase::Paused } else { StopPhase::HandedOver });
     }
 
     /// Has a pause follow the image that was just shown.
     pub(crate) fn update_pause(&self) {
-        if matches!(self.stopping.stage.get(), Stage::Paused | Stage::HandedOver) {
+        if matches!(self.stopping.stage.get(), StopPhase::Paused | StopPhase::HandedOver) {
             self.pause_clients();
         }
     }

@@ -15,7 +15,7 @@ use crate::backup::comparison::{self, Observed};
 use crate::backup::error::BackupError;
 use crate::backup::inventory::{self, Previous, Staged};
 use crate::backup::reuse::{self, Known, Stored};
-use crate::backup::source::{SmallFile, Source};
+use crate::backup::source::{BackupContents, SmallFile};
 use crate::backup::{Job, Summary, THREADS, accept, dependencies, files, folder, overlap};
 use crate::broker::files::member;
 use crate::format::{loss_report, partition_metadata};
@@ -44,7 +44,7 @@ impl Attempt<'_> {
             })?;
         }
         let known = Known::of(previous.map(|it| &it.manifest), Path::new(""));
-        let Source { state, time, partitions, mut root_files, metadata, checkpointed } =
+        let BackupContents { state, time, partitions, mut root_files, metadata, checkpointed } =
             job.open_source(&known)?;
         match self.pinning {
             Some(pinning) => dependencies::check(job, &partitions, pinning.bucket())?,

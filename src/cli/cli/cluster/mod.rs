@@ -205,9 +205,12 @@ fn apis_json(apis: &[(i16, i16, i16)]) -> Value {
     apis.iter().map(api).collect()
 }
 
-type Found = Vec<(i32, LogDirectory)>;
+type NodeDirectories = Vec<(i32, LogDirectory)>;
 
-async fn log_directories(client: &Client, only: Option<i32>) -> Result<Found, ClientError> {
+async fn log_directories(
+    client: &Client,
+    only: Option<i32>,
+) -> Result<NodeDirectories, ClientError> {
     let nodes = match only {
         Some(id) => vec![(id, false)],
         None => {
@@ -238,7 +241,7 @@ fn state(directory: &LogDirectory) -> Cell {
     }
 }
 
-fn dirs_table(found: &Found) -> Table {
+fn dirs_table(found: &NodeDirectories) -> Table {
     let mut table = Table::new(&[
         right("BROKER"),
         left("DIRECTORY").shortened(),
@@ -263,7 +266,7 @@ fn dirs_table(found: &Found) -> Table {
     table
 }
 
-fn sizes_table(found: &Found) -> Table {
+fn sizes_table(found: &NodeDirectories) -> Table {
     let mut table = Table::new(&[
         left("TOPIC"),
         right("PARTITION"),
@@ -288,7 +291,7 @@ fn sizes_table(found: &Found) -> Table {
     table
 }
 
-fn dirs_json(found: &Found) -> Value {
+fn dirs_json(found: &NodeDirectories) -> Value {
     let known = |bytes: i64| Some(bytes).filter(|bytes| *bytes >= 0);
     let directory = |(broker, one): &(i32, LogDirectory)| {
         let partition = |(at, size): &(TopicPartition, i64)| {

@@ -22,15 +22,15 @@ const WAIT_MAX_MS: i32 = 500;
 
 /// What is read, and how.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Source {
+pub(super) struct ReadScope {
     /// What a cursor's `topic` counts in.
     pub topics: Vec<String>,
     pub isolation: Isolation,
 }
 
-impl Source {
-    pub(super) fn of(options: &ConsumeOptions) -> Source {
-        Source { topics: options.topics.clone(), isolation: options.isolation }
+impl ReadScope {
+    pub(super) fn of(options: &ConsumeOptions) -> ReadScope {
+        ReadScope { topics: options.topics.clone(), isolation: options.isolation }
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) struct Left {
 /// Reads until all cursors are done, the receiver is gone, or something fails.
 pub(super) async fn follow(
     connection: Connection,
-    source: Source,
+    source: ReadScope,
     mut cursors: Vec<Cursor>,
     chunks: mpsc::Sender<Chunk>,
 ) -> Left {
@@ -95,7 +95,7 @@ pub(super) async fn follow(
 /// A partition that fails does not keep the others of the answer from being read.
 async fn read_once(
     connection: &Connection,
-    source: &Source,
+    source: &ReadScope,
     cursors: &mut [Cursor],
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), ClientError> {
@@ -117,7 +117,7 @@ async fn read_once(
 
 async fn fetch(
     connection: &Connection,
-    source: &Source,
+    source: &ReadScope,
     cursors: &[Cursor],
 ) -> Result<Vec<Fetched>, ClientError> {
     let from: Vec<_> = cursors

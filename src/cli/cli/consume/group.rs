@@ -11,7 +11,7 @@ use std::time::Duration;
 use console::Term;
 use tokio::time::Instant;
 
-use super::follower::{Chunk, Cursor, Source};
+use super::follower::{Chunk, Cursor, ReadScope};
 use super::print::Printer;
 use super::printing::Printing;
 use super::reading::Reading;
@@ -242,7 +242,7 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         self.nothing_until = waits.then(|| Instant::now() + NOTHING_PAUSE);
         let reads = !assigned.is_empty();
         let client = self.fetching.clone();
-        let source = Source::of(options);
+        let source = ReadScope::of(options);
         self.reading = reads.then(|| Reading::start(client, source, cursors));
         Ok(())
     }

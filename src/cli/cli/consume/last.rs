@@ -1,7 +1,7 @@
 //! `--from -N`: fetches the ranges that [`crate::query::last`] asks for, partition by partition.
 
 use super::ConsumeOptions;
-use super::follower::{Cursor, Source};
+use super::follower::{Cursor, ReadScope};
 use super::print::for_each_record;
 use super::reading::Reading;
 use crate::cli::command::CommandError;
@@ -26,7 +26,7 @@ pub(super) async fn rewind(
         let mut tail = Tail::new(start..end, count);
         while let Some(range) = tail.step_back() {
             let range = Cursor { next: range.start, end: Some(range.end), ..*cursor };
-            let mut reading = Reading::start(client.clone(), Source::of(options), vec![range]);
+            let mut reading = Reading::start(client.clone(), ReadScope::of(options), vec![range]);
             while let Some(chunk) = reading.next().await? {
                 for_each_record(&chunk, |offset, record| {
                     if is_in_period(record.timestamp.0, None, before) {

@@ -19,7 +19,7 @@ pub mod share;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use self::follower::{Cursor, Source};
+use self::follower::{Cursor, ReadScope};
 use self::print::Printer;
 pub use self::print::Style;
 use self::reading::Reading;
@@ -120,7 +120,7 @@ pub async fn run(
         cursors = start(&client, options, now, before) => cursors?,
         () = interrupt.wait() => return Ok(()),
     };
-    let mut reading = Reading::start(client.clone(), Source::of(options), cursors.clone());
+    let mut reading = Reading::start(client.clone(), ReadScope::of(options), cursors.clone());
     let consumed = tokio::select! {
         result = consume(&mut reading, &mut printer) => result,
         () = interrupt.wait() => Ok(()),

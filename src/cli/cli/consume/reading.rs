@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::follower::{Chunk, Cursor, Left, Source, by_leader, follow};
+use super::follower::{Chunk, Cursor, Left, ReadScope, by_leader, follow};
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
@@ -17,7 +17,7 @@ const CHUNKS_MAX: usize = 4;
 /// Reading in flight; it ends when this is dropped.
 pub(super) struct Reading {
     client: Client,
-    source: Source,
+    source: ReadScope,
     /// Partitions that no task reads.
     waiting: Vec<Cursor>,
     tasks: JoinSet<Left>,
@@ -30,7 +30,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub(super) fn start(client: Client, source: Source, cursors: Vec<Cursor>) -> Reading {
+    pub(super) fn start(client: Client, source: ReadScope, cursors: Vec<Cursor>) -> Reading {
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         Reading {
             client,

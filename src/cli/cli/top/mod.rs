@@ -47,7 +47,7 @@ struct Query {
     group: Option<String>,
 }
 
-enum Source {
+enum Sampler {
     Http(ByHttp),
     Kafka(Box<ByKafka>),
 }
@@ -63,11 +63,11 @@ pub async fn run(options: &Top, out: &mut impl Write) -> Result<(), CommandError
         return live(options, out).await;
     }
     let query = Query::of(options, ROWS_DEFAULT);
-    let (mut source, mut status) = Source::open(options, &query).await?;
+    let (mut source, mut status) = Sampler::open(options, &query).await?;
     if let Some(name) = &query.group {
         let began = Instant::now();
-        let is_undecided = |source: &Source, status: &Value| {
-            let is_open = matches!(source, Source::Kafka(it) if it.lags.is_undecided(name));
+        let is_undecided = |source: &Sampler, status: &Value| {
+            let is_open = matches!(source, Sampler::Kafka(it) if it.lags.is_undecided(name));
             is_open && status["group"]["cause"].is_null() && began.elapsed() < WATCH_MAX
         };
         if is_undecided(&source, &status) {
@@ -104,7 +104,7 @@ fn lines(status: &Value, query: &Query, output: Output, height: usize) -> Vec<St
 
 async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
     let query = Query::of(options, screen::size().0);
-    let (mut source, first) = Source::open(options, &query).await?;
+    let (mut source, first) = Sampler::open(options, &query).await?;
     // The status goes with the query that it answers, so a view changes when its figures are there.
     let status = watch::Sender::new((first, query.clone()));
     let query = RefCell::new(query);
@@ -214,15 +214,15 @@ impl Query {
     }
 }
 
-impl Source {
+impl Sampler {
     /// The best source that answers, and its first answer.
-    async fn open(options: &Top, query: &Query) -> Result<(Source, Value), CommandError> {
+    async fn open(options: &Top, query: &Query) -> Result<(Sampler, Value), CommandError> {
         let token = Token::find(options.http_token_file.as_deref());
         let token = token.map_err(|error| CommandError::Usage(error.to_string()))?;
         let tls = command_config::tls(&options.server.server)?;
         if let Some(HttpAddress { address, is_https }) = options.http.clone() {
             let port = ByHttp { address, token, tls: is_https.then_some(tls) };
-            return port.status(query).await.map(|it| (Source::Http(port), it));
+            return port.status(query).await.map(|it| (Sampler::Http(port), it));
         }
         let client = options.server.server.connect().await?;
         let cluster = client.metadata(Some(&[])).await?;
@@ -232,7 +232,7 @@ impl Source {
                 Ok(status) if status["cluster_id"].as_str() == cluster.id.as_deref() => {
                     let is_missing = query.group.is_some() && status["group"].is_null();
                     if !(is_missing && status["cluster"].is_object()) {
-                        return Ok((Source::Http(port), status));
+                        return Ok((Sampler::Http(port), status));
                     }
                     "this broker does not coordinate the group".to_owned()
                 }
@@ -241,14 +241,14 @@ impl Source {
             },
         };
         let note = format!("No latencies or byte rates: {why}");
-        let mut source = Source::Kafka(Box::new(ByKafka::start(client, note).await?));
+        let mut source = Sampler::Kafka(Box::new(ByKafka::start(client, note).await?));
         source.status(query).await.map(|status| (source, status))
     }
 
     async fn status(&mut self, query: &Query) -> Result<Value, CommandError> {
         match self {
-            Source::Http(port) => port.status(query).await,
-            Source::Kafka(broker) => broker.status(query).await,
+            Sampler::Http(port) => port.status(query).await,
+            Sampler::Kafka(broker) => broker.status(query).await,
         }
     }
 }

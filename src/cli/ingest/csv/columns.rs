@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use csv::StringRecord;
 
 use crate::ingest::error::Names;
-use crate::ingest::fields::{self, Found};
+use crate::ingest::fields::{self, KeyAndTimestamp};
 use crate::ingest::time::Times;
 use crate::ingest::{Cause, Options};
 
@@ -54,7 +54,7 @@ impl Columns {
         cells: &'a StringRecord,
         options: &Options,
         times: &mut Times,
-    ) -> Result<(&'a [u8], Found<'a>), Cause> {
+    ) -> Result<(&'a [u8], KeyAndTimestamp<'a>), Cause> {
         self.object.clear();
         self.object.push(b'{');
         for (at, (prefix, cell)) in self.prefixes.iter().zip(cells).enumerate() {
@@ -69,7 +69,7 @@ impl Columns {
         let key = self.key.map(cell).filter(|key| !key.is_empty());
         let timestamp = self.time.map(|at| times.read(cell(at), options)).transpose()?;
         let key = key.map(|key| Cow::Borrowed(key.as_bytes()));
-        Ok((self.object.as_slice(), Found { key, timestamp }))
+        Ok((self.object.as_slice(), KeyAndTimestamp { key, timestamp }))
     }
 }
 

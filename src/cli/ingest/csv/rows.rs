@@ -8,7 +8,7 @@ use super::columns::Columns;
 use super::quoting::Certainty;
 use super::split::{RowEnd, Splitter};
 use super::{Layout, NO_SEPARATOR, SEPARATORS, cell};
-use crate::ingest::fields::Found;
+use crate::ingest::fields::KeyAndTimestamp;
 use crate::ingest::options::separator_name;
 use crate::ingest::time::Times;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, SAMPLE_BYTES_MAX, Skipped, encoding};
@@ -72,7 +72,7 @@ impl Rows {
         line: u64,
         options: &Options,
         times: &mut Times,
-    ) -> Result<Option<(&[u8], Found<'_>)>, Cause> {
+    ) -> Result<Option<(&[u8], KeyAndTimestamp<'_>)>, Cause> {
         if self.is_title(line) {
             self.title_bytes = self.title_bytes.saturating_add(row.len());
             if self.title_bytes <= SAMPLE_BYTES_MAX {

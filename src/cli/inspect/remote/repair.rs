@@ -71,7 +71,7 @@ pub(super) struct Repair<'a> {
 }
 
 /// The state in which a repair finds a catalog.
-enum Found {
+enum CatalogCondition {
     /// It is intact, and fits its folder.
     Own(StoredCatalog),
     /// It lists the objects of the topic from which the folder is imported.
@@ -215,23 +215,23 @@ impl Repair<'_> {
     ) -> Result<Option<Draft>, RemoteError> {
         let start = self.stopped.log_start(self.folder, self.topic.id)?;
         let found = self.find_catalog(start)?;
-        if matches!(found, Found::Own(_) | Found::Needless)
+        if matches!(found, CatalogCondition::Own(_) | CatalogCondition::Needless)
             && let Some(Forgotten { listing, start }) = self.find_forgotten(done)?
         {
             let stored = self.rebuild(&listing, start, report)?;
             return Ok(Some(Draft { stored, listing, is_new: true }));
         }
         match found {
-            Found::Own(mut stored) => {
+            CatalogCondition::Own(mut stored) => {
                 let listing = self.list(self.objects(&stored.catalog.partition))?;
                 stored.catalog.advance_log_start(start);
                 Ok(Some(Draft { stored, listing, is_new: false }))
             }
-            Found::Imported(stored) => {
+            CatalogCondition::Imported(stored) => {
                 let listing = self.list(self.objects(&stored.catalog.partition))?;
                 Ok(Some(Draft { stored, listing, is_new: true }))
             }
-            Found::Unusable => {
+            CatalogCondition::Unusable => {
                 let listing = self.list(self.objects(&self.name))?;
                 let mut stored = self.rebuild(&listing, start, report)?;
                 if let Some(objects) = self.objects_of_lost_log()? {
@@ -241,7 +241,7 @@ impl Repair<'_> {
                 }
                 Ok(Some(Draft { stored, listing, is_new: true }))
             }
-            Found::Doubtful => {
+            CatalogCondition::Doubtful => {
                 let Some(bucket) = self.options.bucket else { return Ok(None) };
                 let listing = bucket.list(&self.name.prefix())?;
                 let stored = self.rebuild(&listing, start, report)?;
@@ -250,23 +250,23 @@ impl Repair<'_> {
                 let is_adjacent = last.is_some_and(|span| span.end == stored.local_base);
                 Ok(is_adjacent.then_some(Draft { stored, listing, is_new: true }))
             }
-            Found::Needless => Ok(None),
+            CatalogCondition::Needless => Ok(None),
         }
     }
 
-    fn find_catalog(&self, start: Offset) -> Result<Found, RemoteError> {
+    fn find_catalog(&self, start: Offset) -> Result<CatalogCondition, RemoteError> {
         let path = &self.folder.path;
         if let Some(stored) = import::catalog(self.folder, &self.name) {
-            return Ok(Found::Imported(stored));
+            return Ok(CatalogCondition::Imported(stored));
         }
         match catalog::read(path) {
             Ok(Some(stored)) if stored.catalog.partition.topic_id == self.topic.id => {
-                return Ok(Found::Own(stored));
+                return Ok(CatalogCondition::Own(stored));
             }
             Err(CatalogFault::Refused(error @ CatalogError::Newer(_))) => {
                 return Err(RemoteError::Refused(error.to_string()));
             }
-            Ok(Some(_)) | Err(CatalogFault::Refused(_)) => return Ok(Found::Unusable),
+            Ok(Some(_)) | Err(CatalogFault::Refused(_)) => return Ok(CatalogCondition::Unusable),
             Err(fault @ CatalogFault::Unreadable(_)) => {
                 let remedy = "make it readable, or move it away and repair again";
                 return Err(RemoteError::Refused(format!("{fault}; {remedy}")));
@@ -275,14 +275,14 @@ impl Repair<'_> {
         }
         let lines = self.stopped.lines(self.folder);
         if tiered::remote_records(path, &self.topic.overrides, lines)?.is_some() {
-            return Ok(Found::Unusable);
+            return Ok(CatalogCondition::Unusable);
         }
         Ok(match catalog::first_base(path).map_err(failed(path))? {
             // The checkpoint of an emptied replica may still be that of its old log.
-            _ if self.stopped.is_member => Found::Needless,
-            None => Found::Unusable,
-            Some(first) if start < first => Found::Doubtful,
-            Some(_) => Found::Needless,
+            _ if self.stopped.is_member => CatalogCondition::Needless,
+            None => CatalogCondition::Unusable,
+            Some(first) if start < first => CatalogCondition::Doubtful,
+            Some(_) => CatalogCondition::Needless,
         })
     }
 

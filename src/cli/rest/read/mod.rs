@@ -42,7 +42,7 @@ use axum::routing::get;
 
 use self::backlog::Context;
 use self::reader::{Fetching, Reader};
-use self::request::Wanted;
+use self::request::ReadParameters;
 use self::shape::Shape;
 use super::place::Place;
 use super::{Caller, Gateway, Query, RestError};
@@ -63,7 +63,7 @@ async fn of_topic(
     let topic = place.topic.to_string();
     let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
     let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
-    let wanted = Wanted::of(query.parsed("partition")?, &query, &headers)?;
+    let wanted = ReadParameters::of(query.parsed("partition")?, &query, &headers)?;
     streamed(Context { gateway, caller, topic, shape }, &wanted).await
 }
 
@@ -86,10 +86,10 @@ async fn of_partition(
     if shape.is_array() {
         return Ok(answer(shape, stateless::read(context, partition, &query).await?));
     }
-    streamed(context, &Wanted::of(Some(partition), &query, &headers)?).await
+    streamed(context, &ReadParameters::of(Some(partition), &query, &headers)?).await
 }
 
-async fn streamed(context: Context, wanted: &Wanted) -> Result<Response, RestError> {
+async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response, RestError> {
     let shape = context.shape;
     // EventSource comes back after every end of a stream, and stops at any status but 200.
     if shape == Shape::Events && wanted.is_over() {
@@ -112,7 +112,7 @@ pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response
         .then(|| answer(Shape::Events, Body::from(shape::error_event(error))))
 }
 
-async fn open(context: Context, wanted: &Wanted) -> Result<Body, RestError> {
+async fn open(context: Context, wanted: &ReadParameters) -> Result<Body, RestError> {
     let gateway = context.gateway.clone();
     let shape = context.shape;
     let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;

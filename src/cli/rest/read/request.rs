@@ -52,7 +52,7 @@ pub enum Begin {
 
 /// The parsed parameters of a streamed read.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct ReadParameters {
     pub partition: Option<i32>,
     pub begin: Begin,
     pub until: Option<Until>,
@@ -61,13 +61,13 @@ pub struct Wanted {
     pub isolation: Isolation,
 }
 
-impl Wanted {
+impl ReadParameters {
     pub fn of(
         partition: Option<i32>,
         query: &Query,
         headers: &HeaderMap,
-    ) -> Result<Wanted, RestError> {
-        Ok(Wanted {
+    ) -> Result<ReadParameters, RestError> {
+        Ok(ReadParameters {
             partition,
             begin: begin(query, headers)?,
             until: query.get("until").map(|text| place("until", text)).transpose()?,

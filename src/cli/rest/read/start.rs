@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::backlog::Context;
 use super::progress::{Cursor, Progress};
 use super::reader::check_count;
-use super::request::{Begin, Wanted};
+use super::request::{Begin, ReadParameters};
 use super::{last, refusal};
 use crate::client::{Asker, Client, Topic, TopicPartition, timestamp};
 use crate::query::bounds::{From, Until, end_offset, in_range, offset_hint, unit_hint};
@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub async fn locate(
     context: &Context,
     client: &Client,
-    wanted: &Wanted,
+    wanted: &ReadParameters,
 ) -> Result<Progress, RestError> {
     let (since, before) = times(wanted, time::now_ms())?;
     let topic = find_topic(client, &context.topic).await?;
@@ -72,7 +72,7 @@ pub async fn locate(
 
 /// Resolves the time filters `since` and `before`. A relative time such as `1h` keeps its first
 /// value when a stream is resumed.
-fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
+fn times(wanted: &ReadParameters, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
     let from = if let Begin::Each(from) = wanted.begin { Some(from) } else { None };
     if let Some(hint) = unit_hint(from, wanted.until) {
         return Err(refusal::bad(hint));
@@ -98,7 +98,7 @@ fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestEr
 }
 
 /// Returns the partitions to read. Fails if the request names one that the topic lacks.
-fn partitions(topic: &Topic, wanted: &Wanted) -> Result<Vec<TopicPartition>, RestError> {
+fn partitions(topic: &Topic, wanted: &ReadParameters) -> Result<Vec<TopicPartition>, RestError> {
     let mut named = Vec::from_iter(wanted.partition);
     match &wanted.begin {
         Begin::Each(_) | Begin::Last(_) => {}

@@ -24,15 +24,15 @@ pub struct Batches {
     pub dead_letters: Vec<Batch>,
 }
 
-enum Failure {
+enum IntakeError {
     /// The parser cannot tell where the next record begins.
     Parse(ParseError),
     Refusal(RestError),
 }
 
-impl From<ParseError> for Failure {
-    fn from(error: ParseError) -> Failure {
-        Failure::Parse(error)
+impl From<ParseError> for IntakeError {
+    fn from(error: ParseError) -> IntakeError {
+        IntakeError::Parse(error)
     }
 }
 
@@ -71,11 +71,11 @@ impl Intake<'_> {
                 Ok(added) => Ok(Some(added)),
                 Err(error) => self.reject(number, original, error).map(|()| None),
             };
-            added.and_then(|it| note(self.memory, it)).map_err(Failure::Refusal)
+            added.and_then(|it| note(self.memory, it)).map_err(IntakeError::Refusal)
         });
         outcome.map_err(|failure| match failure {
-            Failure::Refusal(error) => error,
-            Failure::Parse(it) => refusal(&it.cause, to).at(lines_before + it.line),
+            IntakeError::Refusal(error) => error,
+            IntakeError::Parse(it) => refusal(&it.cause, to).at(lines_before + it.line),
         })
     }
 

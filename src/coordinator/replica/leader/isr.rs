@@ -34,11 +34,11 @@ impl LagTimer {
 #[derive(Debug)]
 pub(super) struct Pending {
     change: Change,
-    stage: Stage,
+    stage: ChangeProgress,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum ChangeProgress {
     Unsent,
     Queued,
     /// It was answered, and only the image can end it.
@@ -50,8 +50,8 @@ impl Leadership {
     pub fn tick(&mut self, stored_end: Offset, now: Timestamp) {
         if let Some(pending) = &mut self.pending {
             // No image follows if the answer came from a controller that was itself out of date.
-            if pending.stage == Stage::AwaitingImage {
-                pending.stage = Stage::Unsent;
+            if pending.stage == ChangeProgress::AwaitingImage {
+                pending.stage = ChangeProgress::Unsent;
             }
             return;
         }
@@ -66,8 +66,8 @@ impl Leadership {
 
     /// The change to put into the [`IsrQueue`](super::IsrQueue), if there is a new one.
     pub fn pop_change(&mut self) -> Option<Change> {
-        let pending = self.pending.as_mut().filter(|it| it.stage == Stage::Unsent)?;
-        pending.stage = Stage::Queued;
+        let pending = self.pending.as_mut().filter(|it| it.stage == ChangeProgress::Unsent)?;
+        pending.stage = ChangeProgress::Queued;
         Some(pending.change.clone())
     }
 
@@ -81,7 +81,7 @@ impl Leadership {
         let Some(pending) = self.pending.as_mut().filter(|it| it.change == outcome.change) else {
             return IsrMoves::default();
         };
-        pending.stage = Stage::AwaitingImage;
+        pending.stage = ChangeProgress::AwaitingImage;
         match &outcome.result {
             // A smaller ISR counts only from the image, which also has the min ISR by which the
             // controller has decided whether those who left may still be elected.
@@ -141,7 +141,7 @@ impl Leadership {
             followers: members.map(|it| (it.broker, it.broker_epoch())).collect(),
             serial: self.serial,
         };
-        self.pending = Some(Pending { change, stage: Stage::Unsent });
+        self.pending = Some(Pending { change, stage: ChangeProgress::Unsent });
     }
 
     /// Whether an answer is a state of this leadership whose ISR is the maximal one.

@@ -42,12 +42,12 @@ pub struct Request {
     /// The quorum's epoch, as far as it is known.
     pub epoch: LeaderEpoch,
     /// What it asks for.
-    pub wanted: Wanted,
+    pub wanted: FetchTarget,
 }
 
 /// What a [`Request`] asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wanted {
+pub enum FetchTarget {
     /// A Fetch.
     Log {
         /// The end of the observer's log.

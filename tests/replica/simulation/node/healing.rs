@@ -13,7 +13,7 @@ use super::{Assigning, Node, TIMEOUT_MS, ms};
 pub const TIMING: Timing = Timing { read_only_ms_max: 0, pause_ms_min: 0, pause_ms_max: 0 };
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Failure {
+pub enum LogFault {
     /// It comes back as it is.
     NoSpace,
     /// It has to be cut.
@@ -25,10 +25,10 @@ impl Node {
         Health::of(self.failed.contains_key(&key), self.refilling.contains(&key))
     }
 
-    pub fn fail(&mut self, key: Key, failure: Failure, now: Timestamp) {
-        let (failure, condition) = match failure == Failure::Damaged || self.is_damaged(key) {
-            true => (Failure::Damaged, Condition::Broken),
-            false => (Failure::NoSpace, Condition::ReadOnly),
+    pub fn fail(&mut self, key: Key, failure: LogFault, now: Timestamp) {
+        let (failure, condition) = match failure == LogFault::Damaged || self.is_damaged(key) {
+            true => (LogFault::Damaged, Condition::Broken),
+            false => (LogFault::NoSpace, Condition::ReadOnly),
         };
         let replica = self.describe(key);
         let transition = self.healing.check(&replica, condition, &self.follower, ms(now));
@@ -106,6 +106,6 @@ impl Node {
     }
 
     pub(super) fn is_damaged(&self, key: Key) -> bool {
-        self.failed.get(&key) == Some(&Failure::Damaged)
+        self.failed.get(&key) == Some(&LogFault::Damaged)
     }
 }

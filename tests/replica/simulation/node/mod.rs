@@ -23,7 +23,7 @@ use super::controller::{Controller, Image};
 use super::log;
 use super::store::Store;
 use following::Link;
-pub use healing::Failure;
+pub use healing::LogFault;
 
 const TIMEOUT_MS: i64 = 400;
 const LAG_MS_MAX: i64 = 500;
@@ -56,7 +56,7 @@ pub struct Node {
     outcomes: VecDeque<Outcome>,
     lag_timer: LagTimer,
 
-    pub failed: BTreeMap<Key, Failure>,
+    pub failed: BTreeMap<Key, LogFault>,
     refilling: BTreeSet<Key>,
     has_loss: bool,
     healing: Healing,
@@ -208,7 +208,7 @@ impl Node {
         let stores = mem::take(&mut self.stores.0).into_iter();
         let stores = Stores(stores.map(|(key, it)| (key, it.restart(is_clean))).collect());
         let mut failed = mem::take(&mut self.failed);
-        failed.retain(|key, it| *it == Failure::Damaged && stores.0.contains_key(key));
+        failed.retain(|key, it| *it == LogFault::Damaged && stores.0.contains_key(key));
         let was_stop_clean = is_clean && !self.has_loss;
         let has_loss = !failed.is_empty();
         let new = Node::new(self.id, self.durability);

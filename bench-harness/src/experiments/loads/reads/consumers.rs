@@ -11,7 +11,7 @@ use uringlog::format::batch::{BatchHeader, HEADER_BYTES};
 use super::session::{Position, Session};
 use super::{Load, Reading};
 use crate::experiments::load::due_at;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::Latency;
 
@@ -47,7 +47,7 @@ impl Consumer {
         topic: &str,
         load: &Load,
         number: i32,
-    ) -> Result<Consumer, Failure> {
+    ) -> Result<Consumer, ExperimentError> {
         let first = number * load.partitions_each % load.producers.partitions;
         let partitions = first..first + load.partitions_each;
         let (mut session, ends) =
@@ -62,7 +62,7 @@ impl Consumer {
     }
 
     /// Fetches until it has finished all partitions, which only [`Reading::OnceCold`] does.
-    pub async fn consume(&mut self, consumed: &RefCell<Consumed>) -> Result<(), Failure> {
+    pub async fn consume(&mut self, consumed: &RefCell<Consumed>) -> Result<(), ExperimentError> {
         while !self.offsets.is_empty() {
             let sent = Instant::now();
             let fetched = self.session.fetch().await?;
@@ -80,7 +80,7 @@ impl Consumer {
         Ok(())
     }
 
-    pub async fn close(self) -> Result<(), Failure> {
+    pub async fn close(self) -> Result<(), ExperimentError> {
         self.session.close().await
     }
 
@@ -90,9 +90,10 @@ impl Consumer {
         fetched: &Fetched,
         arrived: SystemTime,
         consumed: &mut Consumed,
-    ) -> Result<i64, Failure> {
+    ) -> Result<i64, ExperimentError> {
         let partition = fetched.partition;
-        let unasked = || Failure::Wrong(format!("partition {partition} has unexpected records"));
+        let unasked =
+            || ExperimentError::Wrong(format!("partition {partition} has unexpected records"));
         let mut next = *self.offsets.get(&partition).ok_or_else(unasked)?;
         let mut records = &fetched.records[..];
         while let Ok(header) = BatchHeader::decode(records)
@@ -101,7 +102,7 @@ impl Consumer {
             if header.base_offset != next {
                 let base = header.base_offset;
                 let text = format!("partition {partition} gave offset {base} in place of {next}");
-                return Err(Failure::Wrong(text));
+                return Err(ExperimentError::Wrong(text));
             }
             if self.reading == Reading::AtTail {
                 let due = due_of(&header, batch).ok_or_else(unasked)?;

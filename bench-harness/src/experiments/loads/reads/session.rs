@@ -9,7 +9,7 @@ use uringlog::units::ByteCount;
 use uringlog::wire::versions::api;
 use uringlog::wire::write::Writer;
 
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// The first version with sessions.
 const VERSION: i16 = 7;
@@ -45,7 +45,7 @@ impl Session {
         topic: &str,
         partitions: Range<i32>,
         fetch_bytes: i32,
-    ) -> Result<(Session, Vec<Position>), Failure> {
+    ) -> Result<(Session, Vec<Position>), ExperimentError> {
         let connection = Connection::open(address, &ConnectionOptions::default()).await?;
         let moved = partitions.map(|partition| Position { partition, offset: 0 }).collect();
         let topic = topic.to_owned();
@@ -53,7 +53,7 @@ impl Session {
         let mut session = Session { connection, topic, id: 0, epoch: 0, fetch_bytes: 1, moved };
         let fetched = session.exchange(0).await?;
         if session.id == 0 {
-            return Err(Failure::Wrong("the server has made no fetch session".to_owned()));
+            return Err(ExperimentError::Wrong("the server has made no fetch session".to_owned()));
         }
         session.fetch_bytes = fetch_bytes;
         let end = |one: &Fetched| Position { partition: one.partition, offset: one.high_watermark };
@@ -66,12 +66,12 @@ impl Session {
     }
 
     /// Waits for records, and returns the partitions that have news.
-    pub async fn fetch(&mut self) -> Result<Vec<Fetched>, Failure> {
+    pub async fn fetch(&mut self) -> Result<Vec<Fetched>, ExperimentError> {
         self.exchange(FetchLimits::default().wait_max_ms).await
     }
 
     /// Ends the session, which would otherwise keep one of the server's slots for minutes.
-    pub async fn close(mut self) -> Result<(), Failure> {
+    pub async fn close(mut self) -> Result<(), ExperimentError> {
         self.epoch = FINAL_EPOCH;
         self.moved.clear();
         // A fetch may still wait on the session's connection.
@@ -80,7 +80,7 @@ impl Session {
         self.exchange(0).await.map(drop)
     }
 
-    async fn exchange(&mut self, wait_max_ms: i32) -> Result<Vec<Fetched>, Failure> {
+    async fn exchange(&mut self, wait_max_ms: i32) -> Result<Vec<Fetched>, ExperimentError> {
         let request = self.encode(wait_max_ms)?;
         self.moved.clear();
         self.epoch += 1;
@@ -92,7 +92,7 @@ impl Session {
         Ok(fetched)
     }
 
-    fn encode(&self, wait_max_ms: i32) -> Result<Encoded, Failure> {
+    fn encode(&self, wait_max_ms: i32) -> Result<Encoded, ExperimentError> {
         const FIXED_BYTES: usize = 64;
         const PARTITION_BYTES: usize = 24;
         let mut header = self.connection.header(api::FETCH)?;

@@ -15,7 +15,7 @@ use crate::experiments::load::drive::{DRAIN, drive};
 use crate::experiments::loads::contender::{compiler_cpu, settle};
 use crate::experiments::loads::steady::Entrant;
 use crate::experiments::page_cache;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
@@ -41,7 +41,11 @@ struct Clocks {
 
 impl Turn {
     /// Resumes the server for a turn. The clocks start when all consumers have their sessions.
-    pub fn take(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<Turn, Failure> {
+    pub fn take(
+        context: &Context,
+        entrant: &Entrant<'_>,
+        load: &Load,
+    ) -> Result<Turn, ExperimentError> {
         let server = entrant.server;
         let topic = entrant.topic(&load.producers);
         let plan = Plan { bootstrap: server.address.clone(), topic, ..load.producers.clone() };
@@ -125,7 +129,7 @@ async fn until_end(
     load: &Load,
     plan: &Plan,
     consumed: &RefCell<Consumed>,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     match load.reading {
         Reading::OnceCold => wait_until(context, || false).await,
         Reading::Repeatedly => {
@@ -141,13 +145,15 @@ async fn until_end(
             wait_until(context, || expected <= batches() || limit <= Instant::now()).await?;
             match batches() {
                 got if got == expected => Ok(()),
-                got => Err(Failure::Wrong(format!("consumers got {got} of {expected} batches"))),
+                got => Err(ExperimentError::Wrong(format!(
+                    "consumers got {got} of {expected} batches"
+                ))),
             }
         }
     }
 }
 
-async fn wait_until(context: &Context, holds: impl Fn() -> bool) -> Result<(), Failure> {
+async fn wait_until(context: &Context, holds: impl Fn() -> bool) -> Result<(), ExperimentError> {
     while !holds() {
         context.check()?;
         tokio::time::sleep(LOOK_EVERY).await;

@@ -23,7 +23,7 @@ use crate::engines::batches;
 use crate::experiments::page_cache::sync_file_system;
 use crate::experiments::uring::sizes;
 use crate::experiments::warm::Warm;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, Traced, Traces};
 use crate::record::Latency;
 
@@ -101,12 +101,12 @@ impl Variant {
 
     /// The disk, with its ring's counters in `counters`; on the ring, to be used by the calling
     /// thread only.
-    fn disk(self, counters: &Rc<Shared<RingCounters>>) -> Result<Box<dyn Disk>, Failure> {
+    fn disk(self, counters: &Rc<Shared<RingCounters>>) -> Result<Box<dyn Disk>, ExperimentError> {
         let ring = || {
             let options = RingOptions { files_max: u32::from(FILES_MAX), ..RingOptions::default() };
             let ring = RingDisk::new(options);
-            let ring = ring.map_err(|error| Failure::Wrong(error.to_string()))?;
-            Ok::<_, Failure>(CountedRing::new(ring, counters.clone()))
+            let ring = ring.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
+            Ok::<_, ExperimentError>(CountedRing::new(ring, counters.clone()))
         };
         let plain = || PlainDisk::new(usize::from(FILES_MAX), None);
         Ok(match self {
@@ -228,10 +228,10 @@ pub struct Measured {
 }
 
 /// Makes the journal ready, or starts it anew.
-pub fn prepare(root: &Path, options: JournalOptions) -> Result<JournalFile, Failure> {
+pub fn prepare(root: &Path, options: JournalOptions) -> Result<JournalFile, ExperimentError> {
     let options = JournalOptions { mode: JournalMode::Always, ..options };
     let prepared = prepare_journals(root, DirectoryId([0; 16]), 1, options);
-    let (files, _) = prepared.map_err(|reason| Failure::Wrong(reason.to_string()))?;
+    let (files, _) = prepared.map_err(|reason| ExperimentError::Wrong(reason.to_string()))?;
     Ok(files.into_iter().next().expect("one for the one shard"))
 }
 
@@ -242,7 +242,7 @@ pub fn run(
     cell: Cell,
     limits: Limits,
     options: JournalOptions,
-) -> Result<Measured, Failure> {
+) -> Result<Measured, ExperimentError> {
     let journal = match variant.has_journal() {
         true => Some(prepare(root, options)?),
         false => None,
@@ -250,7 +250,9 @@ pub fn run(
     let warm = limits.is_warmed.then(|| Warm::touch(limits.bytes));
     let measured = thread::scope(|scope| {
         let shard = scope.spawn(|| measure(root, variant, cell, limits, journal, warm.as_ref()));
-        shard.join().unwrap_or_else(|_| Err(Failure::Wrong("the shard panicked".to_owned())))
+        shard
+            .join()
+            .unwrap_or_else(|_| Err(ExperimentError::Wrong("the shard panicked".to_owned())))
     });
     drop(warm);
     remove_logs(root, cell.partitions)?;
@@ -265,7 +267,7 @@ fn measure(
     limits: Limits,
     journal: Option<JournalFile>,
     warm: Option<&Warm>,
-) -> Result<Measured, Failure> {
+) -> Result<Measured, ExperimentError> {
     let traces = Traces::of_this_thread();
     let counters: Rc<Shared<RingCounters>> = Rc::default();
     if let Some(core) = limits.core {
@@ -296,7 +298,7 @@ fn drive(
     maker: &mut Maker,
     limits: Limits,
     warm: Option<&Warm>,
-) -> Result<Measured, Failure> {
+) -> Result<Measured, ExperimentError> {
     shard.take_handed();
     let journal = shard.journal_counters();
     let warm_so_far = || warm.map_or(Duration::ZERO, Warm::cpu);
@@ -345,7 +347,11 @@ fn drive(
 }
 
 /// All batches of a turn at once, or one after the other.
-fn one_turn(shard: &mut Shard, maker: &mut Maker, limits: Limits) -> Result<Turned, Failure> {
+fn one_turn(
+    shard: &mut Shard,
+    maker: &mut Maker,
+    limits: Limits,
+) -> Result<Turned, ExperimentError> {
     for _ in 0..limits.batches {
         maker.make();
     }

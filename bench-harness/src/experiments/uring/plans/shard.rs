@@ -14,7 +14,7 @@ use uringlog::shard::journals::nonce;
 use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::{Durability, RecordBatch, now};
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 
 /// How often the logs are asked for chores that no append waits for (flushes of sealed segments).
 const CHORES_EVERY: Duration = Duration::from_secs(1);
@@ -60,11 +60,11 @@ impl Shard {
         partitions: u32,
         durability: Durability,
         journal: Option<JournalFile>,
-    ) -> Result<Shard, Failure> {
+    ) -> Result<Shard, ExperimentError> {
         let journal = journal.map(|file| file.open(&mut *disk, partitions)).transpose();
         let mut shard = Shard {
             disk,
-            logs: Logs::new(journal.map_err(|error| Failure::Wrong(error.to_string()))?),
+            logs: Logs::new(journal.map_err(|error| ExperimentError::Wrong(error.to_string()))?),
             partitions,
             housekeeping: 0,
             is_syncing_segments: false,
@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// One turn: as many batches for each log, one log after the other, until all are shown.
-    pub fn turn(&mut self, batches: &mut Vec<RecordBatch>) -> Result<Turned, Failure> {
+    pub fn turn(&mut self, batches: &mut Vec<RecordBatch>) -> Result<Turned, ExperimentError> {
         self.reap(false)?;
         self.is_syncing_segments = 0 < self.housekeeping;
         let started = Instant::now();
@@ -130,17 +130,17 @@ impl Shard {
         Ok(Turned { took, is_syncing_segments })
     }
 
-    fn append(&mut self, batches: &mut Vec<RecordBatch>) -> Result<(), Failure> {
+    fn append(&mut self, batches: &mut Vec<RecordBatch>) -> Result<(), ExperimentError> {
         let now = now();
         for (number, batch) in (0..self.partitions).cycle().zip(batches.drain(..)) {
             let appended = self.logs.append(number, batch, AppendOrigin::Unverified, now);
-            appended.map_err(|error| Failure::Wrong(error.to_string()))?;
+            appended.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         }
         Ok(())
     }
 
     /// Ends turns and takes outcomes in until every log has come so far.
-    fn turn_until(&mut self, is_there: fn(&PartitionLog) -> bool) -> Result<(), Failure> {
+    fn turn_until(&mut self, is_there: fn(&PartitionLog) -> bool) -> Result<(), ExperimentError> {
         let mut plans = Vec::new();
         let mut waiting = (0..self.partitions).peekable();
         loop {
@@ -179,10 +179,10 @@ impl Shard {
     }
 
     /// Takes in everything that is over, after waiting for one if that is asked for.
-    fn reap(&mut self, wait: bool) -> Result<(), Failure> {
+    fn reap(&mut self, wait: bool) -> Result<(), ExperimentError> {
         let mut next = self.disk.reap(wait);
         if wait && next.is_none() {
-            return Err(Failure::Wrong(
+            return Err(ExperimentError::Wrong(
                 "a batch is not shown, and nothing is under way".to_owned(),
             ));
         }
@@ -193,9 +193,9 @@ impl Shard {
         Ok(())
     }
 
-    fn finish(&mut self, finished: Finished) -> Result<(), Failure> {
+    fn finish(&mut self, finished: Finished) -> Result<(), ExperimentError> {
         if let Err(failure) = finished.result {
-            return Err(Failure::Wrong(format!("a plan failed: {failure:?}")));
+            return Err(ExperimentError::Wrong(format!("a plan failed: {failure:?}")));
         }
         self.housekeeping -= usize::from(finished.plan.tag.lane == Lane::Housekeeping);
         self.logs.complete(finished, now());
@@ -208,7 +208,7 @@ fn is_sync(step: &Step) -> bool {
 }
 
 /// Removes what [`Shard::create`] has made; journals stay.
-pub fn remove_logs(root: &Path, partitions: u32) -> Result<(), Failure> {
+pub fn remove_logs(root: &Path, partitions: u32) -> Result<(), ExperimentError> {
     for number in 0..partitions {
         let folder = root.join(format!("bench-{number}"));
         std::fs::remove_dir_all(folder).doing("remove a partition")?;

@@ -15,7 +15,7 @@ use super::server::{self, Mode, Served};
 use crate::engines::server::block_on;
 use crate::experiments::uring::cost::Cost;
 use crate::experiments::uring::{connection, join, when_ready};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, u64_of, usize_of};
 use crate::record::Latency;
 
@@ -37,7 +37,7 @@ pub struct Many {
 }
 
 /// Writes bytes that tell their position.
-pub fn fill(file: &File, bytes: u64) -> Result<(), Failure> {
+pub fn fill(file: &File, bytes: u64) -> Result<(), ExperimentError> {
     use std::os::unix::fs::FileExt;
     const PIECE_WORDS: u64 = (1 << 20) / WORD_BYTES;
     let words = bytes / WORD_BYTES;
@@ -82,7 +82,7 @@ fn greatest_common_divisor(one: u64, other: u64) -> u64 {
 ///
 /// # Errors
 /// Whatever fails, and an answer with other bytes than the file.
-pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
+pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), ExperimentError> {
     assert!(many.answer_bytes.is_multiple_of(WORD_BYTES));
     assert!(0 < many.slots());
     let file = file.try_clone().doing("share the served file")?;
@@ -128,7 +128,7 @@ struct Shared {
     latency: RefCell<Latency>,
 }
 
-fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Failure> {
+fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, ExperimentError> {
     measure::pin(CLIENT_CORE)?;
     let cpu = measure::thread_cpu();
     block_on(async {
@@ -149,7 +149,8 @@ fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Failure> 
         let mut answers = 0;
         for task in tasks {
             let outcome = task.await;
-            answers += outcome.map_err(|_| Failure::Wrong("a reader panicked".to_owned()))??;
+            answers +=
+                outcome.map_err(|_| ExperimentError::Wrong("a reader panicked".to_owned()))??;
         }
         let wall = started.elapsed();
         let cpu = measure::thread_cpu() - cpu;
@@ -158,7 +159,7 @@ fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Failure> 
     })
 }
 
-async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, Failure> {
+async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, ExperimentError> {
     let many = shared.many;
     let mut bytes = vec![0; usize_of(WORD_BYTES + many.answer_bytes)];
     let mut answers = 0;
@@ -182,7 +183,7 @@ async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, 
 }
 
 /// Length, first and last bytes are those of the file there.
-fn check(answer: &[u8], at: u64, length: u64) -> Result<(), Failure> {
+fn check(answer: &[u8], at: u64, length: u64) -> Result<(), ExperimentError> {
     let (header, range) = answer.split_first_chunk::<8>().expect("an answer has a header");
     let first = at / WORD_BYTES;
     let last = (at + length) / WORD_BYTES - 1;
@@ -191,7 +192,9 @@ fn check(answer: &[u8], at: u64, length: u64) -> Result<(), Failure> {
         && range.ends_with(&word(last));
     match is_right {
         true => Ok(()),
-        false => Err(Failure::Wrong(format!("the answer for position {at} has other bytes"))),
+        false => {
+            Err(ExperimentError::Wrong(format!("the answer for position {at} has other bytes")))
+        }
     }
 }
 

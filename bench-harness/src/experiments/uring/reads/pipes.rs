@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 
 /// The most that an unprivileged process gets by default (`pipe-max-size`): 256 slots.
 const PIPE_BYTES: usize = 1 << 20;
@@ -48,7 +48,7 @@ impl Pipes {
     }
 
     /// An empty pipe, or none when all are lent.
-    pub fn take(&mut self) -> Result<Option<Pipe>, Failure> {
+    pub fn take(&mut self) -> Result<Option<Pipe>, ExperimentError> {
         let pipe = match self.idle.pop() {
             Some(pipe) => pipe,
             None if self.lent < self.max => Self::make()?,
@@ -59,7 +59,7 @@ impl Pipes {
         Ok(Some(pipe))
     }
 
-    fn make() -> Result<Pipe, Failure> {
+    fn make() -> Result<Pipe, ExperimentError> {
         let (out, into) = pipe_with(PipeFlags::CLOEXEC).doing("make a pipe")?;
         fcntl_setpipe_size(&into, PIPE_BYTES).doing("size a pipe")?;
         Ok(Pipe { out, into, holds: 0 })

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use super::pipes::{Pipe, Pipes, hop_bytes_max};
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, Traced, Traces, u64_of, usize_of};
 use crate::sys::mapping::Mapping;
 use crate::sys::{Finished, Op, Ring};
@@ -117,7 +117,7 @@ pub fn serve(
     mode: Mode,
     sockets: Vec<TcpStream>,
     ready: &Sender<()>,
-) -> Result<Served, Failure> {
+) -> Result<Served, ExperimentError> {
     measure::pin(CORE)?;
     let ring = Ring::new(RING_ENTRIES).doing("ring")?;
     let mapped = match mode {
@@ -141,14 +141,14 @@ pub fn serve(
     for index in 0..server.open {
         server.receive(index, vec![0; RECEIVE_BYTES])?;
     }
-    ready.send(()).map_err(|_| Failure::Wrong("nobody waits for the server".to_owned()))?;
+    ready.send(()).map_err(|_| ExperimentError::Wrong("nobody waits for the server".to_owned()))?;
     server.run()?;
     let traced = server.begun.map_or(Traced::default(), |begun| server.traces.since(begun));
     Ok(Served { enters: server.ring.enters, traced })
 }
 
 impl Server {
-    fn run(&mut self) -> Result<(), Failure> {
+    fn run(&mut self) -> Result<(), ExperimentError> {
         let mut finished = Vec::new();
         while 0 < self.open {
             self.ring.submit_and_wait(1).doing("enter")?;
@@ -169,12 +169,12 @@ impl Server {
         self.connections[index].socket.as_raw_fd()
     }
 
-    fn receive(&mut self, index: usize, buffer: Vec<u8>) -> Result<(), Failure> {
+    fn receive(&mut self, index: usize, buffer: Vec<u8>) -> Result<(), ExperimentError> {
         let op = Op::Receive { socket: self.socket(index), buffer };
         self.ring.push(u64_of(2 * index), vec![op]).doing("push")
     }
 
-    fn received(&mut self, index: usize, mut chain: Finished) -> Result<(), Failure> {
+    fn received(&mut self, index: usize, mut chain: Finished) -> Result<(), ExperimentError> {
         let connection = &mut self.connections[index];
         let Some(Op::Receive { buffer, .. }) = chain.ops.pop() else {
             unreachable!("a receive is a chain of its own")
@@ -194,7 +194,7 @@ impl Server {
         if is_idle { self.next_answer(index) } else { Ok(()) }
     }
 
-    fn next_answer(&mut self, index: usize) -> Result<(), Failure> {
+    fn next_answer(&mut self, index: usize) -> Result<(), ExperimentError> {
         let connection = &mut self.connections[index];
         let Some(range) = connection.requests.pop_front() else {
             connection.phase = Phase::Idle;
@@ -210,12 +210,12 @@ impl Server {
         self.start(index, vec![Op::Send { socket, buffer, len: HEADER_BYTES }])
     }
 
-    fn start(&mut self, index: usize, ops: Vec<Op>) -> Result<(), Failure> {
+    fn start(&mut self, index: usize, ops: Vec<Op>) -> Result<(), ExperimentError> {
         self.ring.push(u64_of(2 * index + 1), ops).doing("push")
     }
 
     /// Goes on with a range, or with the next request when it is whole.
-    fn go_on(&mut self, index: usize) -> Result<(), Failure> {
+    fn go_on(&mut self, index: usize) -> Result<(), ExperimentError> {
         if self.connections[index].range.left == 0 {
             return self.next_answer(index);
         }
@@ -227,7 +227,7 @@ impl Server {
         }
     }
 
-    fn splice(&mut self, index: usize) -> Result<(), Failure> {
+    fn splice(&mut self, index: usize) -> Result<(), ExperimentError> {
         let Some(pipe) = self.take_pipe()? else {
             self.connections[index].phase = Phase::Waiting;
             self.waiting.push_back(index);
@@ -246,7 +246,7 @@ impl Server {
 
     /// A pipe of the pool; when all are lent, the one that has waited
     /// longest for a full socket is closed. Its bytes are still in the file.
-    fn take_pipe(&mut self) -> Result<Option<Pipe>, Failure> {
+    fn take_pipe(&mut self) -> Result<Option<Pipe>, ExperimentError> {
         if let Some(pipe) = self.pipes.take()? {
             return Ok(Some(pipe));
         }
@@ -259,11 +259,11 @@ impl Server {
         Ok(None)
     }
 
-    fn serve_waiting(&mut self) -> Result<(), Failure> {
+    fn serve_waiting(&mut self) -> Result<(), ExperimentError> {
         std::mem::take(&mut self.waiting).into_iter().try_for_each(|index| self.go_on(index))
     }
 
-    fn sendfile(&mut self, index: usize) -> Result<(), Failure> {
+    fn sendfile(&mut self, index: usize) -> Result<(), ExperimentError> {
         let connection = &mut self.connections[index];
         while connection.range.left > 0 {
             let Range { mut at, left } = connection.range;
@@ -277,7 +277,7 @@ impl Server {
         self.go_on(index)
     }
 
-    fn copy(&mut self, index: usize) -> Result<(), Failure> {
+    fn copy(&mut self, index: usize) -> Result<(), ExperimentError> {
         let Range { at, left } = self.connections[index].range;
         let len = usize_of(left.min(COPY_BYTES_MAX));
         self.connections[index].phase = Phase::Copying;
@@ -293,7 +293,7 @@ impl Server {
         self.start(index, vec![send])
     }
 
-    fn send_mapped(&mut self, index: usize) -> Result<(), Failure> {
+    fn send_mapped(&mut self, index: usize) -> Result<(), ExperimentError> {
         let Range { at, left } = self.connections[index].range;
         self.connections[index].phase = Phase::Copying;
         let len = u32::try_from(left.min(SENDFILE_BYTES_MAX)).expect("1 MiB at most");
@@ -302,7 +302,7 @@ impl Server {
         self.start(index, vec![Op::SendMapped { socket, file, at, len }])
     }
 
-    fn wait_for_room(&mut self, index: usize, pipe: Option<Pipe>) -> Result<(), Failure> {
+    fn wait_for_room(&mut self, index: usize, pipe: Option<Pipe>) -> Result<(), ExperimentError> {
         if pipe.is_some() {
             self.holders.push_back(index);
         }
@@ -312,7 +312,7 @@ impl Server {
     }
 
     /// Ends a connection after an error in the middle of an answer.
-    fn fail(&mut self, index: usize, pipe: Option<Pipe>) -> Result<(), Failure> {
+    fn fail(&mut self, index: usize, pipe: Option<Pipe>) -> Result<(), ExperimentError> {
         if let Some(pipe) = pipe {
             self.pipes.give_back(pipe);
         }
@@ -322,7 +322,7 @@ impl Server {
         Ok(())
     }
 
-    fn transferred(&mut self, index: usize, mut chain: Finished) -> Result<(), Failure> {
+    fn transferred(&mut self, index: usize, mut chain: Finished) -> Result<(), ExperimentError> {
         let phase = std::mem::replace(&mut self.connections[index].phase, Phase::Idle);
         if matches!(phase, Phase::Copying)
             && let Some(Op::Send { buffer, .. } | Op::SendZeroCopy { buffer, .. }) = chain.ops.pop()
@@ -347,7 +347,7 @@ impl Server {
         mut pipe: Pipe,
         bytes: u64,
         chain: &Finished,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         let Ok(loaded) = u64::try_from(chain.results[0]) else {
             return self.fail(index, Some(pipe));
         };
@@ -359,7 +359,7 @@ impl Server {
         self.after_second_hop(index, pipe, chain.results[1])
     }
 
-    fn second_hop(&mut self, index: usize, pipe: Pipe) -> Result<(), Failure> {
+    fn second_hop(&mut self, index: usize, pipe: Pipe) -> Result<(), ExperimentError> {
         let len = u32::try_from(pipe.holds).expect("a pipe holds 1 MiB at most");
         assert!(len > 0);
         let from = pipe.out();
@@ -373,7 +373,7 @@ impl Server {
         index: usize,
         mut pipe: Pipe,
         result: i32,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExperimentError> {
         if result == -libc::EAGAIN {
             return self.wait_for_room(index, Some(pipe));
         }
@@ -390,7 +390,7 @@ impl Server {
         self.go_on(index)
     }
 
-    fn after_copy(&mut self, index: usize, result: i32) -> Result<(), Failure> {
+    fn after_copy(&mut self, index: usize, result: i32) -> Result<(), ExperimentError> {
         match u64::try_from(result) {
             Ok(count) if count > 0 => {
                 self.connections[index].range.advance(count);

@@ -6,7 +6,7 @@
 //! parked partition it counts [`VISITS_PER_LAG`] times in `replica.lag.time.max.ms`.
 
 use super::limits::ReadLimit;
-use super::part::{Reading, Wanted, check_epoch, unreadable};
+use super::part::{Reading, RequestedPartition, check_epoch, unreadable};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;
@@ -70,7 +70,7 @@ impl Follower {
         self,
         broker: &BrokerShard,
         partition: &Partition,
-        Wanted { location, asked, .. }: &Wanted,
+        RequestedPartition { location, asked, .. }: &RequestedPartition,
         is_new: bool,
     ) -> bool {
         let decision = check_leading(partition, asked.leader_epoch).and_then(|_| match is_new {
@@ -84,7 +84,7 @@ impl Follower {
     pub async fn read(
         self,
         broker: &BrokerShard,
-        Wanted { location, asked, .. }: &Wanted,
+        RequestedPartition { location, asked, .. }: &RequestedPartition,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Readings;
 use super::asker::Asker;
-use super::part::{Part, Reader, Wanted};
+use super::part::{Part, Reader, RequestedPartition};
 use crate::broker::clients::sessions::{Context, Terms};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
@@ -82,7 +82,7 @@ impl Part {
         &self,
         broker: &BrokerShard,
         feed: &Arc<Feed>,
-        Wanted { place, location, asked, feed_key }: &Wanted,
+        RequestedPartition { place, location, asked, feed_key }: &RequestedPartition,
     ) -> Option<Subscribed> {
         let key = (*feed_key)?;
         let partition = broker.open_partition(location.topic, location.partition)?;

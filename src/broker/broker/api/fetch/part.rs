@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::leader::{self, Follower};
 use super::limits::{Limits, ReadLimit};
-use super::quiet::{Found, Seen};
+use super::quiet::{PartReadings, Seen};
 use super::{follower, gap, remote};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::metadata::errors;
@@ -33,13 +33,14 @@ const FOLLOWER_WAIT_MAX: Duration = Duration::from_millis(30);
 /// The partitions of a request that one shard has, in the request's order.
 pub struct Part {
     pub shard: usize,
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<RequestedPartition>,
     /// Those of the whole request: no part knows what the others find.
     pub limits: Limits,
     pub reader: Reader,
     /// Until it is first read.
     pub is_new: AtomicBool,
-    /// Set if the first read subscribes to the partitions that have a [`Wanted::feed_key`].
+    /// Set if the first read subscribes to the partitions that have a
+    /// [`RequestedPartition::feed_key`].
     pub feed: Option<Arc<Feed>>,
 }
 
@@ -62,7 +63,7 @@ pub struct Consumer {
 
 /// A partition of a request.
 #[derive(Clone, Copy)]
-pub struct Wanted {
+pub struct RequestedPartition {
     /// Where it stands among all partitions of the request.
     pub place: usize,
     pub location: Location,
@@ -90,12 +91,16 @@ pub struct Reading<R> {
 
 impl Part {
     /// The partition at a place of the request, if it belongs to this part.
-    pub fn at(&self, place: usize) -> Option<&Wanted> {
+    pub fn at(&self, place: usize) -> Option<&RequestedPartition> {
         self.wanted.binary_search_by_key(&place, |it| it.place).ok().map(|at| &self.wanted[at])
     }
 
     /// One pass over the partitions. With `seen` it first waits until one of them has moved.
-    pub async fn read(&self, broker: &BrokerShard, seen: Option<Vec<Seen>>) -> Found<AnswerPart> {
+    pub async fn read(
+        &self,
+        broker: &BrokerShard,
+        seen: Option<Vec<Seen>>,
+    ) -> PartReadings<AnswerPart> {
         let known = match seen {
             Some(seen) => self.changed(broker, seen).await,
             None => None,
@@ -124,7 +129,7 @@ impl Part {
             *seen = Seen::of(&reading);
             news.push((wanted.place, reading));
         }
-        Found { seen, news, subscribed }
+        PartReadings { seen, news, subscribed }
     }
 
     /// Reads for a connection on another shard. While the request may go on waiting, records are
@@ -134,7 +139,7 @@ impl Part {
         broker: &BrokerShard,
         seen: Option<Vec<Seen>>,
         is_last: bool,
-    ) -> Found<Transfer> {
+    ) -> PartReadings<Transfer> {
         let found = self.read(broker, seen).await;
         if !is_last && !self.limits.is_due(&found.news) {
             return found.map(|_| None);
@@ -148,13 +153,13 @@ impl Part {
             let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             news.push((place, one));
         }
-        Found { seen: found.seen, news, subscribed: found.subscribed }
+        PartReadings { seen: found.seen, news, subscribed: found.subscribed }
     }
 
     async fn read_one(
         &self,
         broker: &BrokerShard,
-        wanted: &Wanted,
+        wanted: &RequestedPartition,
         limit: ReadLimit,
     ) -> Result<Reading<AnswerPart>, ErrorCode> {
         match &self.reader {
@@ -170,7 +175,7 @@ impl Part {
     async fn prepare_transfer(
         &self,
         broker: &BrokerShard,
-        wanted: &Wanted,
+        wanted: &RequestedPartition,
         mut reading: Reading<AnswerPart>,
         copies: &mut Limits,
     ) -> Result<Reading<Transfer>, ErrorCode> {
@@ -207,7 +212,7 @@ impl Consumer {
     async fn read(
         &self,
         broker: &BrokerShard,
-        Wanted { location, asked, .. }: &Wanted,
+        RequestedPartition { location, asked, .. }: &RequestedPartition,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<AnswerPart>, ErrorCode> {
         let partition = broker.partition(*location)?;

@@ -9,7 +9,9 @@ use std::pin::pin;
 use futures_util::future::select;
 
 use super::parked::Subscribed;
-use super::part::{Consumer, Part, Reader, Reading, Wanted, check, check_epoch, diverging};
+use super::part::{
+    Consumer, Part, Reader, Reading, RequestedPartition, check, check_epoch, diverging,
+};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
@@ -21,7 +23,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::fetch::PartitionAnswer;
 
 /// The result of reading a part, or a whole request.
-pub struct Found<R> {
+pub struct PartReadings<R> {
     /// One for each partition, in their order.
     pub seen: Vec<Seen>,
     /// The partitions that are not quiet, each with its place in the request.
@@ -43,16 +45,16 @@ pub struct Seen {
     end: Offset,
 }
 
-impl<R> Found<R> {
+impl<R> PartReadings<R> {
     /// Stands for so many partitions that have not been looked at.
-    pub fn unseen(count: usize, news: Vec<(usize, Reading<R>)>) -> Found<R> {
-        Found { seen: vec![Seen::NOTHING; count], news, subscribed: Vec::new() }
+    pub fn unseen(count: usize, news: Vec<(usize, Reading<R>)>) -> PartReadings<R> {
+        PartReadings { seen: vec![Seen::NOTHING; count], news, subscribed: Vec::new() }
     }
 
     /// With its records in another form.
-    pub fn map<T>(self, form: impl Fn(R) -> Option<T>) -> Found<T> {
+    pub fn map<T>(self, form: impl Fn(R) -> Option<T>) -> PartReadings<T> {
         let news = self.news.into_iter().map(|(place, reading)| (place, reading.map(&form)));
-        Found { seen: self.seen, news: news.collect(), subscribed: self.subscribed }
+        PartReadings { seen: self.seen, news: news.collect(), subscribed: self.subscribed }
     }
 }
 
@@ -99,7 +101,7 @@ impl Part {
         let applies = matches!(&self.reader, Reader::Consumer(it) if it.nearer.is_empty());
         for of_topic in self.wanted.chunk_by(|a, b| a.location.topic == b.location.topic) {
             let open = broker.open_partitions(of_topic[0].location.topic).filter(|_| applies);
-            let compare = |Wanted { location, asked, .. }: &Wanted| {
+            let compare = |RequestedPartition { location, asked, .. }: &RequestedPartition| {
                 let summary = open.as_ref()?.get(&location.partition)?.summary()?;
                 let end = self.reader.end().of_summary(&summary)?;
                 let is_quiet = summary.is_leader
@@ -115,7 +117,12 @@ impl Part {
 
     /// Returns a partition's offsets if it is quiet. With `is_new`, which says that the request has
     /// just arrived, a follower's offset is recorded whether the partition is quiet or not.
-    pub fn compare(&self, broker: &BrokerShard, wanted: &Wanted, is_new: bool) -> Option<Seen> {
+    pub fn compare(
+        &self,
+        broker: &BrokerShard,
+        wanted: &RequestedPartition,
+        is_new: bool,
+    ) -> Option<Seen> {
         let partition = broker.open_partition(wanted.location.topic, wanted.location.partition)?;
         let is_served = match &self.reader {
             Reader::Consumer(consumer) => consumer.is_served(broker, &partition, wanted),
@@ -140,7 +147,7 @@ impl Part {
     /// take as known, or `None` if that read has to look at all partitions.
     pub async fn changed(&self, broker: &BrokerShard, mut seen: Vec<Seen>) -> Option<Vec<Seen>> {
         let mut watch = Watch::new(self.reader.end(), seen.len());
-        for (Wanted { location, .. }, seen) in self.wanted.iter().zip(&seen) {
+        for (RequestedPartition { location, .. }, seen) in self.wanted.iter().zip(&seen) {
             watch.add(broker.open_partition(location.topic, location.partition)?, seen.end);
         }
         match broker
@@ -173,8 +180,13 @@ impl Reader {
 
 impl Consumer {
     /// Whether the consumer passes all checks that come before a read of records.
-    fn is_served(&self, broker: &BrokerShard, partition: &Partition, wanted: &Wanted) -> bool {
-        let Wanted { location, asked, .. } = wanted;
+    fn is_served(
+        &self,
+        broker: &BrokerShard,
+        partition: &Partition,
+        wanted: &RequestedPartition,
+    ) -> bool {
+        let RequestedPartition { location, asked, .. } = wanted;
         let log = partition.cell().log();
         let Ok(offset) = check(asked, log.leader_epoch(), &log.cursors()) else { return false };
         (self.may_follow || log.leadership().is_some())

@@ -14,7 +14,7 @@ use crate::broker::api::throttle;
 use crate::broker::authorization::Resource;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::shares::acknowledge::Member;
-use crate::broker::shares::fetch::{Delivery, Fetcher, Wanted};
+use crate::broker::shares::fetch::{Delivery, Fetcher, PartitionToFetch};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::coordinator::share::{Demand, NamedPartition, SPAN_MAX};
@@ -160,7 +160,7 @@ impl Call<'_> {
                 self.answer.partitions.entry(name).or_default().error = location.err();
             }
             if let Ok(location) = location {
-                located.push(Wanted { location, is_new });
+                located.push(PartitionToFetch { location, is_new });
             }
         }
         let visits = in_turn(located, &self.session);

@@ -7,25 +7,28 @@
 use std::sync::Arc;
 
 use super::name_of;
-use crate::broker::shares::fetch::Wanted;
+use crate::broker::shares::fetch::PartitionToFetch;
 use crate::coordinator::share::Session;
 use crate::units::{u64_of, usize_of};
 
 /// Neighbouring partitions that one shard leads.
 pub(super) struct ShardPartitions {
     pub shard: usize,
-    pub partitions: Arc<[Wanted]>,
+    pub partitions: Arc<[PartitionToFetch]>,
     /// Whether the last visit met a share-partition that is being loaded.
     pub is_loading: bool,
 }
 
 /// Splits the partitions into the visits of one fetch.
-pub(super) fn in_turn(mut partitions: Vec<Wanted>, session: &Session) -> Vec<ShardPartitions> {
+pub(super) fn in_turn(
+    mut partitions: Vec<PartitionToFetch>,
+    session: &Session,
+) -> Vec<ShardPartitions> {
     partitions.sort_by_key(|partition| partition.location.shard);
     let first = first_turn(&partitions, session);
     partitions.rotate_left(first);
     let by_shard = partitions.chunk_by(|left, right| left.location.shard == right.location.shard);
-    let visit = |partitions: &[Wanted]| ShardPartitions {
+    let visit = |partitions: &[PartitionToFetch]| ShardPartitions {
         shard: partitions[0].location.shard,
         partitions: partitions.into(),
         is_loading: false,
@@ -33,8 +36,9 @@ pub(super) fn in_turn(mut partitions: Vec<Wanted>, session: &Session) -> Vec<Sha
     by_shard.map(visit).collect()
 }
 
-fn first_turn(partitions: &[Wanted], session: &Session) -> usize {
-    let served_last = |partition: &Wanted| Some(name_of(partition.location)) == session.last_served;
+fn first_turn(partitions: &[PartitionToFetch], session: &Session) -> usize {
+    let served_last =
+        |partition: &PartitionToFetch| Some(name_of(partition.location)) == session.last_served;
     if let Some(position) = partitions.iter().position(served_last) {
         return position + 1;
     }

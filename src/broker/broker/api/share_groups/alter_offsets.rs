@@ -14,7 +14,7 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use uuid::Uuid;
 
-use super::{Failure, admit, ask};
+use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -44,7 +44,7 @@ async fn reset(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &AlterShareGroupOffsetsRequest,
-) -> Result<Vec<AlteredTopic>, Failure> {
+) -> Result<Vec<AlteredTopic>, CodedError> {
     let group: Arc<str> = request.group_id.as_str().into();
     admit(broker, caller, Operation::Read, &group)?;
     let key = |topic: &Result<Arc<Topic>, ErrorCode>, index| {
@@ -69,8 +69,8 @@ async fn reset(
     };
     let topics = request.topics.iter().zip(&topics).map(|(wanted, topic)| {
         let partitions = wanted.partitions.iter().map(|partition| {
-            let Failure { code, message } = match key(topic, partition.partition_index) {
-                Ok(key) => failed.get(&key).copied().map_or(Failure::NONE, Failure::from),
+            let CodedError { code, message } = match key(topic, partition.partition_index) {
+                Ok(key) => failed.get(&key).copied().map_or(CodedError::NONE, CodedError::from),
                 Err(code) => code.into(),
             };
             AlteredPartition::default()

@@ -6,7 +6,7 @@ use kafka_protocol::messages::delete_share_group_offsets_response::{
 };
 use uuid::Uuid;
 
-use super::{Failure, admit, ask};
+use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
@@ -35,7 +35,7 @@ async fn delete(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &DeleteShareGroupOffsetsRequest,
-) -> Result<Vec<DeletedTopic>, Failure> {
+) -> Result<Vec<DeletedTopic>, CodedError> {
     admit(broker, caller, Operation::Delete, &request.group_id)?;
     let ids = Vec::from_iter(request.topics.iter().map(|wanted| {
         caller
@@ -47,10 +47,12 @@ async fn delete(
         unreachable!("a deletion is answered as one")
     };
     let topics = request.topics.iter().zip(ids).map(|(wanted, id)| {
-        let (id, Failure { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
-            Ok(Some((id, outcome))) => (*id, outcome.err().map_or(Failure::NONE, Failure::from)),
+        let (id, CodedError { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
+            Ok(Some((id, outcome))) => {
+                (*id, outcome.err().map_or(CodedError::NONE, CodedError::from))
+            }
             Ok(None) => {
-                (TopicId::ZERO, Failure::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
+                (TopicId::ZERO, CodedError::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
             }
             Err(code) => (TopicId::ZERO, code.into()),
         };

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::{Failure, admit, ask};
+use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::all_of;
 use crate::broker::api::{once, text, topic_name};
@@ -34,7 +34,7 @@ pub async fn answer(
             Ok(group) => {
                 group.with_authorized_operations(caller.operations(asked, Resource::Group(&id)))
             }
-            Err(Failure { code, message }) => DescribedGroup::default()
+            Err(CodedError { code, message }) => DescribedGroup::default()
                 .with_error_code(code.to_wire())
                 .with_error_message(message),
         };
@@ -48,7 +48,7 @@ async fn describe(
     broker: &BrokerShard,
     caller: Caller<'_>,
     id: &str,
-) -> Result<DescribedGroup, Failure> {
+) -> Result<DescribedGroup, CodedError> {
     admit(broker, caller, Operation::Describe, id)?;
     let ShareAnswer::Describe(group) = ask(broker, id, ShareRequest::Describe).await? else {
         unreachable!("a description is answered as one")
@@ -58,7 +58,7 @@ async fn describe(
         Vec::from_iter(group.members.iter().map(|(id, stored)| member(id, stored, &image)));
     for topic in members.iter().flat_map(|member| &member.assignment.topic_partitions) {
         caller.check(Operation::Describe, Resource::Topic(&topic.topic_name)).map_err(|code| {
-            Failure::new(code, "the group has topics that the client may not describe")
+            CodedError::new(code, "the group has topics that the client may not describe")
         })?;
     }
     Ok(DescribedGroup::default()

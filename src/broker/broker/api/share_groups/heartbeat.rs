@@ -6,7 +6,7 @@ use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, Topic
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use uuid::Uuid;
 
-use super::{Failure, admit, ask};
+use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::kept;
 use crate::broker::api::text;
@@ -34,7 +34,7 @@ pub async fn answer(
     match submit(broker, caller, &request.group_id, beat).await {
         Ok(ShareAnswer::Heartbeat(beat)) => describe(beat),
         Ok(_) => unreachable!("a heartbeat is answered as one"),
-        Err(Failure { code, message }) => ShareGroupHeartbeatResponse::default()
+        Err(CodedError { code, message }) => ShareGroupHeartbeatResponse::default()
             .with_error_code(code.to_wire())
             .with_error_message(message),
     }
@@ -45,7 +45,7 @@ async fn submit(
     caller: Caller<'_>,
     group: &str,
     beat: ShareHeartbeat,
-) -> Result<ShareAnswer, Failure> {
+) -> Result<ShareAnswer, CodedError> {
     admit(broker, caller, Operation::Read, group)?;
     beat.check(group)?;
     for name in beat.topics.iter().flatten() {

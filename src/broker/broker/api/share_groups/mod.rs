@@ -39,28 +39,28 @@ const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// An error as an answer carries it.
 #[derive(Clone, Debug)]
-pub(super) struct Failure {
+pub(super) struct CodedError {
     pub code: ErrorCode,
     message: Option<StrBytes>,
 }
 
-impl Failure {
-    const NONE: Failure = Failure { code: ErrorCode::None, message: None };
+impl CodedError {
+    const NONE: CodedError = CodedError { code: ErrorCode::None, message: None };
 
-    fn new(code: ErrorCode, message: &'static str) -> Failure {
-        Failure { code, message: Some(StrBytes::from_static_str(message)) }
+    fn new(code: ErrorCode, message: &'static str) -> CodedError {
+        CodedError { code, message: Some(StrBytes::from_static_str(message)) }
     }
 }
 
-impl From<ErrorCode> for Failure {
-    fn from(code: ErrorCode) -> Failure {
-        Failure { code, message: None }
+impl From<ErrorCode> for CodedError {
+    fn from(code: ErrorCode) -> CodedError {
+        CodedError { code, message: None }
     }
 }
 
-impl From<GroupError> for Failure {
-    fn from(error: GroupError) -> Failure {
-        Failure { code: groups::code(error), message: Some(text(&error.to_string())) }
+impl From<GroupError> for CodedError {
+    fn from(error: GroupError) -> CodedError {
+        CodedError { code: groups::code(error), message: Some(text(&error.to_string())) }
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
     request: ShareRequest,
-) -> Result<ShareAnswer, Failure> {
+) -> Result<ShareAnswer, CodedError> {
     let request = Request::Share(group.to_owned(), request);
     let answer = async {
         loop {
@@ -110,7 +110,7 @@ pub(super) async fn ask(
                     let pause = broker.stopping.unless_closing(sleep(BUSY_BACKOFF));
                     pause.await.ok_or(ErrorCode::NotCoordinator)?;
                 }
-                Answer::Share(answer) => return answer.map_err(Failure::from),
+                Answer::Share(answer) => return answer.map_err(CodedError::from),
                 _ => unreachable!("a request about a share group is answered as one"),
             }
         }

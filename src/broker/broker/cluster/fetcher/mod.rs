@@ -47,7 +47,7 @@ struct Driver {
     /// Without a rate no round takes the throttle's lock, which all shards share.
     has_rate: Cell<bool>,
     /// The restarts from the bucket that have failed lately.
-    failed_restarts: RefCell<BTreeMap<Key, remote::Failure>>,
+    failed_restarts: RefCell<BTreeMap<Key, remote::FailedAttempt>>,
 }
 
 /// Follows until the shard ends. In standalone mode it returns at once.

@@ -28,7 +28,7 @@ const REPEAT_AFTER_MIN: Duration = Duration::from_secs(1);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// A failed attempt. Another would download all manifests again, and probably fail alike.
-pub(super) struct Failure {
+pub(super) struct FailedAttempt {
     /// The leader's epoch, log start, last uploaded offset and local start before the attempt.
     leader: (LeaderEpoch, [EpochOffset; 3]),
     message: String,
@@ -111,7 +111,7 @@ impl Attempt<'_> {
         start.inspect_err(|message| {
             let message = message.clone();
             let at = Instant::now();
-            failures.insert(self.key, Failure { leader, message, at, pause });
+            failures.insert(self.key, FailedAttempt { leader, message, at, pause });
         })
     }
 

@@ -7,7 +7,7 @@ use crate::client::{ControllerError, ControllerFault, Controllers, Peer};
 use crate::config::QuorumConfig;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::properties::DirectoryId;
-use crate::replica::observer::{Answer, LogEnd, Piece, Request, Wanted};
+use crate::replica::observer::{Answer, FetchTarget, LogEnd, Piece, Request};
 use crate::units::{BrokerId, LeaderEpoch, Offset, Position};
 use crate::wire::cluster::{FetchSnapshot, FetchedPartition, ReplicaFetch, WantedPartition};
 use crate::wire::error::ErrorCode;
@@ -44,10 +44,10 @@ impl Link {
             None => Box::pin(self.controllers.connect(&request.address)).await?,
         };
         let outcome = match request.wanted {
-            Wanted::Log { from, high_watermark } => {
+            FetchTarget::Log { from, high_watermark } => {
                 self.fetch(&peer, request.epoch, from, high_watermark).await?
             }
-            Wanted::Snapshot { id, position } => {
+            FetchTarget::Snapshot { id, position } => {
                 (self.fetch_piece(&peer, request.epoch, id, position).await?, None)
             }
         };

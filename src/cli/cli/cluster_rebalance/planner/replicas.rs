@@ -17,20 +17,23 @@ pub(super) fn spread(topology: &Topology, mut items: Vec<&mut Item>, tolerance: 
         loads.evacuate(item);
         loads.spread_racks(item);
     }
-    if items.iter().all(|it| loads.step(it, Threshold::Start(tolerance), Source::Any).is_none()) {
+    if items
+        .iter()
+        .all(|it| loads.step(it, Threshold::Start(tolerance), MovableReplicas::Any).is_none())
+    {
         return;
     }
     let to_mean = Threshold::Mean(loads.mean());
     let onward = Threshold::Continue(tolerance);
-    while loads.pass(&mut items, onward, Source::Uncopied)
-        || loads.pass(&mut items, to_mean, Source::Any)
-        || loads.pass(&mut items, onward, Source::Any)
+    while loads.pass(&mut items, onward, MovableReplicas::Uncopied)
+        || loads.pass(&mut items, to_mean, MovableReplicas::Any)
+        || loads.pass(&mut items, onward, MovableReplicas::Any)
     {}
 }
 
 /// The replicas that a pass may move.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
+enum MovableReplicas {
     /// Those that this run has moved already, which cost nothing to send elsewhere.
     Uncopied,
     Any,
@@ -106,7 +109,12 @@ impl<'a> Loads<'a> {
     }
 
     /// Gives each partition one step, and says whether any has taken it.
-    fn pass(&mut self, items: &mut [&mut Item], threshold: Threshold, source: Source) -> bool {
+    fn pass(
+        &mut self,
+        items: &mut [&mut Item],
+        threshold: Threshold,
+        source: MovableReplicas,
+    ) -> bool {
         let mut has_moved = false;
         for item in items {
             if let Some(found) = self.step(item, threshold, source) {
@@ -121,7 +129,7 @@ impl<'a> Loads<'a> {
     }
 
     /// The move across the widest gap that leaves the spread over racks as good as it is.
-    fn step(&self, item: &Item, threshold: Threshold, source: Source) -> Option<Move> {
+    fn step(&self, item: &Item, threshold: Threshold, source: MovableReplicas) -> Option<Move> {
         let best_from = |from: usize| {
             let sharing = |broker| self.topology.sharing(&item.replicas, broker, from);
             let fits = |load| item.weight() <= threshold.shift_max(self.of[from], load);
@@ -131,7 +139,7 @@ impl<'a> Loads<'a> {
             Some(Move { from, to })
         };
         self.movable(item)
-            .filter(|it| source == Source::Any || !item.before.contains(it))
+            .filter(|it| source == MovableReplicas::Any || !item.before.contains(it))
             .filter_map(best_from)
             .max_by_key(|it| self.of[it.from] - self.of[it.to])
     }

@@ -1,5 +1,5 @@
 //! `uniform` when all members subscribe to the same (`UniformHomogeneousAssignmentBuilder`): each
-//! keeps what it has up to its share, and what nobody has then fills up whoever has less.
+//! keeps what it has up to its quota, and what nobody has then fills up whoever has less.
 
 use super::{Subscribers, numbers};
 use crate::coordinator::group::consumer::Partitions;
@@ -12,14 +12,14 @@ pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
     }
     let all: u64 = subscribers.partitions.values().map(|it| u64::from(*it)).sum();
     let all = usize_of(all);
-    let mut shares = Shares { least: all / members, larger: all % members };
+    let mut quotas = Quotas { least: all / members, larger: all % members };
     let mut free = unassigned(subscribers);
     let mut assigned = Vec::with_capacity(members);
     let mut room = Vec::new();
     for (index, member) in subscribers.members.iter().enumerate() {
         let mut keeps = Partitions::new();
-        let share = shares.least + usize::from(shares.larger > 0);
-        let mut left = share;
+        let larger_quota = quotas.least + usize::from(quotas.larger > 0);
+        let mut left = larger_quota;
         for (topic, partitions) in member.has.into_iter().flatten() {
             if !member.topics.contains(topic) {
                 continue;
@@ -33,7 +33,7 @@ pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
                 }
             }
         }
-        let quota = shares.take(left, members - index);
+        let quota = quotas.take(left, members - index);
         if quota > 0 {
             room.push((index, quota));
         }
@@ -49,15 +49,15 @@ pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
     assigned
 }
 
-struct Shares {
+struct Quotas {
     least: usize,
     /// How many members get one more.
     larger: usize,
 }
 
-impl Shares {
-    /// How much a member lacks that has `left` less than the larger share. One that lacks
-    /// something leaves the larger share to others, as long as there are enough of them.
+impl Quotas {
+    /// How much a member lacks that has `left` less than the larger quota. One that lacks
+    /// something leaves the larger quota to others, as long as there are enough of them.
     fn take(&mut self, left: usize, members_left: usize) -> usize {
         if self.larger == 0 {
             return left;

@@ -1,4 +1,4 @@
-//! A request's batches for other shards. Each shard gets its *share* in one call, and returns all
+//! A request's batches for other shards. Each shard gets its batches in one call, and returns all
 //! answers in one.
 //!
 //! That shard keeps the request's time limits, so a partition that is late makes only its own batch
@@ -18,11 +18,11 @@ use crate::internals::Clocks;
 use crate::shard::runtime;
 use crate::wire::produce::PartitionAnswer;
 
-/// The shares of one request.
+/// One request's batches for other shards, grouped by shard.
 #[derive(Default)]
-pub struct Shares(Vec<Share>);
+pub struct BatchesByShard(Vec<ShardBatches>);
 
-struct Share {
+struct ShardBatches {
     shard: usize,
     /// Where its batches stand in the request.
     places: SmallVec<[usize; 1]>,
@@ -37,7 +37,7 @@ struct Outcome {
     late: Option<oneshot::Receiver<()>>,
 }
 
-impl Shares {
+impl BatchesByShard {
     /// Adds the batch at this place of a request that has `count` of them.
     pub fn add(
         &mut self,
@@ -55,7 +55,7 @@ impl Shares {
             let room = (2 * count).div_ceil(broker.shared.shards);
             let places = SmallVec::with_capacity(room);
             let unsent = Vec::with_capacity(room);
-            self.0.push(Share { shard, places, unsent, asked: None, late: None });
+            self.0.push(ShardBatches { shard, places, unsent, asked: None, late: None });
             self.0.len() - 1
         });
         self.0[at].places.push(place);
@@ -63,23 +63,23 @@ impl Shares {
         Pending { answer, due: Due::Elsewhere }
     }
 
-    /// Hands each share to its shard, after those of earlier requests.
+    /// Hands each shard its batches, after those of earlier requests.
     pub fn send(&mut self, broker: &BrokerShard, patience: Option<Patience>) {
-        for share in &mut self.0 {
-            let appends = std::mem::take(&mut share.unsent);
-            share.asked =
-                Some(broker.peers.ask(share.shard, move |it| append(it, appends, patience)));
+        for batches in &mut self.0 {
+            let appends = std::mem::take(&mut batches.unsent);
+            batches.asked =
+                Some(broker.peers.ask(batches.shard, move |it| append(it, appends, patience)));
         }
     }
 
     /// Puts the other shards' answers in their places. Returns whether none of them is late.
     pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
-        for share in &mut self.0 {
-            let outcome = share.asked.take().expect("the shares were sent").await;
+        for batches in &mut self.0 {
+            let outcome = batches.asked.take().expect("the shares were sent").await;
             // The batches of an unresponsive shard have timed out.
             let Ok(Outcome { answers, late }) = outcome else { continue };
-            share.late = late;
-            for (place, answer) in share.places.iter().zip(answers) {
+            batches.late = late;
+            for (place, answer) in batches.places.iter().zip(answers) {
                 pendings[*place] = answer.into();
             }
         }
@@ -88,7 +88,7 @@ impl Shares {
 
     /// Waits until the late batches take no more memory, or their shards are unresponsive.
     pub async fn released(self, broker: &BrokerShard) {
-        for Share { shard, late, .. } in self.0 {
+        for ShardBatches { shard, late, .. } in self.0 {
             if let Some(late) = late {
                 let _ = broker.peers.ask(shard, |_| late).await;
             }
@@ -96,7 +96,7 @@ impl Shares {
     }
 }
 
-/// Appends a share on its own shard, before the returned future is polled.
+/// Appends one shard's batches on that shard, before the returned future is polled.
 fn append(
     broker: Rc<BrokerShard>,
     appends: Vec<PartitionAppend>,

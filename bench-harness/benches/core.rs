@@ -18,7 +18,7 @@ use uringlog::log::{
 use uringlog::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, byte_count, u64_of};
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::fetch::FetchRequest;
-use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame};
+use uringlog::wire::produce::{PartitionResponse, ProduceFrame, ProduceResponse};
 use uringlog::wire::text::InvalidIds;
 use uringlog::wire::write::Writer;
 
@@ -236,19 +236,19 @@ fn frames(criterion: &mut Criterion) {
         let frame =
             ProduceFrame::walk(produce, PRODUCE_VERSION, InvalidIds::Replace).expect("well-formed");
         let index = |number| i32::try_from(number).expect("few");
-        let answers: Vec<PartitionAnswer> = (0..partitions)
-            .map(|number| PartitionAnswer::refused(index(number), ErrorCode::None))
+        let responses: Vec<PartitionResponse> = (0..partitions)
+            .map(|number| PartitionResponse::refused(index(number), ErrorCode::None))
             .collect();
         group.bench_function(BenchmarkId::new("Produce answer", partitions), |bencher| {
-            let answer = ProduceAnswer {
+            let response = ProduceResponse {
                 version: PRODUCE_VERSION,
                 correlation_id: 7,
                 topics: &frame.topics,
-                partitions: &answers,
+                partitions: &responses,
                 nodes: &[],
                 throttle_ms: 0,
             };
-            bencher.iter(|| black_box(&answer).encode().expect("it is short"));
+            bencher.iter(|| black_box(&response).encode().expect("it is short"));
         });
         let fetch = fetch_body(partitions);
         group.bench_function(BenchmarkId::new("Fetch decode", partitions), |bencher| {

@@ -42,7 +42,7 @@ fn nobody_listens_there() {
 /// One that speaks HTTP, one TLS, and one that hangs up as many a TLS port does.
 #[test]
 fn it_is_no_brokers_port() {
-    for (answer, [cause, advice]) in [
+    for (response, [cause, advice]) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], ["speaks HTTP", "--listen"]),
         (b"\x15\x03\x03\x00\x02\x02\x50", ["speaks TLS", "--listen"]),
         (b"", ["TLS", "SASL"]),
@@ -52,7 +52,7 @@ fn it_is_no_brokers_port() {
         let stranger = std::thread::spawn(move || {
             let (mut client, _) = listener.accept().expect("the command comes");
             let _ = client.read(&mut [0; 1000]);
-            let _ = client.write_all(answer);
+            let _ = client.write_all(response);
         });
         let error = said(command("topic list", &address), b"").failed();
         check(&error, &[&address, "help:", cause, advice]);

@@ -11,7 +11,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
 use uringlog::config::read_client_properties;
 
-use crate::provider::{Provider, answer};
+use crate::provider::{Provider, response};
 use crate::serving::{PROGRAM, Said, Serving, said};
 
 const SETTINGS: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:0
@@ -68,7 +68,7 @@ fn token() -> String {
 }
 
 fn grant(field: &str) -> Vec<u8> {
-    answer("200 OK", json!({field: token(), "refresh_token": "kept"}).to_string())
+    response("200 OK", json!({field: token(), "refresh_token": "kept"}).to_string())
 }
 
 fn bearer(provider: &Provider, more: &str) -> String {
@@ -85,7 +85,7 @@ fn a_token_is_asked_for_as_kafka_asks() {
     for (encodes, login, scope) in
         [("TRUE", "m+e:a%2Bb%2Fc%3D", "a+b%253A"), ("false", "m e:a+b/c=", "a+b%3A")]
     {
-        let busy = [answer("503 Busy", ""), Vec::new(), grant("id_token")];
+        let busy = [response("503 Busy", ""), Vec::new(), grant("id_token")];
         let provider = Provider::start(busy.into());
         let more =
             format!("sasl.oauthbearer.header.urlencode={encodes}\nsasl.oauthbearer.scope=a b%3A");
@@ -106,13 +106,13 @@ fn a_providers_refusal_is_shown_without_secrets() {
         ("200 OK", r#"{"refresh_token":"kept"}"#, "access_token or id_token"),
         ("200 OK", "access_token=a&refresh_token=kept", "access_token or id_token"),
     ] {
-        let provider = Provider::start(vec![answer(status, body)]);
+        let provider = Provider::start(vec![response(status, body)]);
         let said = locked.say("topic list", &bearer(&provider, "")).failed();
         assert!(said.contains(words) && !said.contains("kept"), "{said}");
         assert!(!said.contains("password"), "{said}");
         assert_eq!(provider.requests().len(), 1);
     }
-    let provider = Provider::start(vec![answer("503 Busy", "")]);
+    let provider = Provider::start(vec![response("503 Busy", "")]);
     let brief = bearer(&provider, "sasl.login.retry.backoff.max.ms=1");
     assert!(locked.say("topic list", &brief).failed().contains("HTTP status 503"));
 }

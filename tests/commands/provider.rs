@@ -1,4 +1,4 @@
-//! A stand-in for an OAuth provider, and what the HTTP client makes of its answers.
+//! A stand-in for an OAuth provider, and what the HTTP client makes of its responses.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -16,7 +16,7 @@ pub struct Provider {
 
 impl Provider {
     /// Gives these answers in their order, and the last one from then on.
-    pub fn start(answers: Vec<Vec<u8>>) -> Provider {
+    pub fn start(responses: Vec<Vec<u8>>) -> Provider {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}/a/b", listener.local_addr().expect("it is bound"));
         let requests = Arc::<Mutex<Vec<String>>>::default();
@@ -25,8 +25,8 @@ impl Provider {
             for (number, stream) in listener.incoming().flatten().enumerate() {
                 let request = request(BufReader::new(&stream));
                 seen.lock().expect("no panic").push(request);
-                // The client hangs up on an answer that is too long.
-                drop((&stream).write_all(&answers[number.min(answers.len() - 1)]));
+                // The client hangs up on a response that is too long.
+                drop((&stream).write_all(&responses[number.min(responses.len() - 1)]));
             }
         });
         Provider { url, requests }
@@ -42,7 +42,7 @@ impl Provider {
 }
 
 /// `head` is the status, and any further lines. The end of the connection ends the body.
-pub fn answer(head: &str, body: impl AsRef<[u8]>) -> Vec<u8> {
+pub fn response(head: &str, body: impl AsRef<[u8]>) -> Vec<u8> {
     [format!("HTTP/1.1 {head}\r\n\r\n").as_bytes(), body.as_ref()].concat()
 }
 
@@ -57,21 +57,21 @@ fn request(mut stream: impl BufRead) -> String {
 fn gzipped(body: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(body).expect("it is in memory");
-    answer("200 OK\r\nContent-Encoding: gzip", encoder.finish().expect("it is in memory"))
+    response("200 OK\r\nContent-Encoding: gzip", encoder.finish().expect("it is in memory"))
 }
 
 fn redirect(status: u16, location: &str) -> Vec<u8> {
-    answer(&format!("{status} Moved\r\nLocation: {location}"), "")
+    response(&format!("{status} Moved\r\nLocation: {location}"), "")
 }
 
 #[test]
 fn a_body_is_read_in_every_framing() {
-    let interim = [answer("100 Continue", ""), answer("103 Early Hints\r\nLink: </a>", "")];
+    let interim = [response("100 Continue", ""), response("103 Early Hints\r\nLink: </a>", "")];
     for whole in [
-        answer("200 OK", "\u{feff}abc"),
-        answer("201 Created\r\nContent-Length: 3", "abc"),
-        answer("200 OK\r\nTransfer-Encoding: chunked", "1\r\na\r\n2\r\nbc\r\n0\r\n\r\n"),
-        [interim.concat(), answer("200 OK", "abc")].concat(),
+        response("200 OK", "\u{feff}abc"),
+        response("201 Created\r\nContent-Length: 3", "abc"),
+        response("200 OK\r\nTransfer-Encoding: chunked", "1\r\na\r\n2\r\nbc\r\n0\r\n\r\n"),
+        [interim.concat(), response("200 OK", "abc")].concat(),
         gzipped(b"abc"),
     ] {
         assert_eq!(Provider::start(vec![whole]).fetch(None).expect("a body"), "abc");
@@ -82,10 +82,10 @@ fn a_body_is_read_in_every_framing() {
 fn an_answer_that_is_unsound_or_beyond_a_limit_is_refused() {
     let long = vec![b' '; (1 << 20) + 1];
     for (whole, words) in [
-        (answer("200 OK", &long), "more than 1048576 bytes"),
+        (response("200 OK", &long), "more than 1048576 bytes"),
         (gzipped(&long), "more than 1048576 bytes"),
-        (answer("200 OK\r\nContent-Length: 4", "abc"), "cut off"),
-        (answer("404 Not Found", "abc"), "HTTP status 404"),
+        (response("200 OK\r\nContent-Length: 4", "abc"), "cut off"),
+        (response("404 Not Found", "abc"), "HTTP status 404"),
         (redirect(302, "/a/b"), "more than 5 times"),
         (redirect(302, "https://127.0.0.1:1/"), "another scheme"),
     ] {
@@ -97,14 +97,14 @@ fn an_answer_that_is_unsound_or_beyond_a_limit_is_refused() {
 #[test]
 fn credentials_follow_a_redirect_only_within_their_server() {
     let post = Post { login: "a:b".to_owned(), form: "c=d".to_owned() };
-    let moves = vec![redirect(307, "c?d"), redirect(308, "/e"), answer("200 OK", "abc")];
+    let moves = vec![redirect(307, "c?d"), redirect(308, "/e"), response("200 OK", "abc")];
     let provider = Provider::start(moves);
     assert_eq!(provider.fetch(Some(&post)).expect("a body"), "abc");
     for (request, path) in provider.requests().iter().zip(["/a/b", "/a/c?d", "/e"]) {
         assert!(request.starts_with(&format!("POST {path} ")), "{request}");
         assert!(request.contains("Basic YTpi") && request.ends_with("c=d"), "{request}");
     }
-    let other = Provider::start(vec![answer("200 OK", "abc")]);
+    let other = Provider::start(vec![response("200 OK", "abc")]);
     for location in [other.url.as_str(), other.url.trim_start_matches("http:")] {
         let provider = Provider::start(vec![redirect(307, location)]);
         let why = provider.fetch(Some(&post)).expect_err("it is not followed").why;

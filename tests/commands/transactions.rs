@@ -52,9 +52,9 @@ impl<'a> Producer<'a> {
             .with_transaction_timeout_ms(600_000)
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch);
-        let (code, answer) = self.call(&request, 5, |it| it.error_code);
-        self.id = answer.producer_id.0;
-        self.epoch = answer.producer_epoch;
+        let (code, response) = self.call(&request, 5, |it| it.error_code);
+        self.id = response.producer_id.0;
+        self.epoch = response.producer_epoch;
         code
     }
 
@@ -108,8 +108,8 @@ impl<'a> Producer<'a> {
             let mut body = Bytes::from(body);
             let header_version = <R::Response as HeaderVersion>::header_version(version);
             ResponseHeader::decode(&mut body, header_version).expect("a header");
-            let answer = <R::Response as Decodable>::decode(&mut body, version).expect("a body");
-            (!AGAIN.contains(&code(&answer))).then(|| (code(&answer), answer))
+            let response = <R::Response as Decodable>::decode(&mut body, version).expect("a body");
+            (!AGAIN.contains(&code(&response))).then(|| (code(&response), response))
         })
     }
 }

@@ -19,7 +19,7 @@ const ROUNDS: usize = 41;
 /// Requests in one round.
 const REQUESTS: u64 = 50;
 /// Allocations that one Produce request may cost in steady state, from its first byte to the last
-/// of its answer.
+/// of its response.
 const PER_REQUEST_MAX: u64 = 3;
 /// For all requests of a round together: the index grows, and timers fire.
 const BESIDES_MAX: u64 = REQUESTS / 10;
@@ -86,7 +86,7 @@ fn produce(partitions: u8, value_bytes: usize) -> Vec<u8> {
     frame(0, 8, &body)
 }
 
-/// Reads one answer into memory that is there already; its length.
+/// Reads one response into memory that is there already; its length.
 fn receive(stream: &mut TcpStream, buffer: &mut [u8]) -> usize {
     let mut size = [0; 4];
     stream.read_exact(&mut size).expect("the server answers");
@@ -95,7 +95,7 @@ fn receive(stream: &mut TcpStream, buffer: &mut [u8]) -> usize {
     size
 }
 
-/// Where the error code stands in the answer to [`produce`].
+/// Where the error code stands in the response to [`produce`].
 const ERROR_AT: usize = 4 + 4 + 2 + 1 + 4 + 4;
 
 fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut [u8]) {

@@ -7,9 +7,9 @@ use uringlog::format::batch::{BatchError, Codec};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::epochs::LeaderEpochs;
 use uringlog::replica::follower::{
-    ANSWER_MEMORY_BYTES_MAX, ANSWERS_HELD_MAX, Action, Answer, BadBatch, Bound, Ends, EpochEnd,
-    Facts, Fetch, Follower, Key, Logs, Moment, Next, Reason, Row, STORE_WAIT_MS_MAX, Settings,
-    Task, Throttle, code, select,
+    Action, BadBatch, Bound, Ends, EpochEnd, Facts, Fetch, Follower, Key, LeaderResponse, Logs,
+    Moment, Next, RESPONSE_MEMORY_BYTES_MAX, RESPONSES_HELD_MAX, Reason, Row, STORE_WAIT_MS_MAX,
+    Settings, Task, Throttle, code, select,
 };
 use uringlog::units::{
     BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of,
@@ -61,7 +61,7 @@ impl Rig {
             broker: BrokerId(4),
             wait_ms_max: 500,
             backoff_ms: BACKOFF_MS,
-            answer_bytes_max: ByteCount(10 << 20),
+            response_bytes_max: ByteCount(10 << 20),
         });
         let logs = Fakes((0..partitions).map(|it| (key(it), ENDS)).collect());
         logs.0.keys().for_each(|key| follower.update(*key, FACTS));
@@ -78,15 +78,16 @@ impl Rig {
         fetch
     }
 
-    fn answer(&mut self, fetch: &Fetch, rows: Vec<Row>) -> Vec<Task> {
-        let answer = Answer { request: fetch.id, error: code::NONE, session_id: 33, rows };
-        self.follower.fetched(answer, self.moment.now, &self.logs);
+    fn respond(&mut self, fetch: &Fetch, rows: Vec<Row>) -> Vec<Task> {
+        let response =
+            LeaderResponse { request: fetch.id, error: code::NONE, session_id: 33, rows };
+        self.follower.fetched(response, self.moment.now, &self.logs);
         self.tasks()
     }
 
     fn round(&mut self, rows: Vec<Row>) -> Vec<Task> {
         let fetch = self.fetch();
-        self.answer(&fetch, rows)
+        self.respond(&fetch, rows)
     }
 
     fn list(&mut self, bound: Bound, offset: u64) -> Vec<Task> {
@@ -214,7 +215,7 @@ fn a_session_hears_only_of_what_has_changed() {
     let first = rig.fetch();
     assert_eq!((first.session_id, first.session_epoch, first.broker_epoch), (0, 0, 77));
     assert_eq!(named(&first), (vec![(0, 20), (1, 20), (2, 20)], vec![]));
-    let tasks = rig.answer(&first, vec![row(1, &[(20, 9)])]);
+    let tasks = rig.respond(&first, vec![row(1, &[(20, 9)])]);
     let Action::Append(append) = &tasks[0].action else { panic!("{tasks:?}") };
     assert_eq!((append.high_watermark, append.log_start), (Offset(22), Offset(6)));
     assert_eq!(rig.follower.status(key(1)).and_then(|it| it.lag), Some(8));
@@ -234,8 +235,8 @@ fn a_lost_session_begins_anew_with_the_partitions_that_were_not_served() {
         let mut rig = Rig::new(2);
         let tasks = rig.round(vec![row(0, &[(20, 9)])]);
         rig.store(&tasks[0]);
-        let answer = Answer { request: rig.fetch().id, error, session_id: 0, rows: [] };
-        rig.follower.fetched(answer, rig.moment.now, &rig.logs);
+        let response = LeaderResponse { request: rig.fetch().id, error, session_id: 0, rows: [] };
+        rig.follower.fetched(response, rig.moment.now, &rig.logs);
         let full = rig.fetch();
         assert_eq!((full.session_id, full.session_epoch), (id, 0));
         assert_eq!(named(&full), (vec![(1, 20), (0, 22)], vec![]));
@@ -250,7 +251,7 @@ fn a_high_watermark_that_was_not_taken_is_asked_for_in_a_full_request() {
     let fetch = rig.fetch();
     assert_eq!(fetch.session_epoch, 0);
     rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS });
-    rig.answer(&fetch, vec![row(0, &[])]);
+    rig.respond(&fetch, vec![row(0, &[])]);
     assert_eq!(rig.fetch().session_epoch, 0);
 }
 
@@ -258,10 +259,10 @@ fn a_high_watermark_that_was_not_taken_is_asked_for_in_a_full_request() {
 fn a_slow_partition_is_left_out_until_the_answers_fill_their_memory() {
     let mut rig = Rig::new(9);
     let mut slow = Vec::new();
-    for partition in (0..).take(ANSWERS_HELD_MAX) {
+    for partition in (0..).take(RESPONSES_HELD_MAX) {
         let fetch = rig.fetch();
         assert_eq!(named(&fetch).1, Vec::from_iter(u32::checked_sub(partition, 1)));
-        slow.extend(rig.answer(&fetch, vec![row(partition, &[(20, 9)])]));
+        slow.extend(rig.respond(&fetch, vec![row(partition, &[(20, 9)])]));
         rig.moment.now.0 += STORE_WAIT_MS_MAX;
     }
     assert_eq!(rig.next(), Next::Wait(None));
@@ -275,7 +276,10 @@ fn the_leaders_share_the_memory() {
     for (partition, leader) in (1..8).zip(10..) {
         rig.follower.update(key(partition), Facts { leader: Some(BrokerId(leader)), ..FACTS });
     }
-    assert_eq!(rig.fetch().bytes_max.0 * 8 * u64_of(ANSWERS_HELD_MAX), ANSWER_MEMORY_BYTES_MAX.0);
+    assert_eq!(
+        rig.fetch().bytes_max.0 * 8 * u64_of(RESPONSES_HELD_MAX),
+        RESPONSE_MEMORY_BYTES_MAX.0
+    );
 }
 
 #[test]
@@ -317,7 +321,7 @@ fn what_a_leader_has_sent_in_its_epoch_is_not_cut_for_a_divergence() {
         let fetch = rig.fetch();
         assert_eq!(fetch.partitions[0].1.last_epoch, LeaderEpoch::NONE);
         let uncommitted = Row { high_watermark: Some(Offset(22)), ..row(0, &[(22, 6)]) };
-        let tasks = rig.answer(&fetch, vec![uncommitted]);
+        let tasks = rig.respond(&fetch, vec![uncommitted]);
         rig.store(&tasks[0]);
         assert_eq!(rig.reports(), []);
 
@@ -356,7 +360,7 @@ fn an_answer_to_an_old_request_is_dropped() {
         let mut rig = Rig::new(2);
         let fetch = rig.fetch();
         change(&mut rig);
-        assert_eq!(cuts(&rig.answer(&fetch, vec![diverging(2, 10)])), "");
+        assert_eq!(cuts(&rig.respond(&fetch, vec![diverging(2, 10)])), "");
     }
 }
 
@@ -386,7 +390,7 @@ fn a_bad_batch_is_told_once_and_fetched_again_after_a_delay() {
         rig.moment.now.0 += 1;
     }
     let bad = BadBatch::OutOfOrder { at: Offset(22), base: 20 };
-    assert_eq!((rig.reports(), rig.follower.refused_answers()), (vec![Reason::Refused(bad)], 3));
+    assert_eq!((rig.reports(), rig.follower.refused_responses()), (vec![Reason::Refused(bad)], 3));
     let tasks = rig.round(vec![row(0, &[(20, 9)])]);
     rig.store(&tasks[0]);
     assert_eq!(rig.follower.status(key(0)).and_then(|it| it.reason), None);
@@ -440,7 +444,7 @@ fn a_restart_from_the_bucket_delays_no_other_partition_and_is_repeated() {
     assert!(matches!(tasks[0].action, Action::RestartFromBucket(LeaderEpoch(9))));
     let fetch = rig.fetch();
     assert_eq!(fetch.forgotten, [key(0)]);
-    rig.answer(&fetch, Vec::new());
+    rig.respond(&fetch, Vec::new());
     rig.follower.done(tasks[0].ticket, Err("away".to_owned()), rig.moment.now);
     assert_eq!(rig.reports(), [Reason::Bucket("away".to_owned())]);
     rig.moment.now.0 += BACKOFF_MS;
@@ -474,7 +478,7 @@ fn the_throttle_holds_back_only_listed_replicas_that_are_out_of_sync() {
     rig.moment.throttled_until = Some(Timestamp(40));
     let fetch = rig.fetch();
     assert_eq!((named(&fetch), fetch.wait_ms_max), ((vec![], vec![1]), 40));
-    rig.answer(&fetch, Vec::new());
+    rig.respond(&fetch, Vec::new());
     rig.moment.throttled_until = None;
     assert_eq!(named(&rig.fetch()), (vec![(1, 20)], vec![]));
 }

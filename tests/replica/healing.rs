@@ -14,9 +14,9 @@ const TIMING: Timing = Timing { read_only_ms_max: 3, pause_ms_min: 1, pause_ms_m
 #[test]
 fn a_log_fails_once_it_has_been_read_only_without_a_break() {
     let broker = BrokerId(1);
-    let answer_bytes_max = ByteCount(1);
+    let response_bytes_max = ByteCount(1);
     let follower =
-        Follower::new(Settings { broker, wait_ms_max: 1, backoff_ms: 1, answer_bytes_max });
+        Follower::new(Settings { broker, wait_ms_max: 1, backoff_ms: 1, response_bytes_max });
     let mut healing = Healing::new(TIMING);
     let sound = replica(0, Leader::Other, None);
     let first = (0..10).find_map(|ms| {

@@ -5,16 +5,16 @@ use uringlog::replica::hung_disk::{CHECK_EVERY_MS, Detector, Sample};
 
 use crate::assignment::replica;
 
-/// The first and the last time in two minutes at which the disk counts as hung. `answer_ms` gives
+/// The first and the last time in two minutes at which the disk counts as hung. `response_ms` gives
 /// the time at which a probe ends from the time at which it begins.
-fn check(sample: fn(u64) -> Sample, answer_ms: fn(u64) -> u64) -> Option<(u64, u64)> {
+fn check(sample: fn(u64) -> Sample, response_ms: fn(u64) -> u64) -> Option<(u64, u64)> {
     let mut detector = Detector::new(9000);
     let mut probe_end_ms = 0;
     let mut hung = Vec::new();
     for ms in (1..=480).map(|it| it * CHECK_EVERY_MS) {
         if detector.check(Sample { is_probing: ms < probe_end_ms, ..sample(ms) }) {
             assert!(probe_end_ms <= ms, "one probe runs at a time");
-            probe_end_ms = answer_ms(ms);
+            probe_end_ms = response_ms(ms);
         }
         hung.extend(detector.is_hung().then_some(ms));
     }

@@ -177,7 +177,7 @@ impl Scene {
         self.leadership.pop_change().expect("it has a change")
     }
 
-    fn answer(&mut self, change: &Change, result: Result<Committed, i16>) -> IsrMoves {
+    fn respond(&mut self, change: &Change, result: Result<Committed, i16>) -> IsrMoves {
         let moves = self.leadership.settle(&Outcome { change: change.clone(), result }, self.now);
         self.advance();
         moves

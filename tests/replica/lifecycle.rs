@@ -129,15 +129,17 @@ impl World {
         let outcome = match action {
             Action::WaitUntil(_) | Action::End(_) => return,
             Action::Register(request) => {
-                let answer =
+                let response =
                     arrives.then(|| self.controller.register(process.number, request, now));
-                let answer = answer.filter(|_| !is_lost);
-                Outcome::Registration(answer.unwrap_or(RegistrationOutcome::Unknown))
+                let response = response.filter(|_| !is_lost);
+                Outcome::Registration(response.unwrap_or(RegistrationOutcome::Unknown))
             }
             Action::Heartbeat(request) => {
                 process.heartbeat_ms = Some(now);
-                let answer = arrives.then(|| self.controller.heartbeat(request, now));
-                Outcome::Heartbeat(answer.filter(|_| !is_lost).unwrap_or(HeartbeatOutcome::Failed))
+                let response = arrives.then(|| self.controller.heartbeat(request, now));
+                Outcome::Heartbeat(
+                    response.filter(|_| !is_lost).unwrap_or(HeartbeatOutcome::Failed),
+                )
             }
         };
         assert!(process.in_flight.is_none(), "two requests are in flight");

@@ -9,7 +9,7 @@ use quorum::{ADDRESSES, Entry, Quorum, Topics, topic_id};
 use uringlog::broker::cluster::observer::{Applier, ObserverError, Published};
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::replica::observer::{
-    Action, Answer, Fault, FetchTarget, Observer, Request, Settings,
+    Action, Fault, FetchTarget, Observer, ObserverResponse, Request, Settings,
 };
 use uringlog::units::{LeaderEpoch, Offset};
 
@@ -55,12 +55,12 @@ impl Node {
         self.observer.request(&ADDRESSES.map(str::to_owned), self.now_ms)
     }
 
-    fn take(&mut self, quorum: &Quorum, number: u64, answer: Answer) {
-        let said = match answer {
-            Answer::Records { high_watermark, .. } => high_watermark,
+    fn take(&mut self, quorum: &Quorum, number: u64, response: ObserverResponse) {
+        let said = match response {
+            ObserverResponse::Records { high_watermark, .. } => high_watermark,
             _ => None,
         };
-        for action in self.observer.answered(number, answer, self.now_ms) {
+        for action in self.observer.answered(number, response, self.now_ms) {
             let kind = self.carry_out(quorum, action, said);
             *self.counts.entry(kind).or_default() += 1;
         }
@@ -108,7 +108,7 @@ impl Node {
 
     fn step(&mut self, quorum: &Quorum) -> Request {
         let request = self.request();
-        self.take(quorum, request.number, quorum.answer(&request, 3));
+        self.take(quorum, request.number, quorum.respond(&request, 3));
         request
     }
 
@@ -149,10 +149,10 @@ fn following(topics: u64) -> (Quorum, Node) {
     (quorum, node)
 }
 
-fn spoil(answer: &mut Answer, random: &mut Random) {
-    let bytes = match answer {
-        Answer::Records { records, .. } => records,
-        Answer::Piece(piece) => &mut piece.bytes,
+fn spoil(response: &mut ObserverResponse, random: &mut Random) {
+    let bytes = match response {
+        ObserverResponse::Records { records, .. } => records,
+        ObserverResponse::Piece(piece) => &mut piece.bytes,
         _ => return,
     };
     let at = random.size_below(bytes.len() + 1);
@@ -195,19 +195,19 @@ fn history(seed: u64, counts: &mut BTreeMap<&'static str, u64>) {
             late.clear();
         }
         let request = node.request();
-        let mut answer = quorum.answer(&request, 1 + random.size_below(4));
-        if let Some((number, answer)) = late.pop_if(|_| random.one_in(3)) {
-            assert!(node.observer.answered(number, answer, 0).is_empty(), "a late one counts");
+        let mut response = quorum.respond(&request, 1 + random.size_below(4));
+        if let Some((number, response)) = late.pop_if(|_| random.one_in(3)) {
+            assert!(node.observer.answered(number, response, 0).is_empty(), "a late one counts");
         }
-        late.extend(random.one_in(4).then(|| (request.number, answer.clone())));
+        late.extend(random.one_in(4).then(|| (request.number, response.clone())));
         match random.below(12) {
-            0 => answer = Answer::Failed,
-            1 => spoil(&mut answer, &mut random),
+            0 => response = ObserverResponse::Failed,
+            1 => spoil(&mut response, &mut random),
             2 => (0..8).for_each(|_| change(&mut quorum, &mut random)),
             _ => {}
         }
-        node.take(&quorum, request.number, answer.clone());
-        assert!(node.observer.answered(request.number, answer, 0).is_empty(), "taken twice");
+        node.take(&quorum, request.number, response.clone());
+        assert!(node.observer.answered(request.number, response, 0).is_empty(), "taken twice");
         assert_eq!(node.fault, None, "seed {seed}");
     }
     quorum.deposed = None;
@@ -270,7 +270,7 @@ fn a_commit_is_heard_of_without_waiting_for_the_next_record() {
         panic!("the leader would answer every such Fetch at once: {request:?}");
     };
     assert!(Some(sent) < quorum.leader.high_watermark(), "the leader would hold it back");
-    node.take(&quorum, request.number, quorum.answer(&request, 1));
+    node.take(&quorum, request.number, quorum.respond(&request, 1));
     assert_eq!(node.topics(), Topics::from([1]));
 }
 
@@ -297,13 +297,15 @@ fn a_snapshot_that_is_cut_anywhere_is_said_and_begun_anew() {
         let mut node = Node::new();
         (0..2).for_each(|_| _ = node.step(&quorum));
         let request = node.request();
-        let Answer::Piece(mut piece) = quorum.answer(&request, 100) else { panic!("{request:?}") };
+        let ObserverResponse::Piece(mut piece) = quorum.respond(&request, 100) else {
+            panic!("{request:?}")
+        };
         if piece.bytes.len() == length {
             break;
         }
         piece.bytes.truncate(length);
         piece.size = length as u64;
-        node.take(&quorum, request.number, Answer::Piece(piece));
+        node.take(&quorum, request.number, ObserverResponse::Piece(piece));
         assert!(node.troubles.concat().contains("cut short"), "{:?}", node.troubles);
         assert!(matches!(node.step(&quorum).wanted, FetchTarget::Log { .. }));
         node.catch_up(&quorum);
@@ -369,7 +371,11 @@ fn only_a_lasting_leader_of_an_old_epoch_is_a_new_log() {
         while node.now_ms < until_ms {
             let Request { number, address, .. } = node.request();
             let leader = Some(if names_itself { address } else { "elsewhere".to_owned() });
-            node.take(&quorum, number, Answer::NotLeader { epoch: LeaderEpoch(0), leader });
+            node.take(
+                &quorum,
+                number,
+                ObserverResponse::NotLeader { epoch: LeaderEpoch(0), leader },
+            );
         }
         assert_eq!(node.fault.is_some(), is_fault, "{names_itself}, {timeouts}");
     }
@@ -379,7 +385,7 @@ fn only_a_lasting_leader_of_an_old_epoch_is_a_new_log() {
 fn a_leader_that_has_failed_is_left_alone_while_the_others_elect() {
     let (quorum, mut node) = following(0);
     let request = node.request();
-    node.take(&quorum, request.number, Answer::Failed);
+    node.take(&quorum, request.number, ObserverResponse::Failed);
     let mut asked = 0;
     while node.step(&quorum).address != request.address {
         asked += 1;
@@ -393,7 +399,11 @@ fn an_epoch_that_no_leader_has_is_forgotten() {
     for wrong in [2, 1 << 20, i32::MAX].map(LeaderEpoch) {
         let (mut quorum, mut node) = following(1);
         let Request { number, address, .. } = node.request();
-        node.take(&quorum, number, Answer::NotLeader { epoch: wrong, leader: Some(address) });
+        node.take(
+            &quorum,
+            number,
+            ObserverResponse::NotLeader { epoch: wrong, leader: Some(address) },
+        );
         quorum.create_topic();
         quorum.commit_all();
         node.catch_up(&quorum);
@@ -410,7 +420,11 @@ fn an_epoch_whose_leader_has_served_is_never_forgotten() {
     (0..3).for_each(|_| _ = node.step(&quorum));
     node.now_ms += 60_000;
     let Request { number, address, .. } = node.request();
-    node.take(&quorum, number, Answer::NotLeader { epoch: former, leader: Some(address) });
+    node.take(
+        &quorum,
+        number,
+        ObserverResponse::NotLeader { epoch: former, leader: Some(address) },
+    );
     assert_eq!((node.applier.end().epoch, node.request().epoch), (former, quorum.leader.epoch));
 }
 

@@ -1,8 +1,8 @@
 //! Open-loop load on a Kafka broker, ours or any other: which latency do clients see at a rate?
 //!
-//! Requests have a schedule that doesn't wait for answers, and a latency counts from the time that
-//! the schedule names, not from when the request could be sent: a broker that stalls pays for every
-//! request of the stall (no coordinated omission). The harness says when it was late itself.
+//! Requests have a schedule that doesn't wait for responses, and a latency counts from the time
+//! that the schedule names, not from when the request could be sent: a broker that stalls pays for
+//! every request of the stall (no coordinated omission). The harness says when it was late itself.
 //!
 //! [`drive`] is the one load generator: `loads` and its presets, `cluster`, `costs` and `soak` use
 //! it. The command `load` gives its [`Plan`] a command line.

@@ -133,7 +133,7 @@ const PARAMETERS: &[Parameter] = &[
 const WARM_UP_TURNS_OF_A_TOPIC: usize = 8;
 /// The warm-up with a load ends early when Java's compilers take less of Kafka's CPU time.
 const WARM_COMPILER_SHARE: f64 = 0.03;
-/// A server is not offered more than so many times its maximum: the answers would take too long.
+/// A server is not offered more than so many times its maximum: the responses would take too long.
 const OVERLOAD_MAX: f64 = 2.0;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {

@@ -28,7 +28,7 @@
 //!
 //! Figures of the lookup at `lookup_ms`, times in ms since the first record: `time_floor_ms`,
 //! `time_floor_offset`, `time_walk_from_position`, `time_walk_headers`, `time_batch_offset`,
-//! `time_batch_position`, `time_found_offset` (the engine's or server's answer),
+//! `time_batch_position`, `time_found_offset` (the engine's or server's response),
 //! `time_index_entries`, `time_index_file_bytes`, `time_offset_index_bytes`; latencies
 //! `read_at_offset`, `read_at_offset_cold`, `find_timestamp`; `read_at_offset_cold_device_bytes`.
 //!

@@ -42,7 +42,7 @@
 //! | `append_syncs` | plans: syncs and durable writes handed over for one batch |
 //! | `append_chains`, `append_entries`, `append_enters` | plans, on the ring: of one batch |
 //! | `throughput`, `server_cpu_per_gb` | socket: see [`turns`](super::loads::turns) |
-//! | `read_enters` | reads: calls that enter the ring, for one answer |
+//! | `read_enters` | reads: calls that enter the ring, for one response |
 //! | `device_bytes_read` | reads: what the device gave; nothing when hot, all of it when cold |
 //! | `rewritten_bytes` | syncs: of the block at the log's end, for one append |
 //!

@@ -45,8 +45,9 @@ pub fn touch_and_free(bytes: u64) {
     drop(touched(bytes.min(bytes_max())));
 }
 
-/// Keeps glibc from giving the buffers of large answers back to the kernel after each burst, which
-/// would be half of a consumer's time: it raises its thresholds to the largest block yet freed.
+/// Keeps glibc from giving the buffers of large responses back to the kernel after each burst,
+/// which would be half of a consumer's time: it raises its thresholds to the largest block yet
+/// freed.
 pub fn keep_heap() {
     const BLOCK_BYTES: usize = 31 << 20;
     drop(std::hint::black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));

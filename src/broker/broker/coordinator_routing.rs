@@ -39,7 +39,7 @@ pub struct Router<C: Coordinator> {
 }
 
 impl<C: Coordinator> Router<C> {
-    /// Puts a request to the coordinator of a key, and waits for its answer.
+    /// Puts a request to the coordinator of a key, and waits for its response.
     ///
     /// # Errors
     /// As [`locate`] and [`Store::ask_partition`]; [`UNRESPONSIVE`].
@@ -48,7 +48,7 @@ impl<C: Coordinator> Router<C> {
         broker: &BrokerShard,
         key: &str,
         request: C::Request,
-    ) -> Result<C::Answer, ErrorCode> {
+    ) -> Result<C::Response, ErrorCode> {
         let location = locate(broker, self.kind, key)?;
         let store = self.store;
         let call = move |broker: Rc<BrokerShard>| async move {
@@ -66,7 +66,7 @@ impl<C: Coordinator> Router<C> {
         self,
         broker: &BrokerShard,
         request: impl Fn() -> C::Request + Clone + Send + 'static,
-    ) -> Result<Vec<C::Answer>, ErrorCode> {
+    ) -> Result<Vec<C::Response>, ErrorCode> {
         let ask = |shard| {
             let kind = self.kind;
             let store = self.store;
@@ -76,11 +76,11 @@ impl<C: Coordinator> Router<C> {
                 store(&broker.coordinators).list_each(request).await
             })
         };
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for asked in Vec::from_iter((0..broker.shared.shards).map(ask)) {
-            answers.extend(asked.await.unwrap_or(Err(UNRESPONSIVE))?);
+            responses.extend(asked.await.unwrap_or(Err(UNRESPONSIVE))?);
         }
-        Ok(answers)
+        Ok(responses)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
 use crate::config::MemoryUse;
 use crate::logger;
-use crate::net::{Answer, ConnectionInfo, Reply, Service};
+use crate::net::{ConnectionInfo, Reply, Response, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
 use crate::wire::error::WireError;
@@ -35,7 +35,7 @@ impl Service for BrokerShard {
 
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
         if !login::passes(&frame, connection) {
-            return login::answer(self, frame, connection);
+            return login::respond(self, frame, connection);
         }
         if self.stopping.is_paused() && !is_served_in_pause(&frame) {
             return after_pause(self.clone(), connection.clone(), frame);
@@ -43,7 +43,7 @@ impl Service for BrokerShard {
         if self.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
             let broker = self.clone();
             let connection = connection.clone();
-            return Reply::Later(Box::pin(api::forwarded::answer(broker, connection, frame)));
+            return Reply::Later(Box::pin(api::forwarded::respond(broker, connection, frame)));
         }
         let bytes = u64_of(frame.len());
         let (header, body) = match frame::split(frame) {
@@ -59,13 +59,13 @@ impl Service for BrokerShard {
         match header.api_key {
             key::PRODUCE => {
                 let throttle_ms = api::throttle::produced(self, &header, bytes, connection);
-                api::produce::answer(self, header, throttle_ms, connection, body)
+                api::produce::respond(self, header, throttle_ms, connection, body)
             }
             key::FETCH => match decode_fetch(self, &header, body) {
                 Ok(request) => {
                     let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(api::fetch::answer(broker, header, connection, request)))
+                    Reply::Later(Box::pin(api::fetch::respond(broker, header, connection, request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
@@ -75,13 +75,13 @@ impl Service for BrokerShard {
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
                 let broker = self.clone();
                 let connection = connection.clone();
-                Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
+                Reply::Later(Box::pin(respond_to_large(broker, header, connection, body)))
             }
             _ => match control::decode_counted(&header, body, self.invalid_ids()) {
                 Ok((request, _)) => {
                     let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(answer(broker, header, connection, request)))
+                    Reply::Later(Box::pin(respond(broker, header, connection, request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
@@ -146,7 +146,7 @@ fn share_fetch(
         Ok(request) => {
             let broker = broker.clone();
             let connection = connection.clone();
-            Reply::Later(Box::pin(api::share_fetch::answer(broker, header, connection, request)))
+            Reply::Later(Box::pin(api::share_fetch::respond(broker, header, connection, request)))
         }
         Err(error) => close(Some(&header), &error),
     }
@@ -185,12 +185,12 @@ fn is_served_in_pause(frame: &[u8]) -> bool {
 }
 
 /// The connection is not read until the pause is over. If the leaderships have not moved by the
-/// time that it closes, the request has no effect and no answer.
+/// time that it closes, the request has no effect and no response.
 fn after_pause(broker: Rc<BrokerShard>, connection: ConnectionInfo, frame: BytesMut) -> Reply {
     Reply::Blocking(Box::pin(async move {
         match broker.stopping.resumed().await {
             true => broker.call(frame, &connection),
-            false => Reply::Ready(Answer::Nothing),
+            false => Reply::Ready(Response::Nothing),
         }
     }))
 }
@@ -200,11 +200,11 @@ fn close(header: Option<&RequestHeader>, error: &WireError) -> Reply {
     Reply::Ready(closing(header, error))
 }
 
-fn closing(header: Option<&RequestHeader>, error: &WireError) -> Answer {
+fn closing(header: Option<&RequestHeader>, error: &WireError) -> Response {
     let request = header.map_or_else(String::new, |it| {
         format!("request of API {} version {}: ", it.api_key, it.version)
     });
-    Answer::Close(format!("{request}{error}"))
+    Response::Close(format!("{request}{error}"))
 }
 
 fn unsupported(header: &RequestHeader, error: &WireError) -> Reply {
@@ -214,22 +214,22 @@ fn unsupported(header: &RequestHeader, error: &WireError) -> Reply {
     close(None, error)
 }
 
-fn sent(frame: Result<Bytes, WireError>) -> Answer {
+fn sent(frame: Result<Bytes, WireError>) -> Response {
     match frame {
-        Ok(frame) => Answer::bytes(frame),
-        Err(error) => Answer::Close(error.to_string()),
+        Ok(frame) => Response::bytes(frame),
+        Err(error) => Response::Close(error.to_string()),
     }
 }
 
 /// Large requests come one after the other: one is decoded at a time, and one is served that has
 /// more array elements than others may have. What is decoded and not answered is bounded by that;
 /// the frames themselves are by the shard's budget.
-async fn answer_large(
+async fn respond_to_large(
     broker: Rc<BrokerShard>,
     header: RequestHeader,
     connection: ConnectionInfo,
     body: BytesMut,
-) -> Answer {
+) -> Response {
     let turn = broker.large_requests.acquire().await.expect("the semaphore is never closed");
     let (header, decoded) = decode_aside(header, body, broker.invalid_ids()).await;
     let (request, elements) = match decoded {
@@ -237,9 +237,9 @@ async fn answer_large(
         Err(error) => return closing(Some(&header), &error),
     };
     let kept = (elements > REQUEST_ELEMENTS_MAX).then_some(turn);
-    let answer = answer(broker.clone(), header, connection, request).await;
+    let response = respond(broker.clone(), header, connection, request).await;
     drop(kept);
-    answer
+    response
 }
 
 type Decoded = (RequestHeader, Result<(Request, u64), WireError>);
@@ -268,12 +268,12 @@ async fn decode_aside(header: RequestHeader, body: BytesMut, ids: InvalidIds) ->
     }
 }
 
-async fn answer(
+async fn respond(
     broker: Rc<BrokerShard>,
     header: RequestHeader,
     connection: ConnectionInfo,
     request: Request,
-) -> Answer {
+) -> Response {
     let version = header.version;
     let broker = &broker;
     let caller = Caller::new(broker, &connection, header.api_key);
@@ -282,49 +282,49 @@ async fn answer(
     }
     sent(match request {
         Request::ApiVersions(request) => {
-            control::encode(&header, api::api_versions::answer(broker, &request, version))
+            control::encode(&header, api::api_versions::respond(broker, &request, version))
         }
         Request::Metadata(request) => {
-            control::encode(&header, api::metadata::answer(broker, caller, request, version).await)
+            control::encode(&header, api::metadata::respond(broker, caller, request, version).await)
         }
         Request::ListOffsets(request) => control::encode(
             &header,
-            api::list_offsets::answer(broker, caller, request, version).await,
+            api::list_offsets::respond(broker, caller, request, version).await,
         ),
         Request::OffsetForLeaderEpoch(request) => control::encode(
             &header,
-            api::offset_for_leader_epoch::answer(broker, caller, request).await,
+            api::offset_for_leader_epoch::respond(broker, caller, request).await,
         ),
         Request::CreateTopics(request) => {
-            control::encode(&header, api::create_topics::answer(broker, caller, request).await)
+            control::encode(&header, api::create_topics::respond(broker, caller, request).await)
         }
         Request::DeleteTopics(request) => control::encode(
             &header,
-            api::delete_topics::answer(broker, caller, request, version).await,
+            api::delete_topics::respond(broker, caller, request, version).await,
         ),
         Request::DescribeConfigs(request) => {
-            let answer = api::describe_configs::answer(broker, caller, request).await;
-            answer.and_then(|answer| control::encode(&header, answer))
+            let response = api::describe_configs::respond(broker, caller, request).await;
+            response.and_then(|response| control::encode(&header, response))
         }
         Request::DescribeCluster(request) => {
-            control::encode(&header, api::describe_cluster::answer(broker, caller, &request))
+            control::encode(&header, api::describe_cluster::respond(broker, caller, &request))
         }
         Request::FindCoordinator(request) => control::encode(
             &header,
-            api::find_coordinator::answer(broker, caller, request, version).await,
+            api::find_coordinator::respond(broker, caller, request, version).await,
         ),
         Request::InitProducerId(request) => {
-            control::encode(&header, api::init_producer_id::answer(broker, request, version).await)
+            control::encode(&header, api::init_producer_id::respond(broker, request, version).await)
         }
         Request::ShareState(request) => {
-            api::share_group_state::answer(broker, &header, request).await
+            api::share_group_state::respond(broker, &header, request).await
         }
-        Request::Admin(request) => api::admin::answer(broker, caller, &header, request).await,
+        Request::Admin(request) => api::admin::respond(broker, caller, &header, request).await,
         Request::Transactions(request) => transactions(broker, caller, &header, request).await,
         Request::ShareGroups(request) => {
-            Box::pin(api::share_groups::answer(broker, caller, &header, request)).await
+            Box::pin(api::share_groups::respond(broker, caller, &header, request)).await
         }
-        request => answer_group(broker, caller, &header, request).await,
+        request => respond_to_group(broker, caller, &header, request).await,
     })
 }
 
@@ -337,38 +337,39 @@ async fn transactions(
     let version = header.version;
     match request {
         TransactionRequest::AddPartitions(request) => {
-            let answer = api::add_partitions_to_txn::answer(broker, caller, request, version).await;
-            control::encode(header, answer)
+            let response =
+                api::add_partitions_to_txn::respond(broker, caller, request, version).await;
+            control::encode(header, response)
         }
         TransactionRequest::AddOffsets(request) => {
-            let answer = api::add_offsets_to_txn::answer(broker, request, version).await;
-            control::encode(header, answer)
+            let response = api::add_offsets_to_txn::respond(broker, request, version).await;
+            control::encode(header, response)
         }
         TransactionRequest::End(request) => {
-            control::encode(header, api::end_txn::answer(broker, request, version).await)
+            control::encode(header, api::end_txn::respond(broker, request, version).await)
         }
         TransactionRequest::OffsetCommit(request) => {
-            let answer = api::txn_offset_commit::answer(broker, caller, request, version).await;
-            control::encode(header, answer)
+            let response = api::txn_offset_commit::respond(broker, caller, request, version).await;
+            control::encode(header, response)
         }
         TransactionRequest::WriteMarkers(request) => {
-            control::encode(header, api::write_txn_markers::answer(broker, request).await)
+            control::encode(header, api::write_txn_markers::respond(broker, request).await)
         }
         TransactionRequest::Describe(request) => control::encode(
             header,
-            api::describe_transactions::answer(broker, caller, request).await,
+            api::describe_transactions::respond(broker, caller, request).await,
         ),
         TransactionRequest::List(request) => {
-            control::encode(header, api::list_transactions::answer(broker, caller, request).await)
+            control::encode(header, api::list_transactions::respond(broker, caller, request).await)
         }
         TransactionRequest::DescribeProducers(request) => {
-            control::encode(header, api::describe_producers::answer(broker, caller, request).await)
+            control::encode(header, api::describe_producers::respond(broker, caller, request).await)
         }
     }
 }
 
 /// The APIs of groups.
-async fn answer_group(
+async fn respond_to_group(
     broker: &BrokerShard,
     caller: Caller<'_>,
     header: &RequestHeader,
@@ -378,48 +379,48 @@ async fn answer_group(
     match request {
         Request::OffsetCommit(request) => control::encode(
             header,
-            api::offset_commit::answer(broker, caller, request, version).await,
+            api::offset_commit::respond(broker, caller, request, version).await,
         ),
         Request::OffsetFetch(request) => control::encode(
             header,
-            api::offset_fetch::answer(broker, caller, request, version).await,
+            api::offset_fetch::respond(broker, caller, request, version).await,
         ),
         Request::JoinGroup(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
-            let answer = api::join_group::answer(broker, request, version, client).await;
-            control::encode(header, answer)
+            let response = api::join_group::respond(broker, request, version, client).await;
+            control::encode(header, response)
         }
         Request::Heartbeat(request) => {
-            control::encode(header, api::heartbeat::answer(broker, request).await)
+            control::encode(header, api::heartbeat::respond(broker, request).await)
         }
         Request::LeaveGroup(request) => {
-            control::encode(header, api::leave_group::answer(broker, request, version).await)
+            control::encode(header, api::leave_group::respond(broker, request, version).await)
         }
         Request::SyncGroup(request) => {
-            control::encode(header, api::sync_group::answer(broker, request, version).await)
+            control::encode(header, api::sync_group::respond(broker, request, version).await)
         }
         Request::DescribeGroups(request) => control::encode(
             header,
-            api::describe_groups::answer(broker, caller, request, version).await,
+            api::describe_groups::respond(broker, caller, request, version).await,
         ),
         Request::ListGroups(request) => {
-            control::encode(header, api::list_groups::answer(broker, caller, request).await)
+            control::encode(header, api::list_groups::respond(broker, caller, request).await)
         }
         Request::DeleteGroups(request) => {
-            control::encode(header, api::delete_groups::answer(broker, caller, request).await)
+            control::encode(header, api::delete_groups::respond(broker, caller, request).await)
         }
         Request::OffsetDelete(request) => {
-            control::encode(header, api::offset_delete::answer(broker, caller, request).await)
+            control::encode(header, api::offset_delete::respond(broker, caller, request).await)
         }
         Request::ConsumerGroupHeartbeat(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
-            let answer =
-                api::consumer_group_heartbeat::answer(broker, request, version, client).await;
-            control::encode(header, answer)
+            let response =
+                api::consumer_group_heartbeat::respond(broker, request, version, client).await;
+            control::encode(header, response)
         }
         Request::ConsumerGroupDescribe(request) => control::encode(
             header,
-            api::consumer_group_describe::answer(broker, caller, request).await,
+            api::consumer_group_describe::respond(broker, caller, request).await,
         ),
         _ => unreachable!("the other requests are answered above"),
     }

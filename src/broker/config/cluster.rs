@@ -14,7 +14,7 @@ use super::value::items;
 use super::{ConfigFault, ServerConfig, listeners};
 use crate::units::{BrokerId, ByteCount};
 
-/// Longest `broker.rack`. Every Metadata answer of the cluster repeats it.
+/// Longest `broker.rack`. Every Metadata response of the cluster repeats it.
 const RACK_BYTES_MAX: usize = 255;
 
 /// Needs a standalone server.

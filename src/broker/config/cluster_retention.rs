@@ -30,7 +30,7 @@ pub struct RetentionSurvey {
     answered: BTreeSet<i32>,
     /// The brokers that have had replicas and have never answered.
     unanswered: BTreeSet<i32>,
-    /// Whether an answer came from a broker that makes no survey, such as Apache Kafka. Its values
+    /// Whether a response came from a broker that makes no survey, such as Apache Kafka. Its values
     /// stand for those of brokers that were unregistered before they answered.
     has_reference: bool,
     /// Whether the survey's file was damaged, and no broker has answered since. Unlike `kept`,
@@ -124,7 +124,7 @@ impl RetentionSurvey {
 
     /// Adds a broker's values, and its own survey if it makes one.
     pub fn add(&mut self, broker: BrokerId, values: &Retention, theirs: Option<&RetentionSurvey>) {
-        // A broker that has lost its survey counts again once it has an answer itself.
+        // A broker that has lost its survey counts again once it has a response itself.
         if theirs.is_some_and(|it| it.is_lost) {
             return;
         }
@@ -143,7 +143,7 @@ impl RetentionSurvey {
         self.unanswered.retain(|it| !self.answered.contains(it));
     }
 
-    /// The brokers other than `own` for whose answers deletion waits.
+    /// The brokers other than `own` for whose responses deletion waits.
     pub fn awaited(
         &self,
         own: BrokerId,

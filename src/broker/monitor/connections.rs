@@ -68,7 +68,7 @@ async fn converse(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
-    // `printf ... | nc` closes its half before the answer is there.
+    // `printf ... | nc` closes its half before the response is there.
     http.half_close(true);
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
         logger::debug!(target: LOGGER, %peer, %error, "a connection to the HTTP port ended");

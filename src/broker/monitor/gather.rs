@@ -66,7 +66,7 @@ struct Asking {
 
 /// Somebody who is asked one question at a time.
 struct Respondent<T> {
-    /// The answer to come, and until when it is waited for.
+    /// The response to come, and until when it is waited for.
     owed: Option<(oneshot::Receiver<T>, Instant)>,
     last: Option<T>,
 }
@@ -106,8 +106,8 @@ impl Monitor {
     pub async fn stats(&self) -> Option<Vec<ShardStats>> {
         let mut all = Vec::with_capacity(self.shards.len());
         for shard in &self.shards {
-            let (answer, answered) = oneshot::channel();
-            shard.send(ShardCommand::Stats { answer }).await.ok()?;
+            let (response, answered) = oneshot::channel();
+            shard.send(ShardCommand::Stats { response }).await.ok()?;
             all.push(answered.await.ok()?);
         }
         Some(all)
@@ -121,8 +121,8 @@ impl Monitor {
     ) -> Option<T> {
         let watchdogs = &self.shared.watchdogs;
         let shard = (0..self.shards.len()).min_by_key(|it| watchdogs[*it].silence())?;
-        let (answer, answered) = oneshot::channel();
-        let look = move |broker: &Rc<BrokerShard>| drop(answer.send(question(broker.as_ref())));
+        let (response, answered) = oneshot::channel();
+        let look = move |broker: &Rc<BrokerShard>| drop(response.send(question(broker.as_ref())));
         self.shards[shard].send(ShardCommand::Look(Box::new(look))).await.ok()?;
         answered.await.ok()
     }
@@ -154,19 +154,21 @@ impl Monitor {
 
     /// What the shards say once they have opened these partitions, and what the host says.
     async fn gather(&self, asking: &mut Asking, to_open: &[(TopicId, PartitionId)]) -> Survey {
-        // Late answers, and those to a caller who has left.
-        asking.answers().await;
+        // Late responses, and those to a caller who has left.
+        asking.responses().await;
         let asked = Instant::now();
         for (source, shard) in asking.shards.iter_mut().zip(&self.shards) {
-            source.ask(|answer| shard.offer(order(answer, to_open.to_vec(), self.loaded.clone())));
+            source.ask(|response| {
+                shard.offer(order(response, to_open.to_vec(), self.loaded.clone()))
+            });
         }
-        asking.host.ask(|answer| {
+        asking.host.ask(|response| {
             let directory = self.shared.log_dir().path().to_owned();
-            // A file system may hang too. Without a thread the answer is dropped, which says so.
+            // A file system may hang too. Without a thread the response is dropped, which says so.
             let thread = std::thread::Builder::new().name("host".to_owned());
-            drop(thread.spawn(move || answer.send(Host::read(&directory)).is_ok()));
+            drop(thread.spawn(move || response.send(Host::read(&directory)).is_ok()));
         });
-        let (shards, host) = asking.answers().await;
+        let (shards, host) = asking.responses().await;
         let started = self.started;
         let shared = self.shared.clone();
         let (share_groups, remote, usages, beyond_end, shortages) = Default::default();
@@ -189,19 +191,19 @@ impl Monitor {
         }
     }
 
-    /// A late answer is dropped, because its ends would be older than the groups' offsets.
+    /// A late response is dropped, because its ends would be older than the groups' offsets.
     async fn ask_other_brokers(&self, survey: &Survey) -> Option<Arc<Remote>> {
         let questions = self.questions.as_ref()?;
         let image = survey.newest()?.image.clone();
         let topics = survey.read_names();
-        let (answer, answered) = oneshot::channel();
-        questions.try_send(Question { image, topics, answer }).ok()?;
+        let (response, answered) = oneshot::channel();
+        questions.try_send(Question { image, topics, response }).ok()?;
         tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()
     }
 }
 
 fn order(
-    answer: oneshot::Sender<Arc<Census>>,
+    response: oneshot::Sender<Arc<Census>>,
     to_open: Vec<(TopicId, PartitionId)>,
     loaded: mpsc::Sender<Loaded>,
 ) -> ShardCommand {
@@ -212,7 +214,7 @@ fn order(
             let locations = to_open.into_iter().map(|(id, number)| broker.location_of(id, number));
             let _ = tokio::time::timeout(OPENING_WAIT, broker.open_all(locations)).await;
             beyond_end::hand_over(&broker, &loaded);
-            drop(answer.send(Arc::new(census::take(&broker).await)));
+            drop(response.send(Arc::new(census::take(&broker).await)));
         });
     }))
 }
@@ -236,12 +238,12 @@ impl Asking {
         }
     }
 
-    async fn answers(&mut self) -> (Vec<Shard>, Host) {
+    async fn responses(&mut self) -> (Vec<Shard>, Host) {
         let mut shards = Vec::new();
         for source in &mut self.shards {
-            shards.push(Shard { is_up: source.answers().await, census: source.last.clone() });
+            shards.push(Shard { is_up: source.responses().await, census: source.last.clone() });
         }
-        let is_fresh = self.host.answers().await;
+        let is_fresh = self.host.responses().await;
         (shards, self.host.last.filter(|_| is_fresh).unwrap_or_default())
     }
 }
@@ -253,17 +255,19 @@ impl<T> Respondent<T> {
 
     fn ask(&mut self, question: impl FnOnce(oneshot::Sender<T>)) {
         if self.owed.is_none() {
-            let (answer, answered) = oneshot::channel();
-            question(answer);
+            let (response, answered) = oneshot::channel();
+            question(response);
             self.owed = Some((answered, Instant::now() + PATIENCE));
         }
     }
 
     /// Waits for what is owed; whether it came.
-    async fn answers(&mut self) -> bool {
+    async fn responses(&mut self) -> bool {
         let Some((owed, until)) = &mut self.owed else { return false };
-        let Ok(answer) = tokio::time::timeout_at((*until).into(), owed).await else { return false };
+        let Ok(response) = tokio::time::timeout_at((*until).into(), owed).await else {
+            return false;
+        };
         self.owed = None;
-        answer.map(|answer| self.last = Some(answer)).is_ok()
+        response.map(|response| self.last = Some(response)).is_ok()
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP port: its paths and their answers, on a control thread with a runtime of its own.
+//! The HTTP port: its paths and their responses, on a control thread with a runtime of its own.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -198,12 +198,12 @@ async fn alive(State(sources): State<Sources>) -> Response {
 /// waits before it takes the next broker.
 async fn ready_for(State(sources): State<Sources>, RawQuery(query): RawQuery) -> Response {
     let monitor = sources.monitor.get().cloned().filter(|_| query.as_deref() == Some("in_sync"));
-    let answer = ready(State(sources)).await;
-    let Some(monitor) = monitor.filter(|_| answer.status() == StatusCode::OK) else {
-        return answer;
+    let response = ready(State(sources)).await;
+    let Some(monitor) = monitor.filter(|_| response.status() == StatusCode::OK) else {
+        return response;
     };
     let why = match monitor.ask_any(replicas::out_of_sync).await {
-        Some(0) => return answer,
+        Some(0) => return response,
         Some(count) => format!("replicas that are not in sync: {count}\n"),
         None => "stopping\n".to_owned(),
     };

@@ -2,7 +2,7 @@
 //!
 //! When somebody asks, each shard takes a `census` of what it holds in memory, and the thread of
 //! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
-//! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
+//! writes the response. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
 //! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
 //! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.

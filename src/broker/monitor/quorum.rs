@@ -1,4 +1,4 @@
-//! The state of each controller, derived from the active controller's answer. Nothing here does
+//! The state of each controller, derived from the active controller's response. Nothing here does
 //! I/O, and all times are by that controller's clock.
 
 use serde_json::{Value, json};
@@ -25,15 +25,15 @@ pub enum Quorum {
     Silent(String),
     /// The principal lacks Describe on the cluster.
     Denied,
-    /// The first answer is still to come, or the cluster has no KRaft controllers.
+    /// The first response is still to come, or the cluster has no KRaft controllers.
     #[default]
     Unknown,
 }
 
-/// An answer of the active controller, with the progress that a running node must show in it.
+/// A response of the active controller, with the progress that a running node must show in it.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    answer: DescribedQuorum,
+    response: DescribedQuorum,
     /// `None` if the controller is too old to tell times.
     fetched_ms_min: Option<i64>,
     end_min: Option<Offset>,
@@ -77,7 +77,7 @@ impl Quorum {
     /// The voters by id, then the observers that are none of these brokers.
     pub fn controllers(&self, brokers: &[Node]) -> Vec<Controller> {
         let Quorum::Led(progress) = self else { return Vec::new() };
-        let DescribedQuorum { voters, observers, .. } = &progress.answer;
+        let DescribedQuorum { voters, observers, .. } = &progress.response;
         let mut all =
             Vec::from_iter(voters.iter().map(|it| progress.controller(it, progress.state(it))));
         for it in observers.iter().filter(|it| progress.is_fetching(it)) {
@@ -93,7 +93,7 @@ impl Quorum {
     pub fn is_up(&self) -> Option<bool> {
         match self {
             Quorum::Led(progress) => {
-                let voters = &progress.answer.voters;
+                let voters = &progress.response.voters;
                 Some(voters.len() / 2 < voters.iter().filter(|it| progress.is_fetching(it)).count())
             }
             Quorum::Silent(_) => Some(false),
@@ -114,47 +114,47 @@ impl Quorum {
 }
 
 impl Progress {
-    /// Judges by one answer, in which a node that has just died still looks alive.
-    pub fn of(answer: DescribedQuorum) -> Progress {
-        let fetched_ms_min = now_ms(&answer).map(|now| now - VOTER_SILENCE_MS_MAX);
-        Progress { answer, fetched_ms_min, end_min: None }
+    /// Judges by one response, in which a node that has just died still looks alive.
+    pub fn of(response: DescribedQuorum) -> Progress {
+        let fetched_ms_min = now_ms(&response).map(|now| now - VOTER_SILENCE_MS_MAX);
+        Progress { response, fetched_ms_min, end_min: None }
     }
 
-    /// Judges a later answer of the same leader: a node must have fetched since this answer.
-    pub fn followed_by(&self, answer: DescribedQuorum) -> Progress {
-        let fetched_ms_min = now_ms(&self.answer).map(|now| now.saturating_add(HELD_FETCH_MS));
-        Progress { answer, fetched_ms_min, end_min: leader(&self.answer).and_then(|it| it.end) }
+    /// Judges a later response of the same leader: a node must have fetched since this response.
+    pub fn followed_by(&self, response: DescribedQuorum) -> Progress {
+        let fetched_ms_min = now_ms(&self.response).map(|now| now.saturating_add(HELD_FETCH_MS));
+        Progress { response, fetched_ms_min, end_min: leader(&self.response).and_then(|it| it.end) }
     }
 
     /// The id of the active controller.
     pub fn leader(&self) -> i32 {
-        self.answer.leader.0
+        self.response.leader.0
     }
 
     /// The ids of the voters that fetch.
     pub fn fetching_voters(&self) -> impl Iterator<Item = i32> {
-        self.answer.voters.iter().filter(|it| self.is_fetching(it)).map(|it| it.id.0)
+        self.response.voters.iter().filter(|it| self.is_fetching(it)).map(|it| it.id.0)
     }
 
-    /// Whether this broker or controller fetches, and has the metadata of the earlier answer.
+    /// Whether this broker or controller fetches, and has the metadata of the earlier response.
     pub fn is_current(&self, node: i32) -> bool {
-        let mut all = self.answer.voters.iter().chain(&self.answer.observers);
+        let mut all = self.response.voters.iter().chain(&self.response.observers);
         self.fetched_ms_min.is_none()
             || all.any(|it| it.id.0 == node && self.is_fetching(it) && self.end_min <= it.end)
     }
 
     fn is_fetching(&self, replica: &QuorumReplica) -> bool {
-        Some(replica) == leader(&self.answer) || self.fetched_ms_min <= replica.fetched_ms
+        Some(replica) == leader(&self.response) || self.fetched_ms_min <= replica.fetched_ms
     }
 
     fn state(&self, voter: &QuorumReplica) -> ControllerState {
         let is_successor = |it: &QuorumReplica| {
             it.id == voter.id && voter.fetched_ms < it.fetched_ms && self.is_fetching(it)
         };
-        let caught_up_ms_min = now_ms(&self.answer).map(|now| now - VOTER_SILENCE_MS_MAX);
+        let caught_up_ms_min = now_ms(&self.response).map(|now| now - VOTER_SILENCE_MS_MAX);
         match () {
-            () if voter.id == self.answer.leader => ControllerState::Leader,
-            () if self.answer.observers.iter().any(is_successor) => ControllerState::Wiped,
+            () if voter.id == self.response.leader => ControllerState::Leader,
+            () if self.response.observers.iter().any(is_successor) => ControllerState::Wiped,
             () if !self.is_fetching(voter) => ControllerState::Down,
             () if voter.caught_up_ms < caught_up_ms_min => ControllerState::Lagging,
             () => ControllerState::Follower,
@@ -162,10 +162,10 @@ impl Progress {
     }
 
     fn controller(&self, replica: &QuorumReplica, state: ControllerState) -> Controller {
-        let endpoint = self.answer.endpoints.iter().find(|it| it.id == replica.id);
+        let endpoint = self.response.endpoints.iter().find(|it| it.id == replica.id);
         let endpoint = endpoint.filter(|_| state != ControllerState::Observer);
-        let ends = leader(&self.answer).and_then(|it| it.end).zip(replica.end);
-        let times = now_ms(&self.answer).zip(replica.fetched_ms);
+        let ends = leader(&self.response).and_then(|it| it.end).zip(replica.end);
+        let times = now_ms(&self.response).zip(replica.fetched_ms);
         Controller {
             id: replica.id.0,
             address: endpoint.map(|it| join_address(&it.host, it.port.into())),
@@ -214,10 +214,10 @@ impl ControllerState {
     }
 }
 
-fn leader(answer: &DescribedQuorum) -> Option<&QuorumReplica> {
-    answer.voters.iter().find(|it| it.id == answer.leader)
+fn leader(response: &DescribedQuorum) -> Option<&QuorumReplica> {
+    response.voters.iter().find(|it| it.id == response.leader)
 }
 
-fn now_ms(answer: &DescribedQuorum) -> Option<i64> {
-    leader(answer)?.fetched_ms
+fn now_ms(response: &DescribedQuorum) -> Option<i64> {
+    leader(response)?.fetched_ms
 }

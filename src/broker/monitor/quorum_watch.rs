@@ -22,7 +22,7 @@ pub async fn run(controllers: Arc<Controllers>, newest: &RefCell<Quorum>) {
     loop {
         let limit = PATIENCE + client.time_to_connect();
         let (quorum, pause) = match client.call(&DescribeQuorum, limit).await {
-            Ok(Ok(answer)) => (Quorum::Led(Progress::of(answer)), PAUSE),
+            Ok(Ok(response)) => (Quorum::Led(Progress::of(response)), PAUSE),
             Ok(Err(ErrorCode::ClusterAuthorizationFailed)) => (Quorum::Denied, DENIED_PAUSE),
             Ok(Err(code)) => (Quorum::Silent(code.to_string()), PAUSE),
             Err(error) => (Quorum::Silent(error.to_string()), PAUSE),

@@ -54,7 +54,7 @@ pub struct Question {
     pub image: Arc<Image>,
     /// Those that its groups read.
     pub topics: BTreeSet<Arc<str>>,
-    pub answer: oneshot::Sender<Arc<Remote>>,
+    pub response: oneshot::Sender<Arc<Remote>>,
 }
 
 /// Another broker.
@@ -110,7 +110,9 @@ async fn serve(
     let mut others = BTreeMap::new();
     while let Some(question) = questions.recv().await {
         let remote = ask_all(&mut others, &question, access).await;
-        drop(question.answer.send(Arc::new(Remote { quorum: quorum.borrow().clone(), ..remote })));
+        drop(
+            question.response.send(Arc::new(Remote { quorum: quorum.borrow().clone(), ..remote })),
+        );
     }
 }
 
@@ -127,12 +129,12 @@ async fn ask_all(
         let other = others.remove(&address).unwrap_or_default();
         asked.push((broker.id, address, other));
     }
-    let answers = asked.iter_mut().map(|(id, address, other)| async move {
+    let responses = asked.iter_mut().map(|(id, address, other)| async move {
         let wanted = led_by(image, topics, *id);
-        let answer =
+        let response =
             tokio::time::timeout(PATIENCE, other.ask(*id, address, security, &wanted)).await;
-        other.is_unreachable = matches!(answer, Ok(Err(ClientError::Connect { .. })));
-        match answer {
+        other.is_unreachable = matches!(response, Ok(Err(ClientError::Connect { .. })));
+        match response {
             Ok(Ok(found)) => return found,
             Ok(Err(error)) => logger::debug!(
                 target: LOGGER,
@@ -142,7 +144,7 @@ async fn ask_all(
         }
         HashMap::new()
     });
-    let partitions = join_all(answers).await.into_iter().flatten().collect();
+    let partitions = join_all(responses).await.into_iter().flatten().collect();
     let mut remote = Remote { partitions, ..Remote::default() };
     others.clear();
     for (id, address, other) in asked {

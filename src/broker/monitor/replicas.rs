@@ -26,7 +26,7 @@ pub struct Replica {
     pub knows_end: bool,
     /// Empty unless it leads.
     pub followers: Vec<FollowerStatus>,
-    /// Offsets that it was behind the leader's high watermark at the last answer.
+    /// Offsets that it was behind the leader's high watermark at the last response.
     pub lag: Option<u64>,
     /// Why it is not fetched.
     pub reason: Option<Reason>,
@@ -51,7 +51,7 @@ pub const COUNTERS: [Counter; 8] = [
         "replica_refused_answers",
         "refused_answers",
         "Answers of leaders that were damaged or impossible.",
-        |it| it.replication.refused_answers(),
+        |it| it.replication.refused_responses(),
     ),
     ("replica_healings", "healings", "Failed replicas that were made fit again.", |it| {
         it.replicas.healed()

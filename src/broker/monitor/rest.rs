@@ -17,7 +17,7 @@ pub struct RestTraffic {
     pub records_dead_lettered: AtomicU64,
     /// Invalid records that successful writes have dropped.
     pub records_skipped: AtomicU64,
-    /// Records in answers.
+    /// Records in responses.
     pub records_read: AtomicU64,
     /// Bytes of request bodies, as they were sent.
     pub received_bytes: AtomicU64,

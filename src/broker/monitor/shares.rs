@@ -186,7 +186,7 @@ async fn remote_states(
     join_all(calls).await.concat()
 }
 
-/// Asks for one group after another, since a request has only one. Returns the answers in time.
+/// Asks for one group after another, since a request has only one. Returns the responses in time.
 async fn summarize_until(
     broker: &Rc<BrokerShard>,
     keys: &[ShareKey],
@@ -195,9 +195,11 @@ async fn summarize_until(
     let mut states = Vec::new();
     for keys in keys.chunk_by(|one, next| one.group == next.group) {
         let call = share_state::summarize(broker, keys.to_vec());
-        let Ok(answers) = timeout_at(until, call).await else { break };
+        let Ok(responses) = timeout_at(until, call).await else { break };
         states.extend(
-            keys.iter().zip(answers).filter_map(|(key, answer)| Some((key.clone(), answer.ok()?))),
+            keys.iter()
+                .zip(responses)
+                .filter_map(|(key, response)| Some((key.clone(), response.ok()?))),
         );
     }
     states

@@ -25,7 +25,7 @@ use crate::monitor::{beyond_end, earlier_settings, mismatches, slow_records, sta
 use crate::shard::now;
 use crate::units::Timestamp;
 
-/// Most partitions, and most groups, of one answer.
+/// Most partitions, and most groups, of one response.
 pub const ROWS_MAX: usize = 1_000;
 const ROWS_DEFAULT: usize = 20;
 const DELETIONS_MAX: usize = 5;

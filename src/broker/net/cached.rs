@@ -10,7 +10,7 @@ use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use smallvec::SmallVec;
 
 use crate::log::CachedSuffix;
-use crate::net::answer::{AnswerPart, AnswerParts};
+use crate::net::response::{ResponsePart, ResponseParts};
 use crate::shard::ReadSlice;
 use crate::shard::runtime::Socket;
 use crate::units::{ByteCount, byte_count};
@@ -18,20 +18,20 @@ use crate::units::{ByteCount, byte_count};
 /// The most chunks of a slice that one call sends.
 const PARTS_MAX: usize = 16;
 
-/// The most parts of a whole answer that one call sends.
-const ANSWER_PARTS_MAX: usize = 64;
+/// The most parts of a whole response that one call sends.
+const RESPONSE_PARTS_MAX: usize = 64;
 
-/// Sends as much of an answer as is in memory and fits into the socket, with one call and no copy,
+/// Sends as much of a response as is in memory and fits into the socket, with one call and no copy,
 /// and takes that off. An error is left for whoever sends the rest.
-pub(super) fn send_start(socket: &Socket, parts: &mut AnswerParts) {
+pub(super) fn send_start(socket: &Socket, parts: &mut ResponseParts) {
     let mut left = send_in_memory(socket, parts).unwrap_or(0);
     for part in parts.iter_mut() {
         let count = left.min(part.length());
         left -= count;
         match part {
-            AnswerPart::Bytes(bytes) => drop(bytes.split_to(count)),
-            AnswerPart::Remote(_) => break,
-            AnswerPart::Slice(slice) => {
+            ResponsePart::Bytes(bytes) => drop(bytes.split_to(count)),
+            ResponsePart::Remote(_) => break,
+            ResponsePart::Slice(slice) => {
                 slice.core.stats.cache_bytes_out.add(byte_count(count).0);
                 slice.split_to(byte_count(count)).count_sent();
             }
@@ -40,29 +40,29 @@ pub(super) fn send_start(socket: &Socket, parts: &mut AnswerParts) {
     parts.retain(|part| part.length() != 0);
 }
 
-fn send_in_memory(socket: &Socket, parts: &[AnswerPart]) -> Result<usize, Errno> {
+fn send_in_memory(socket: &Socket, parts: &[ResponsePart]) -> Result<usize, Errno> {
     let slices = parts.iter().filter_map(|part| match part {
-        AnswerPart::Bytes(_) | AnswerPart::Remote(_) => None,
-        AnswerPart::Slice(slice) => Some(slice),
+        ResponsePart::Bytes(_) | ResponsePart::Remote(_) => None,
+        ResponsePart::Slice(slice) => Some(slice),
     });
     let whole = slices.map_while(|slice| Some(slice.cached()).filter(|it| it.start() == slice.at));
-    let cached: SmallVec<[CachedSuffix; 4]> = whole.take(ANSWER_PARTS_MAX).collect();
+    let cached: SmallVec<[CachedSuffix; 4]> = whole.take(RESPONSE_PARTS_MAX).collect();
     if cached.is_empty() {
         return Ok(0);
     }
     let mut suffixes = cached.iter();
-    let mut pieces = SmallVec::<[_; ANSWER_PARTS_MAX]>::new();
+    let mut pieces = SmallVec::<[_; RESPONSE_PARTS_MAX]>::new();
     for part in parts {
         match part {
-            AnswerPart::Bytes(bytes) => pieces.push(IoSlice::new(bytes)),
-            AnswerPart::Remote(_) => break,
-            AnswerPart::Slice(_) => match suffixes.next() {
+            ResponsePart::Bytes(bytes) => pieces.push(IoSlice::new(bytes)),
+            ResponsePart::Remote(_) => break,
+            ResponsePart::Slice(_) => match suffixes.next() {
                 Some(suffix) => pieces.extend(suffix.parts().map(IoSlice::new)),
                 None => break,
             },
         }
     }
-    pieces.truncate(ANSWER_PARTS_MAX);
+    pieces.truncate(RESPONSE_PARTS_MAX);
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     sendmsg(socket, &pieces, &mut SendAncillaryBuffer::default(), flags)
 }

@@ -1,13 +1,13 @@
-//! How the server closes a connection without destroying its last answers.
+//! How the server closes a connection without destroying its last responses.
 //!
 //! The kernel resets a socket that is closed with unread input, or that gets input afterwards. That
 //! drops what was not delivered, and a client whose write fails does not read what was. A producer
 //! would then send stored batches again. So whatever the reason for closing is, the server takes no
-//! further request, discards all input, sends the answers that are due, closes its own half, and
+//! further request, discards all input, sends the responses that are due, closes its own half, and
 //! waits for the client to close the other: the "lingering close" of HTTP servers.
 //!
 //! Many idle clients never look at their sockets. A connection that shows no sign of an unread
-//! answer is therefore closed after a short silence.
+//! response is therefore closed after a short silence.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -16,11 +16,11 @@ use crate::net::signal::Signal;
 use crate::net::transport::Transport;
 use crate::shard::runtime::Socket;
 
-/// The silence after which a client that has always waited for its answer counts as idle.
+/// The silence after which a client that has always waited for its response counts as idle.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// The silence for a client that has sent requests ahead of their answers, and may write before it
-/// reads. It is as long as a stop waits at all, since a producer may pause for seconds.
+/// The silence for a client that has sent requests ahead of their responses, and may write before
+/// it reads. It is as long as a stop waits at all, since a producer may pause for seconds.
 const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(5);
 
 /// The longest wait for a producer's end. It may be in the middle of a large request.
@@ -84,7 +84,7 @@ impl Closing {
         self.peer_ended.raise();
     }
 
-    /// Closes the sending half after the last answer, and returns when the socket may be closed.
+    /// Closes the sending half after the last response, and returns when the socket may be closed.
     pub async fn linger(&self, transport: &Transport, last_progress: Instant) {
         transport.end_sending().await;
         let silence = if self.has_pipelined.get() { SILENCE_OF_PIPELINING } else { SILENCE };

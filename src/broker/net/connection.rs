@@ -1,8 +1,8 @@
 //! One connection: a task that receives and a task that answers, in order.
 //!
 //! Pipelined requests (Produce) are handed on as fast as they parse, or group commit would die;
-//! their answers are sent in the order of the requests. Every other request is a barrier: it is
-//! handed on when all answers before it have left, and the next one when its own has, as Kafka's
+//! their responses are sent in the order of the requests. Every other request is a barrier: it is
+//! handed on when all responses before it have left, and the next one when its own has, as Kafka's
 //! muted channels do. Between two frames, when nothing is in flight, it may move to another shard.
 //! [`super::closing`] describes how the server ends it.
 
@@ -16,7 +16,6 @@ use smallvec::SmallVec;
 
 use crate::internals::EngineInternals;
 use crate::logger;
-use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
 use crate::net::budget::Held;
 use crate::net::closing::Closing;
 use crate::net::frames::{FrameError, FrameReader};
@@ -24,6 +23,7 @@ use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::SocketBuffers;
+use crate::net::response::{self, Reply, Response, ResponseParts, Rest};
 use crate::net::server::{Server, Service};
 use crate::net::signal::Signal;
 use crate::net::transport::Transport;
@@ -34,7 +34,7 @@ use crate::units::byte_count;
 /// Logins with frames up to this size never wait for strangers who send larger ones.
 const USUAL_TOKEN_BYTES: usize = 16 << 10;
 
-/// Bytes of requests of one connection whose answers haven't left, or that left early; beyond
+/// Bytes of requests of one connection whose responses haven't left, or that left early; beyond
 /// that, too, the shard stops reading. Enough to keep a disk busy while the next plan is received;
 /// more would only leave the processor's caches before it is written.
 const UNANSWERED_BYTES_MAX: u64 = 8 << 20;
@@ -53,15 +53,15 @@ pub(crate) struct Connection {
     /// Gone when it has ended, or moved on.
     pub(super) permit: Cell<Option<Permit>>,
     queue: RefCell<VecDeque<Pending>>,
-    /// Answers that have not left yet, the one being sent included.
+    /// Responses that have not left yet, the one being sent included.
     unsent: Cell<usize>,
     /// Bytes of the requests that these belong to.
     unsent_bytes: Cell<u64>,
-    /// Requests whose answers left early; their bytes are in `unsent_bytes`.
+    /// Requests whose responses left early; their bytes are in `unsent_bytes`.
     early: Cell<usize>,
     /// Told when something is put into the queue, or nothing more will be.
     arrived: Signal,
-    /// Told when an answer has left.
+    /// Told when a response has left.
     departed: Signal,
     /// No further request will come.
     ended: Cell<bool>,
@@ -71,11 +71,11 @@ pub(crate) struct Connection {
     pub(super) has_moved: Cell<bool>,
     last_progress: Cell<Instant>,
     in_frame: Cell<bool>,
-    /// Whether the answer to a pipelined request is being sent.
+    /// Whether the response to a pipelined request is being sent.
     pub is_acknowledging: Cell<bool>,
-    /// Whether the answer to a pipelined request is being waited for.
+    /// Whether the response to a pipelined request is being waited for.
     is_storing: Cell<bool>,
-    /// Whether any answer is being sent.
+    /// Whether any response is being sent.
     is_sending: Cell<bool>,
     /// Whether the service has a request whose reply is not in the queue yet.
     is_calling: Cell<bool>,
@@ -84,7 +84,7 @@ pub(crate) struct Connection {
     closing: Closing,
 }
 
-/// Answers that leave with the one before them, at most.
+/// Responses that leave with the one before them, at most.
 const JOINED_MAX: usize = 255;
 
 /// What the requests of joined answers hold.
@@ -92,7 +92,7 @@ type Joined = SmallVec<[Held; 4]>;
 
 struct Pending {
     reply: Reply,
-    // Given back when the answer has left, and the rest is over.
+    // Given back when the response has left, and the rest is over.
     held: Held,
 }
 
@@ -122,7 +122,7 @@ impl Connection {
         }
     }
 
-    /// Takes no further request, and ends the connection after the answers that are due. What has
+    /// Takes no further request, and ends the connection after the responses that are due. What has
     /// come of a request is discarded.
     pub fn stop_reading(self: &Rc<Self>) {
         if !self.closing.begin() {
@@ -155,7 +155,7 @@ impl Connection {
         self.is_storing.get() || self.is_calling.get()
     }
 
-    /// Whether an answer is on its way into the socket.
+    /// Whether a response is on its way into the socket.
     pub fn is_sending(&self) -> bool {
         self.is_sending.get()
     }
@@ -180,19 +180,19 @@ impl Connection {
         self.unsent.get() != 0
     }
 
-    /// Waits until all answers have left; says whether nothing is in flight then.
+    /// Waits until all responses have left; says whether nothing is in flight then.
     pub async fn comes_to_rest(&self) -> bool {
         self.below(1).await && self.early.get() == 0
     }
 
-    /// Adds the answers that follow and are due by now, as long as they are bytes alone: one plan
+    /// Adds the responses that follow and are due by now, as long as they are bytes alone: one plan
     /// makes many answers due at once, and they leave in one send.
-    fn join_due(&self, parts: &mut AnswerParts) -> Joined {
+    fn join_due(&self, parts: &mut ResponseParts) -> Joined {
         let mut joined = Joined::new();
         while joined.len() < JOINED_MAX {
             let Some(Pending { reply, held }) = self.queue.borrow_mut().pop_front() else { break };
             match reply.by_now() {
-                Reply::Ready(Answer::Parts(more)) if answer::is_bytes(&more) => {
+                Reply::Ready(Response::Parts(more)) if response::is_bytes(&more) => {
                     parts.reserve(
                         more.len() + self.queue.borrow().len().min(JOINED_MAX - joined.len()),
                     );
@@ -242,7 +242,7 @@ impl Connection {
 
     fn sent(&self) {
         self.unsent.set(self.unsent.get() - 1);
-        self.transport.coalescing.answer_left(self.unsent.get());
+        self.transport.coalescing.response_left(self.unsent.get());
         self.departed.raise();
     }
 
@@ -252,7 +252,7 @@ impl Connection {
         self.departed.raise();
     }
 
-    /// The answer has left; the request's bytes are given back when the rest is over, too.
+    /// The response has left; the request's bytes are given back when the rest is over, too.
     fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
         self.early.set(self.early.get() + 1);
         let connection = self.clone();
@@ -266,7 +266,7 @@ impl Connection {
 
 /// Serves one connection to its end.
 pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
-    runtime::spawn(answers(server.clone(), connection.clone()));
+    runtime::spawn(responses(server.clone(), connection.clone()));
     runtime::spawn(requests(server, connection, head));
 }
 
@@ -370,7 +370,7 @@ async fn take<S: Service>(
     }
     let reply = reply.unblocked().await;
     // The requests after this one could not be answered, so they must have no effect.
-    if matches!(reply, Reply::Ready(Answer::Close(_))) {
+    if matches!(reply, Reply::Ready(Response::Close(_))) {
         connection.stop_reading();
     }
     connection.push(reply, held);
@@ -381,7 +381,7 @@ async fn take<S: Service>(
     pipelined || connection.below(1).await
 }
 
-async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
+async fn responses<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
     while !connection.broken.get() {
         let pending = connection.queue.borrow_mut().pop_front();
         let Some(pending) = pending else {
@@ -397,19 +397,19 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
             connection.transport.memory.room_for_response().await;
         }
         connection.is_storing.set(held.is_backlog());
-        let answer = reply.answer().await;
+        let response = reply.response().await;
         connection.is_storing.set(false);
         connection.is_acknowledging.set(held.is_backlog());
-        let (sent, rest) = match answer {
-            Answer::Parts(mut parts) => {
-                if answer::is_bytes(&parts) {
+        let (sent, rest) = match response {
+            Response::Parts(mut parts) => {
+                if response::is_bytes(&parts) {
                     joined = connection.join_due(&mut parts);
                 }
                 (send(&server, &connection, parts).await, None)
             }
-            Answer::Early(parts, rest) => (send(&server, &connection, parts).await, Some(rest)),
-            Answer::Nothing => (true, None),
-            Answer::Close(reason) => {
+            Response::Early(parts, rest) => (send(&server, &connection, parts).await, Some(rest)),
+            Response::Nothing => (true, None),
+            Response::Close(reason) => {
                 server.service.rejected(connection.info.peer, &reason);
                 server.engine.core().stats.connections_refused.add(1);
                 // Later requests may have taken effect already, and are still answered.
@@ -421,7 +421,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
         match sent {
             true => {}
             false if held.is_backlog() => connection.give_up(),
-            // A file may have failed. No answer follows this one, but earlier ones may be unread.
+            // A file may have failed. No response follows this one, but earlier ones may be unread.
             false => connection.stop_reading(),
         }
         match rest {
@@ -452,22 +452,22 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
     token.into_iter().for_each(|it| server.service.ended(it));
 }
 
-/// Nobody hears the answers of a broken connection, but what its requests asked for is in flight
+/// Nobody hears the responses of a broken connection, but what its requests asked for is in flight
 /// and counts until it is over.
 async fn unheard(queue: VecDeque<Pending>) {
     for Pending { reply, held } in queue {
-        if let Answer::Early(_, rest) = reply.answer().await {
+        if let Response::Early(_, rest) = reply.response().await {
             rest.await;
         }
         drop(held);
     }
 }
 
-/// Sends one answer; `false` when the connection is to be closed.
+/// Sends one response; `false` when the connection is to be closed.
 async fn send<S: Service>(
     server: &Server<S>,
     connection: &Connection,
-    mut parts: AnswerParts,
+    mut parts: ResponseParts,
 ) -> bool {
     let peer = connection.info.peer;
     let due = Instant::now();
@@ -475,9 +475,9 @@ async fn send<S: Service>(
     let progress = || connection.last_progress.set(Instant::now());
     connection.is_sending.set(true);
     // The general future is large, and would otherwise be part of every connection's task.
-    let sent = match answer::take_small(&mut parts) {
+    let sent = match response::take_small(&mut parts) {
         Some(bytes) => connection.transport.send(bytes).await.map_err(Into::into),
-        None => Box::pin(answer::send(&connection.transport, parts, progress)).await,
+        None => Box::pin(response::send(&connection.transport, parts, progress)).await,
     };
     connection.is_sending.set(false);
     match sent {

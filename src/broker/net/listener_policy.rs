@@ -59,7 +59,7 @@ pub enum Admission {
     Granted,
     /// Until its session ends.
     Until(Instant),
-    /// No more: it ends when the answers that are due have left.
+    /// No more: it ends when the responses that are due have left.
     Refused,
 }
 

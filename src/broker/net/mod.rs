@@ -25,7 +25,7 @@ mod budget;
 mod frames;
 mod read_ahead;
 
-mod answer;
+mod response;
 
 mod cached;
 mod sendfile;
@@ -42,11 +42,11 @@ mod moving;
 mod server;
 
 pub use accept::{Acceptor, Arrivals, Dispatcher, ListenSocket};
-pub use answer::{Answer, AnswerPart, AnswerParts, Reply, Rest};
 pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
+pub use response::{Reply, Response, ResponsePart, ResponseParts, Rest};
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
 
 /// Operators know connections under the logger of their shards.

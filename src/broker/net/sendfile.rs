@@ -4,7 +4,7 @@ use std::io;
 
 use rustix::io::Errno;
 
-use crate::net::answer::AnswerError;
+use crate::net::response::ResponseError;
 use crate::shard::ReadSlice;
 use crate::shard::runtime::{self, Socket};
 use crate::units::usize_of;
@@ -17,7 +17,7 @@ pub(super) async fn send(
     socket: &Socket,
     slice: &ReadSlice,
     progress: impl Fn(),
-) -> Result<bool, AnswerError> {
+) -> Result<bool, ResponseError> {
     let Some(file) = slice.hold() else { return Ok(false) };
     let mut at = slice.at.0;
     let end = (slice.at + slice.length).0;

@@ -15,7 +15,6 @@ use crate::internals::SocketGuard;
 use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
-use crate::net::answer::Reply;
 use crate::net::budget::Budget;
 use crate::net::connection::{self, Connection};
 use crate::net::frames::FrameError;
@@ -23,6 +22,7 @@ use crate::net::info::ConnectionInfo;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::read_ahead::LargeBuffers;
+use crate::net::response::Reply;
 use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
@@ -36,7 +36,7 @@ pub trait Service: 'static {
     fn is_pipelined(&self, frame: &[u8]) -> bool;
 
     /// Takes a request in. A pipelined one has taken effect (its batches are appended) when this
-    /// returns, or when a [`Reply::Blocking`] is over; the answer may come later.
+    /// returns, or when a [`Reply::Blocking`] is over; the response may come later.
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply;
 
     /// A connection moves to another shard: what the service there has to know of it.
@@ -67,7 +67,7 @@ pub struct NetworkOptions {
     pub memory: Option<NetworkMemory>,
     /// Whether a connection moves to the shard that has nearly all that it asks for.
     pub follows: bool,
-    /// Answers of one connection that may be in flight together; beyond that it isn't read. At
+    /// Responses of one connection that may be in flight together; beyond that it isn't read. At
     /// least 1.
     pub pipeline_max: usize,
     /// `connections.max.idle.ms`.
@@ -88,14 +88,14 @@ impl Default for NetworkOptions {
 }
 
 /// While the budget is spent, a connection whose frame makes no progress for this long is closed,
-/// so that it can't keep the others waiting. So is one that takes no answers to its backlog.
+/// so that it can't keep the others waiting. So is one that takes no responses to its backlog.
 const STALLED_FRAME: Duration = Duration::from_secs(10);
 
 /// While responses wait for memory, a client that takes nothing of a large one for this long is
 /// closed.
 const UNREAD_RESPONSE: Duration = Duration::from_secs(1);
 
-/// How long a stop waits for clients to take the answers that are ready.
+/// How long a stop waits for clients to take the responses that are ready.
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// How often a stop looks whether all connections have ended.
@@ -314,7 +314,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
 }
 
 fn close_if_still<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
-    // A connection that is closing ends by itself, unless its client takes no answers.
+    // A connection that is closing ends by itself, unless its client takes no responses.
     if connection.is_closing() && !connection.is_sending() {
         return;
     }
@@ -331,7 +331,7 @@ fn close_if_still<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
     } else {
         return;
     }
-    // The last answer may never leave: the client does not read, or it is a long poll's.
+    // The last response may never leave: the client does not read, or it is a long poll's.
     if connection.is_sending() || (connection.is_working() && !connection.is_storing()) {
         connection.give_up();
     } else {
@@ -353,7 +353,7 @@ fn is_stalled<S>(server: &Server<S>, connection: &Connection) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::answer::{Answer, AnswerPart, AnswerParts};
+    use crate::net::response::{Response, ResponsePart, ResponseParts};
     use crate::shard::EngineKind;
     use crate::shard::EngineOptions;
     use crate::shard::Watchdog;
@@ -371,9 +371,9 @@ mod tests {
 
         fn call(self: &Rc<Self>, frame: BytesMut, _connection: &ConnectionInfo) -> Reply {
             let over = self.0.borrow_mut().take().expect("the test sends one request");
-            let parts = AnswerParts::from_iter([AnswerPart::Bytes(frame.freeze())]);
+            let parts = ResponseParts::from_iter([ResponsePart::Bytes(frame.freeze())]);
             let rest = Box::pin(async move { over.await.expect("the test tells") });
-            Reply::Ready(Answer::Early(parts, rest))
+            Reply::Ready(Response::Early(parts, rest))
         }
     }
 
@@ -435,9 +435,9 @@ mod tests {
             let (server, mut client) =
                 connected(directory.path(), AnswersEarly(RefCell::new(Some(over)))).await;
             client.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await.expect("sent");
-            let mut answer = [0; 4];
-            client.read_exact(&mut answer).await.expect("answered");
-            assert_eq!(answer, [1, 2, 3, 4]);
+            let mut response = [0; 4];
+            client.read_exact(&mut response).await.expect("answered");
+            assert_eq!(response, [1, 2, 3, 4]);
             while server.all().iter().any(|it| it.is_working()) {
                 tokio::task::yield_now().await;
             }

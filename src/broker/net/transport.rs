@@ -14,7 +14,7 @@ use crate::net::tls_session::{Decrypted, SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 
-/// What is encrypted at a time, so that a large answer neither doubles nor holds the shard.
+/// What is encrypted at a time, so that a large response neither doubles nor holds the shard.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
 /// How often in a row bytes are taken without waiting before other connections get their turn. The

@@ -1,8 +1,8 @@
-//! Fewer wake-ups for a client that sends many small requests ahead of their answers.
+//! Fewer wake-ups for a client that sends many small requests ahead of their responses.
 //!
 //! While the device works on one plan, nothing that arrives can be written. A shard that wakes for
 //! each request all the same spends a third of its time on that, and makes the client pay for each
-//! wake-up too. So such a connection is left alone until there is much to read, or an answer has
+//! wake-up too. So such a connection is left alone until there is much to read, or a response has
 //! left: the next plan is made after that.
 
 use std::cell::Cell;
@@ -20,7 +20,7 @@ const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// So many bytes end the wait: the shard keeps receiving while the device works. With a mark near
 /// the size of the socket's buffer, some kernels would narrow its window.
 const WAKING_BYTES: u16 = 16 << 10;
-/// The answer may be long in coming, and the next request be for another partition. Timers
+/// The response may be long in coming, and the next request be for another partition. Timers
 /// round up, so the wait may take twice that.
 const LENGTH_MAX: Duration = Duration::from_millis(1);
 
@@ -28,7 +28,7 @@ const LENGTH_MAX: Duration = Duration::from_millis(1);
 pub struct WakeupCoalescing {
     /// How many of the newest requests are small and unanswered.
     unanswered: Cell<usize>,
-    /// Whether bytes ended the last wait before the answers were out. Where those come within the
+    /// Whether bytes ended the last wait before the responses were out. Where those come within the
     /// turn, coalescing would only cost its system calls.
     is_woken_early: Cell<bool>,
     answered: Notify,
@@ -39,7 +39,7 @@ impl WakeupCoalescing {
         self.unanswered.update(|it| if bytes <= REQUEST_BYTES_MAX { it + 1 } else { 0 });
     }
 
-    pub fn answer_left(&self, unsent: usize) {
+    pub fn response_left(&self, unsent: usize) {
         // Only a connection that may be coalescing pays for the lock.
         if UNANSWERED_MIN <= self.unanswered.get() {
             self.answered.notify_waiters();
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn there_is_no_coalescing_where_answers_come_before_more_requests() {
         let coalescing = after(&[100; 64]);
-        coalescing.answer_left(0);
+        coalescing.response_left(0);
         assert!(!coalescing.is_due());
         coalescing.woken();
         (0..64).for_each(|_| coalescing.request_taken(100));

@@ -220,11 +220,11 @@ impl Server {
         if self.shared.config.declared_topics.is_empty() {
             return Ok(true);
         }
-        let (answer, answered) = mpsc::channel();
+        let (response, answered) = mpsc::channel();
         let create = move |broker: &Rc<BrokerShard>| {
             let broker = broker.clone();
             runtime::spawn(
-                async move { drop(answer.send(declared_topics::create(&broker).await)) },
+                async move { drop(response.send(declared_topics::create(&broker).await)) },
             );
         };
         let order = ShardCommand::Look(Box::new(create));

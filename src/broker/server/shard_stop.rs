@@ -37,7 +37,7 @@ pub(super) async fn run(
     let disk_timeout = broker.shared.config.disk_timeout;
     let began = *broker.shared.stop_began.get_or_init(Instant::now);
     let storing = storing_time(disk_timeout, began.elapsed());
-    let mut answering = pin!(answer(broker, serving, deserted, storing + IN_FLIGHT_MAX));
+    let mut answering = pin!(respond(broker, serving, deserted, storing + IN_FLIGHT_MAX));
     if timeout(storing, &mut answering).await.is_err() {
         let records = core.unstored_offsets();
         if 0 < records {
@@ -66,7 +66,7 @@ fn storing_time(disk_timeout: Duration, spent: Duration) -> Duration {
 }
 
 /// Returns when the connections of all shards have ended.
-async fn answer(
+async fn respond(
     broker: &BrokerShard,
     serving: Serving<BrokerShard>,
     deserted: &Barrier,

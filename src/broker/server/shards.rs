@@ -173,20 +173,20 @@ impl Shards {
     }
 
     fn hand_out(&self, journals: Vec<JournalFile>) -> Result<(), StartError> {
-        let (answer, answers) = mpsc::channel();
+        let (response, responses) = mpsc::channel();
         for (mailbox, file) in self.mailboxes.iter().zip(journals) {
-            let order = ShardCommand::Journal { file, answer: answer.clone() };
+            let order = ShardCommand::Journal { file, response: response.clone() };
             mailbox.send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
         }
-        drop(answer);
-        Ok(answers.into_iter().collect::<Result<(), _>>()?)
+        drop(response);
+        Ok(responses.into_iter().collect::<Result<(), _>>()?)
     }
 
     /// Waits until the controller has ended the change that it is at. A partition that it had a
     /// closing shard make would count as failed.
     pub fn drain_controller(&self) {
-        let (answer, answered) = mpsc::channel();
-        let _ = self.controller.send_blocking(ControllerCommand::Drain { answer });
+        let (response, answered) = mpsc::channel();
+        let _ = self.controller.send_blocking(ControllerCommand::Drain { response });
         let _ = answered.recv();
     }
 

@@ -6,7 +6,7 @@ use crate::bucket::BucketError;
 use crate::format::remote::{ObjectKind, ObjectName};
 use crate::units::Offset;
 
-/// The keys that a deletion asks for at a time. One answer of S3 has as many.
+/// The keys that a deletion asks for at a time. One response of S3 has as many.
 const PAGE_KEYS: usize = 1000;
 
 /// Selects the segments that may be deleted. The default selects none.

@@ -316,8 +316,8 @@ impl Download {
         };
         let key = self.partition.key(&self.segment, kind);
         let objects = Objects { bucket: &tier.bucket, partition: &self.partition };
-        let answer = tier.bucket.get_range(&key, range.clone()).map(|body| body.map(Bytes::from));
-        if let Ok(bytes) = &answer {
+        let response = tier.bucket.get_range(&key, range.clone()).map(|body| body.map(Bytes::from));
+        if let Ok(bytes) = &response {
             count(
                 &tier.status.downloaded_bytes,
                 bytes.as_ref().map_or(0, |body| u64_of(body.len())),
@@ -326,7 +326,7 @@ impl Download {
         }
         let part = |part: Range<u64>, check: &dyn Fn(Bytes) -> Option<Content>| {
             let part = usize_of(part.start - range.start)..usize_of(part.end - range.start);
-            let checked = match answer.clone()? {
+            let checked = match response.clone()? {
                 None => Err(Damage::Missing),
                 Some(bytes) if bytes.len() < part.end => Err(Damage::Short),
                 Some(bytes) => check(bytes.slice(part)).ok_or(Damage::Changed),

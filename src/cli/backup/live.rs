@@ -32,7 +32,7 @@ const START_MAX: Duration = Duration::from_secs(10);
 const CONNECT_EVERY: Duration = Duration::from_millis(50);
 
 /// How long the server may be silent. It may be serving another backup.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 
 /// The process that has the directory's lock: 0 if it is in another namespace. Takes no lock, so
 /// that it keeps no server from starting.
@@ -72,8 +72,8 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     if !((0 < process && peer.pid == process) || [0, owner].contains(&peer.uid)) {
         return Err(io::Error::other(format!("process {} has taken its socket", peer.pid)));
     }
-    socket.set_read_timeout(Some(ANSWER_MAX))?;
-    socket.set_write_timeout(Some(ANSWER_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_MAX))?;
+    socket.set_write_timeout(Some(RESPONSE_MAX))?;
     Ok(socket)
 }
 
@@ -107,7 +107,7 @@ pub fn open(
     let mut tell = move || {
         if protocol::SILENCE_MAX / 10 < told.elapsed() {
             told = Instant::now();
-            // If the server is gone, its last answer is missing too.
+            // If the server is gone, its last response is missing too.
             let _ = socket.write_all(&[OPENING]);
         }
     };

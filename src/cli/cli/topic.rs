@@ -311,7 +311,7 @@ async fn log_starts(
         if !is_waiting {
             return found;
         }
-        // The answer replaces the leaders that the client remembers.
+        // The response replaces the leaders that the client remembers.
         client.metadata(Some(&Vec::from_iter(wanted.first().map(|at| &*at.topic)))).await?;
         tokio::time::sleep(PAUSE).await;
     }

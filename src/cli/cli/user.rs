@@ -132,10 +132,10 @@ fn check(code: i16, message: Option<StrBytes>, what: String) -> Result<(), Clien
 
 async fn list(server: &Server, out: &mut impl Write) -> Result<(), CommandError> {
     let connection = server.server.connect().await?.any_connection().await?;
-    let answer = connection.ask(&Describe::default().with_users(None)).await?;
-    check(answer.error_code, answer.error_message, "listing users".to_owned())?;
+    let response = connection.ask(&Describe::default().with_users(None)).await?;
+    check(response.error_code, response.error_message, "listing users".to_owned())?;
     let name = |code| Scram::of_code(code).map_or("unknown", |it| Mechanism::Scram(it).name());
-    let mut rows = Vec::from_iter(answer.results.iter().flat_map(|result| {
+    let mut rows = Vec::from_iter(response.results.iter().flat_map(|result| {
         result.credential_infos.iter().map(|it| (&*result.user, name(it.mechanism), it.iterations))
     }));
     rows.dyn_sort();

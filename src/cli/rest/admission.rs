@@ -51,7 +51,7 @@ impl Drop for InProgress<'_> {
 }
 
 impl Peer {
-    pub async fn answer(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+    pub async fn respond(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let Shared { browsers, logins, traffic, in_progress, .. } = &*self.gateway.shared;
         // Before the stage is read, so that a stop either sees the request or has refused it.
         let _in_progress = InProgress::begin(in_progress);

@@ -100,7 +100,8 @@ impl HttpBody for ResponseBody {
         let ResponseBody { body, activity, traffic, stream } = self.get_mut();
         let polled = Pin::new(body).poll_frame(context);
         if let Some(StreamCheck { caller, timer }) = stream {
-            // An error cuts the answer short; a regular end would pass for the end of the records.
+            // An error cuts the response short; a regular end would pass for the end of the
+            // records.
             if let Err(ended) = caller.login.check(&caller.shared.broker) {
                 return Poll::Ready(Some(Err(axum::Error::new(ended))));
             }

@@ -91,7 +91,7 @@ async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::E
     let is_late = *peer.gateway.shared.stage.borrow() == ServerPhase::Stopping;
     let service = service_fn(move |request| {
         let peer = peer.clone();
-        async move { Ok::<_, Infallible>(peer.answer(request).await) }
+        async move { Ok::<_, Infallible>(peer.respond(request).await) }
     });
     let mut http = http1::Builder::new();
     http.max_buf_size(BUFFER_BYTES_MAX).max_header_size(REQUEST_HEAD_BYTES_MAX);

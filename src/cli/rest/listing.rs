@@ -33,7 +33,7 @@ pub(super) fn routes() -> Router<Gateway> {
 async fn brokers(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
     let cluster = client(&caller, &uri).await?.metadata(Some(&[])).await?;
     let ids = Vec::from_iter(cluster.brokers.iter().map(|it| it.id));
-    Ok(answer(&headers, &json!({ "brokers": ids })))
+    Ok(response(&headers, &json!({ "brokers": ids })))
 }
 
 /// Lists the topics. Internal topics are left out, as in Confluent's proxy.
@@ -41,7 +41,7 @@ async fn topics(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
     let cluster = client(&caller, &uri).await?.metadata(None).await?;
     let names = cluster.topics.into_iter().map(|it| it.name);
     let is_shown = |name: &String| !TopicName::new(name).is_ok_and(|it| it.is_internal());
-    Ok(answer(&headers, &Value::from_iter(names.filter(is_shown))))
+    Ok(response(&headers, &Value::from_iter(names.filter(is_shown))))
 }
 
 /// Describes a topic. A caller without the right DescribeConfigs gets no configs.
@@ -71,7 +71,7 @@ async fn topic(
     };
     let configs = Map::from_iter(configs.into_iter().map(|it| (it.name, Value::from(it.value))));
     let partitions = Value::from_iter(found.iter().map(describe));
-    Ok(answer(&headers, &json!({ "name": name, "configs": configs, "partitions": partitions })))
+    Ok(response(&headers, &json!({ "name": name, "configs": configs, "partitions": partitions })))
 }
 
 /// Describes all partitions of a topic, or the one that the path names.
@@ -81,7 +81,7 @@ async fn partitions(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) 
         (Some(_), [one]) => describe(one),
         _ => Value::from_iter(found.iter().map(describe)),
     };
-    Ok(answer(&headers, &body))
+    Ok(response(&headers, &body))
 }
 
 async fn offsets(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> Listed {
@@ -92,7 +92,7 @@ async fn offsets(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> 
     let partition = place.partition.expect("the route has it");
     let beginning = client.list_offsets(topic, partition, timestamp::EARLIEST).await?.offset;
     let end = client.list_offsets(topic, partition, timestamp::LATEST).await?.offset;
-    Ok(answer(&headers, &json!({ "beginning_offset": beginning, "end_offset": end })))
+    Ok(response(&headers, &json!({ "beginning_offset": beginning, "end_offset": end })))
 }
 
 /// Returns the caller's Kafka client, after checking that the request has no query parameters.
@@ -127,7 +127,7 @@ fn describe(partition: &Partition) -> Value {
 }
 
 /// Builds a response with Confluent's media type, unless the client asks for plain JSON.
-fn answer(headers: &HeaderMap, body: &Value) -> Response {
+fn response(headers: &HeaderMap, body: &Value) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let kind = match accepted.contains("application/json") && !accepted.contains("vnd.kafka") {
         true => "application/json",

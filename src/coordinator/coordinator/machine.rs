@@ -6,7 +6,7 @@ use crate::format::record::{self, NewRecord};
 use crate::log::producers::Marker;
 use crate::units::{ByteCount, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// A request that awaits its answer; drawn by the driver, never twice.
+/// A request that awaits its response; drawn by the driver, never twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
@@ -79,21 +79,21 @@ impl Write {
 ///
 /// Answers and effects are held until everything that was written up to them is as durable as the
 /// partition's tier promises. When the log refuses a [`Write::Transactional`] or a
-/// [`Write::Marker`] for the producer's fault, the answers of this output are the error, and
+/// [`Write::Marker`] for the producer's fault, the responses of this output are the error, and
 /// nothing else happens.
 #[derive(Debug)]
 pub struct Output<A, F> {
     /// For the log, in this order.
     pub writes: Vec<Write>,
     /// Answers to the requests with these tickets, each at most once.
-    pub answers: Vec<(Ticket, A)>,
+    pub responses: Vec<(Ticket, A)>,
     /// What is to be done elsewhere afterwards.
     pub effects: Vec<F>,
 }
 
 impl<A, F> Default for Output<A, F> {
     fn default() -> Output<A, F> {
-        Output { writes: Vec::new(), answers: Vec::new(), effects: Vec::new() }
+        Output { writes: Vec::new(), responses: Vec::new(), effects: Vec::new() }
     }
 }
 
@@ -103,9 +103,9 @@ impl<A, F> Output<A, F> {
         Output::default()
     }
 
-    /// One answer and nothing else.
-    pub fn answer(ticket: Ticket, answer: A) -> Output<A, F> {
-        Output { answers: vec![(ticket, answer)], ..Output::default() }
+    /// One response and nothing else.
+    pub fn response(ticket: Ticket, response: A) -> Output<A, F> {
+        Output { responses: vec![(ticket, response)], ..Output::default() }
     }
 
     /// Adds records, if there are any.
@@ -118,7 +118,7 @@ impl<A, F> Output<A, F> {
     /// Adds what another event leads to, behind this.
     pub fn append(&mut self, mut other: Output<A, F>) {
         self.writes.append(&mut other.writes);
-        self.answers.append(&mut other.answers);
+        self.responses.append(&mut other.responses);
         self.effects.append(&mut other.effects);
     }
 }
@@ -163,7 +163,7 @@ pub trait Coordinator: Sized + 'static {
     /// What it is asked; carries what is needed to answer, random ids included.
     type Request: Send + 'static;
     /// What it answers, errors included.
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// What it wants done elsewhere.
     type Effect: 'static;
 
@@ -194,18 +194,18 @@ pub trait Coordinator: Sized + 'static {
     fn replay_marker(&mut self, producer_id: ProducerId, commits: bool);
 
     /// All records have been replayed: timers start, what was under way goes on.
-    fn loaded(&mut self, now: Timestamp) -> Output<Self::Answer, Self::Effect>;
+    fn loaded(&mut self, now: Timestamp) -> Output<Self::Response, Self::Effect>;
 
     /// Whether the request may write: it is refused when the partition takes no records.
     fn may_write(request: &Self::Request) -> bool;
 
-    /// Carries out a request. Its answer may come later, with another event's output.
+    /// Carries out a request. Its response may come later, with another event's output.
     fn handle(
         &mut self,
         ticket: Ticket,
         request: Self::Request,
         now: Timestamp,
-    ) -> Output<Self::Answer, Self::Effect>;
+    ) -> Output<Self::Response, Self::Effect>;
 
     /// The clock was set by so much: timers keep the time that they had left.
     fn shift_timers(&mut self, by_ms: i64);
@@ -214,5 +214,5 @@ pub trait Coordinator: Sized + 'static {
     fn deadline(&self) -> Option<Timestamp>;
 
     /// Does what is due. Afterwards the deadline lies behind `now`.
-    fn expire(&mut self, now: Timestamp) -> Output<Self::Answer, Self::Effect>;
+    fn expire(&mut self, now: Timestamp) -> Output<Self::Response, Self::Effect>;
 }

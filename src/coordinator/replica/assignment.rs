@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// Whether a replica that was cut is sound again. `lag` is behind the leader's high watermark,
-    /// by an answer after the cut.
+    /// by a response after the cut.
     ///
     /// That high watermark may be an old one, so only the ISR ends a place in the ELR. The ISR
     /// alone is no proof either, because a fetch from before the cut may have led there.

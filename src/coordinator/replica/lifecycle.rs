@@ -18,7 +18,7 @@ use crate::units::Offset;
 /// end, so it is short.
 const REGISTER_AGAIN_MS: u64 = 200;
 
-/// The interval of heartbeats while the start or the stop waits for an answer to them.
+/// The interval of heartbeats while the start or the stop waits for a response to them.
 const WAITING_INTERVAL_MS: u64 = 50;
 
 /// The settings that matter here.
@@ -100,7 +100,7 @@ pub enum RegistrationOutcome {
     Deferred,
     /// Refused for good.
     Refused,
-    /// No answer: the controller may have accepted it.
+    /// No response: the controller may have accepted it.
     Unknown,
 }
 
@@ -129,7 +129,7 @@ pub enum HeartbeatOutcome {
     },
     /// The controller does not know the broker epoch.
     StaleEpoch,
-    /// Another error, or no answer within one interval.
+    /// Another error, or no response within one interval.
     Failed,
 }
 
@@ -199,7 +199,7 @@ impl Lifecycle {
         if matches!(self.state, State::Registering | State::Reregistering) {
             return Action::Register(self.registration);
         }
-        // From the sending on, so that a slow answer does not stretch the interval.
+        // From the sending on, so that a slow response does not stretch the interval.
         self.due_ms = now_ms.saturating_add(self.interval_ms());
         Action::Heartbeat(Heartbeat {
             broker_epoch: self.broker_epoch,

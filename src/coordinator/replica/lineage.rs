@@ -30,7 +30,7 @@ pub struct Incarnation {
     pub id: [u8; 16],
 }
 
-/// The leader's answer to a fetch of the last batch of the node's copy.
+/// The leader's response to a fetch of the last batch of the node's copy.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum LastBatch {
     /// The leader has the same batch.
@@ -47,7 +47,7 @@ pub enum LastBatch {
 pub struct Followed {
     /// The node's copy of that log, if the copy has only committed records.
     pub copy: Option<Summary>,
-    /// The leader's answer for the copy's last batch.
+    /// The leader's response for the copy's last batch.
     pub last_batch: LastBatch,
     /// The topics of which the node has replicas.
     pub topics: BTreeSet<TopicId>,

@@ -17,7 +17,9 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-pub use messages::{Action, Answer, Fault, FetchTarget, LogEnd, Piece, Request, Settings, Trouble};
+pub use messages::{
+    Action, Fault, FetchTarget, LogEnd, ObserverResponse, Piece, Request, Settings, Trouble,
+};
 use search::Search;
 
 use super::lineage::LastBatch;
@@ -106,7 +108,7 @@ impl Observer {
         Observer { applied, witness: Some(last), ..Observer::new(settings) }
     }
 
-    /// The leader's answer for the last batch of an earlier run.
+    /// The leader's response for the last batch of an earlier run.
     pub fn last_batch(&self) -> LastBatch {
         self.last_batch
     }
@@ -126,32 +128,37 @@ impl Observer {
     }
 
     /// Takes the outcome of a request. The actions have to be carried out in order.
-    pub fn answered(&mut self, number: u64, answer: Answer, now_ms: u64) -> Vec<Action> {
+    pub fn answered(
+        &mut self,
+        number: u64,
+        response: ObserverResponse,
+        now_ms: u64,
+    ) -> Vec<Action> {
         if number != self.requests || !std::mem::take(&mut self.is_waiting) {
             return Vec::new();
         }
         let mut actions = Vec::new();
         let download = self.download.take();
-        if !matches!(answer, Answer::Failed | Answer::NotLeader { .. }) {
+        if !matches!(response, ObserverResponse::Failed | ObserverResponse::NotLeader { .. }) {
             self.served_epoch = self.epoch;
             self.old_leader = OldLeader::default();
         }
-        match (answer, download) {
-            (Answer::Failed, _) => self.search.failed(now_ms),
-            (Answer::NotLeader { epoch, leader }, _) => {
+        match (response, download) {
+            (ObserverResponse::Failed, _) => self.search.failed(now_ms),
+            (ObserverResponse::NotLeader { epoch, leader }, _) => {
                 self.redirect(epoch, leader, now_ms, &mut actions);
             }
             // The request had an epoch that no leader has.
             _ if self.epoch < self.applied.epoch => self.search.failed(now_ms),
-            (Answer::Records { records, high_watermark }, None) => {
+            (ObserverResponse::Records { records, high_watermark }, None) => {
                 self.take_records(records, high_watermark, now_ms, &mut actions);
             }
-            (Answer::Diverging, None) => self.truncate(now_ms, &mut actions),
-            (Answer::Snapshot(id), None) => self.begin_download(id, now_ms, &mut actions),
-            (Answer::Piece(piece), Some(download)) => {
+            (ObserverResponse::Diverging, None) => self.truncate(now_ms, &mut actions),
+            (ObserverResponse::Snapshot(id), None) => self.begin_download(id, now_ms, &mut actions),
+            (ObserverResponse::Piece(piece), Some(download)) => {
                 actions.extend(self.take_piece(download, &piece, now_ms));
             }
-            (Answer::Piece(_), None) | (_, Some(_)) => self.search.failed(now_ms),
+            (ObserverResponse::Piece(_), None) | (_, Some(_)) => self.search.failed(now_ms),
         }
         actions
     }
@@ -209,7 +216,7 @@ impl Observer {
         }
     }
 
-    /// A controller below it is ignored. No checksum covers the epoch in an answer, and one that
+    /// A controller below it is ignored. No checksum covers the epoch in a response, and one that
     /// is too high would otherwise shut out every leader until a restart.
     fn least_epoch(&self, now_ms: u64) -> LeaderEpoch {
         let is_recent = now_ms < self.named_ms.saturating_add(NAMED_EPOCH_MS_MAX);
@@ -246,7 +253,7 @@ impl Observer {
         }
     }
 
-    /// Takes the whole batches. A last one that is cut comes again with the next answer.
+    /// Takes the whole batches. A last one that is cut comes again with the next response.
     fn append(&mut self, records: &mut BytesMut) -> Result<(), String> {
         let mut pending_bytes: u64 = self.pending.iter().map(|it| it.size().0).sum();
         while HEADER_BYTES <= records.len() && pending_bytes < PENDING_BYTES_MAX {

@@ -14,7 +14,7 @@ use super::error::{AttemptError, FailureKind, SettingError};
 use super::refusal::{Context, Refusal};
 use super::request::{Action, Attempt};
 use super::retry::Retries;
-use super::transport::{Answer, Transport};
+use super::transport::{HttpResponse, Transport};
 use crate::security::unix_seconds;
 
 /// A smaller difference between the clocks cannot be the cause of a refusal.
@@ -30,7 +30,7 @@ pub struct Client {
     endpoint: Mutex<Endpoint>,
     /// The store's clock minus ours, as requests are signed with it. Only a refusal changes it.
     signing_skew_seconds: AtomicI64,
-    /// The store's clock minus ours, as the last answer has shown it.
+    /// The store's clock minus ours, as the last response has shown it.
     seen_skew_seconds: AtomicI64,
 }
 
@@ -73,20 +73,20 @@ impl Client {
         let mut redirect = None;
         self.retries.run(&mut |is_timeout_final| {
             let attempt = self.attempt(key, action, redirect.as_ref())?;
-            let answer = attempt.send(&self.transport, is_timeout_final)?;
-            if let Some(seconds) = answer.skew_seconds() {
+            let response = attempt.send(&self.transport, is_timeout_final)?;
+            if let Some(seconds) = response.skew_seconds() {
                 self.seen_skew_seconds.store(seconds, Ordering::Relaxed);
             }
-            let refusal = Refusal::read(&answer);
-            let is_after_end = matches!(action, Action::Range { .. }) && answer.status == 416;
-            if action.is_success(&answer, &refusal) {
-                parse(Some(action.body(answer)?))
+            let refusal = Refusal::read(&response);
+            let is_after_end = matches!(action, Action::Range { .. }) && response.status == 416;
+            if action.is_success(&response, &refusal) {
+                parse(Some(action.body(response)?))
             } else if is_after_end {
                 parse(Some(Vec::new()))
             } else if action.allows_absence() && refusal.code == "NoSuchKey" {
                 parse(None)
             } else {
-                Err(self.handle_refusal(&attempt, &answer, &refusal, &mut redirect))
+                Err(self.handle_refusal(&attempt, &response, &refusal, &mut redirect))
             }
         })
     }
@@ -112,17 +112,17 @@ impl Client {
     fn handle_refusal(
         &self,
         attempt: &Attempt<'_>,
-        answer: &Answer,
+        response: &HttpResponse,
         refusal: &Refusal,
         redirect: &mut Option<Url>,
     ) -> AttemptError {
         let mut failure = self.explain(attempt, refusal);
         let mut is_corrected = false;
-        if matches!(answer.status, 300..=403) {
+        if matches!(response.status, 300..=403) {
             is_corrected |= self.correct_region(attempt, refusal);
-            is_corrected |= self.correct_clock(attempt, answer);
+            is_corrected |= self.correct_clock(attempt, response);
         }
-        if !is_corrected && let Some(target) = redirect_target(&attempt.url, answer) {
+        if !is_corrected && let Some(target) = redirect_target(&attempt.url, response) {
             failure.why = format!(
                 "{} redirects to {}; set {} to the address that serves the bucket",
                 origin(&attempt.url),
@@ -168,8 +168,8 @@ impl Client {
 
     /// Adopts the store's clock, and says whether the attempt had another. A signed URL from a
     /// wrong clock gets a plain `AccessDenied`, so the code does not reveal a skew.
-    fn correct_clock(&self, attempt: &Attempt<'_>, answer: &Answer) -> bool {
-        let Some(seconds) = answer.skew_seconds() else { return false };
+    fn correct_clock(&self, attempt: &Attempt<'_>, response: &HttpResponse) -> bool {
+        let Some(seconds) = response.skew_seconds() else { return false };
         if seconds.abs_diff(attempt.skew_seconds) < SKEW_SECONDS_MIN {
             return false;
         }
@@ -182,9 +182,9 @@ impl Client {
     }
 }
 
-fn redirect_target(from: &Url, answer: &Answer) -> Option<Url> {
-    if !(300..400).contains(&answer.status) {
+fn redirect_target(from: &Url, response: &HttpResponse) -> Option<Url> {
+    if !(300..400).contains(&response.status) {
         return None;
     }
-    from.join(answer.header("location")?).ok()
+    from.join(response.header("location")?).ok()
 }

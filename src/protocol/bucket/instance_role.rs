@@ -13,7 +13,7 @@ use super::error::{AttemptError, FailureKind, SettingError};
 use super::refusal::Refusal;
 use super::retry::Retries;
 use super::session::Session;
-use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
+use super::transport::{ERROR_BYTES_MAX, HttpResponse, Outgoing, Payload, Transport};
 
 const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
 const ENDPOINT_DEFAULT: &str = "http://169.254.169.254";
@@ -66,13 +66,14 @@ impl InstanceRole {
     }
 
     fn fetch(&self, now: SystemTime) -> Result<Session, AttemptError> {
-        let text = |answer: Answer| String::from_utf8_lossy(&answer.body).trim().to_owned();
+        let text =
+            |response: HttpResponse| String::from_utf8_lossy(&response.body).trim().to_owned();
         let lifetime = ("x-aws-ec2-metadata-token-ttl-seconds", "300");
         let token = text(self.ask(Method::PUT, "/latest/api/token", lifetime)?);
         let token = ("x-aws-ec2-metadata-token", token.as_str());
         let role = text(self.ask(Method::GET, ROLES, token)?);
-        let answer = self.ask(Method::GET, &format!("{ROLES}{role}"), token)?;
-        read_session(&answer, now).ok_or_else(|| self.refusal(&answer))
+        let response = self.ask(Method::GET, &format!("{ROLES}{role}"), token)?;
+        read_session(&response, now).ok_or_else(|| self.refusal(&response))
     }
 
     fn ask(
@@ -80,7 +81,7 @@ impl InstanceRole {
         method: Method,
         path: &str,
         header: (&str, &str),
-    ) -> Result<Answer, AttemptError> {
+    ) -> Result<HttpResponse, AttemptError> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
         let request = Outgoing {
@@ -88,12 +89,12 @@ impl InstanceRole {
             method,
             url: &url,
             headers: &[header],
-            answer_bytes_max: ERROR_BYTES_MAX,
+            response_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         };
         match self.transport.exchange(&request) {
-            Ok(answer) if answer.status == 200 => Ok(answer),
-            Ok(answer) => Err(self.refusal(&answer)),
+            Ok(response) if response.status == 200 => Ok(response),
+            Ok(response) => Err(self.refusal(&response)),
             Err(AttemptError { kind: FailureKind::Timeout, .. }) => {
                 let why = format!(
                     "the metadata service at {} does not answer; in a container, raise the \
@@ -107,14 +108,14 @@ impl InstanceRole {
     }
 
     /// The body may hold keys, so only the status is shown.
-    fn refusal(&self, answer: &Answer) -> AttemptError {
+    fn refusal(&self, response: &HttpResponse) -> AttemptError {
         let why = format!(
             "the metadata service at {} gave no keys (HTTP {}); attach an IAM role to the \
              instance, and enable IMDSv2",
             self.origin(),
-            answer.status
+            response.status
         );
-        AttemptError::new(Refusal::read(answer).kind(), why)
+        AttemptError::new(Refusal::read(response).kind(), why)
     }
 }
 
@@ -127,12 +128,12 @@ fn service_url(settings: &Settings<'_>) -> Result<Url, SettingError> {
     }
 }
 
-fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
-    let document: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
+fn read_session(response: &HttpResponse, now: SystemTime) -> Option<Session> {
+    let document: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
     let field = |name: &str| document[name].as_str();
     let id = field("AccessKeyId")?;
     let secret = field("SecretAccessKey")?;
     let keys = Credentials::new_with_token(id, secret, field("Token")?);
     let expiry = field("Expiration")?.parse().ok()?;
-    Some(Session::issued(keys, expiry, answer, now))
+    Some(Session::issued(keys, expiry, response, now))
 }

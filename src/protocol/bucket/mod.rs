@@ -104,7 +104,7 @@ impl Bucket {
         self.client.endpoint().url("").into()
     }
 
-    /// The time in milliseconds since the epoch, on the clock that the store's last answer has
+    /// The time in milliseconds since the epoch, on the clock that the store's last response has
     /// shown. It is exact to about a second.
     pub fn store_time_ms(&self) -> i64 {
         self.client.store_seconds() * 1000
@@ -150,7 +150,7 @@ impl Bucket {
     /// is cut to `bytes_max + 1` bytes.
     ///
     /// # Errors
-    /// The store refused, or no attempt got a complete answer.
+    /// The store refused, or no attempt got a complete response.
     pub fn get(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, BucketError> {
         self.send(key, Action::Get { bytes_max })
     }

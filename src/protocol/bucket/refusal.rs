@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::configured::ENCRYPTION;
 use super::environment::ENCRYPTION_VARIABLE;
 use super::error::{AttemptError, Cause, FailureKind};
-use super::transport::{Answer, ERROR_BYTES_MAX};
+use super::transport::{ERROR_BYTES_MAX, HttpResponse};
 use super::xml;
 use crate::security::quoted;
 use crate::units::u64_of;
@@ -31,10 +31,10 @@ const TRANSIENT_CODES: [&str; 12] = [
     "ThrottlingException",
 ];
 
-/// An answer that is no success. Its texts are the store's, and may repeat our credentials.
+/// A response that is no success. Its texts are the store's, and may repeat our credentials.
 pub struct Refusal {
     status: u16,
-    /// Empty if the answer is no error document.
+    /// Empty if the response is no error document.
     pub code: String,
     message: String,
     /// The bucket's region, if the store names it.
@@ -76,18 +76,18 @@ enum Reason {
 }
 
 impl Refusal {
-    pub fn read(answer: &Answer) -> Refusal {
-        let is_small = u64_of(answer.body.len()) <= ERROR_BYTES_MAX;
-        let document = if is_small { xml::parse(&answer.body) } else { None };
+    pub fn read(response: &HttpResponse) -> Refusal {
+        let is_small = u64_of(response.body.len()) <= ERROR_BYTES_MAX;
+        let document = if is_small { xml::parse(&response.body) } else { None };
         let root = document.as_ref().map(|document| document.root_element());
         let root = root.filter(|root| matches!(root.tag_name().name(), "Error" | "ErrorResponse"));
         let field = |name| xml::text(root?, name).map(str::trim);
         let message = field("Message").unwrap_or_default();
-        let named_region = answer.header("x-amz-bucket-region").or(field("Region"));
+        let named_region = response.header("x-amz-bucket-region").or(field("Region"));
         let region = named_region.or_else(|| expected_region(message));
-        let seconds = answer.header("retry-after").and_then(|text| text.parse().ok());
+        let seconds = response.header("retry-after").and_then(|text| text.parse().ok());
         Refusal {
-            status: answer.status,
+            status: response.status,
             code: field("Code").unwrap_or_default().to_owned(),
             message: message.to_owned(),
             region: region.map(str::to_owned),

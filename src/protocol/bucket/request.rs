@@ -9,7 +9,7 @@ use super::encryption;
 use super::endpoint::Endpoint;
 use super::error::AttemptError;
 use super::refusal::Refusal;
-use super::transport::{Answer, Outgoing, Payload, Transport};
+use super::transport::{HttpResponse, Outgoing, Payload, Transport};
 use crate::security::unix_seconds;
 use crate::units::usize_of;
 
@@ -43,7 +43,7 @@ impl Attempt<'_> {
         &self,
         transport: &Transport,
         is_timeout_final: bool,
-    ) -> Result<Answer, AttemptError> {
+    ) -> Result<HttpResponse, AttemptError> {
         // The signature needs both the parameters and the headers sorted by name.
         let mut query = Vec::new();
         let mut headers = Vec::new();
@@ -79,7 +79,7 @@ impl Attempt<'_> {
             url: &url,
             headers: &headers,
             body,
-            answer_bytes_max: self.action.answer_bytes_max(),
+            response_bytes_max: self.action.response_bytes_max(),
             is_timeout_final,
         })
     }
@@ -122,13 +122,13 @@ impl Action<'_> {
 
     /// The status alone proves nothing: S3 can send an error inside a 200, and a web console
     /// answers every request with its page. An object may hold any text, but comes with an ETag.
-    pub fn is_success(self, answer: &Answer, refusal: &Refusal) -> bool {
-        let content_type = answer.header("content-type").unwrap_or_default();
+    pub fn is_success(self, response: &HttpResponse, refusal: &Refusal) -> bool {
+        let content_type = response.header("content-type").unwrap_or_default();
         let is_page = content_type.starts_with("text/html");
         let is_error = !refusal.code.is_empty();
-        let has_etag = answer.header("etag").is_some();
-        let text = answer.body.trim_ascii();
-        match (self, answer.status) {
+        let has_etag = response.header("etag").is_some();
+        let text = response.body.trim_ascii();
+        match (self, response.status) {
             (Action::Get { .. }, 200) | (Action::Range { .. }, 200 | 206) => {
                 has_etag || !(is_page || is_error)
             }
@@ -140,27 +140,27 @@ impl Action<'_> {
         }
     }
 
-    /// The body of a successful answer, provided that it is complete.
-    pub fn body(self, mut answer: Answer) -> Result<Vec<u8>, AttemptError> {
-        let received = answer.body.len();
+    /// The body of a successful response, provided that it is complete.
+    pub fn body(self, mut response: HttpResponse) -> Result<Vec<u8>, AttemptError> {
+        let received = response.body.len();
         let bytes_max = match self {
-            Action::Range { bytes, .. } if usize_of(bytes) == received => return Ok(answer.body),
+            Action::Range { bytes, .. } if usize_of(bytes) == received => return Ok(response.body),
             Action::Range { at: 1.., bytes } if usize_of(bytes) < received => {
                 let why = "the answer ignores the header Range; make the store's proxy pass it on";
                 return Err(AttemptError::permanent(why.to_owned()));
             }
             Action::Range { bytes, .. } => usize_of(bytes - 1),
             Action::Get { bytes_max } => usize_of(bytes_max),
-            Action::Put { .. } | Action::List { .. } | Action::Delete => return Ok(answer.body),
+            Action::Put { .. } | Action::List { .. } | Action::Delete => return Ok(response.body),
         };
         if bytes_max < received {
-            answer.body.truncate(bytes_max + 1);
-        } else if !is_complete(&answer) {
+            response.body.truncate(bytes_max + 1);
+        } else if !is_complete(&response) {
             let why = "the object came without its length and may be cut; make the store's proxy \
                        pass on Content-Length";
             return Err(AttemptError::transient(why.to_owned()));
         }
-        Ok(answer.body)
+        Ok(response.body)
     }
 
     fn method(self) -> Method {
@@ -171,7 +171,7 @@ impl Action<'_> {
         }
     }
 
-    fn answer_bytes_max(self) -> u64 {
+    fn response_bytes_max(self) -> u64 {
         match self {
             Action::Get { bytes_max } => bytes_max,
             Action::Range { bytes, .. } => bytes,
@@ -182,11 +182,12 @@ impl Action<'_> {
 }
 
 /// If only the end of the connection ends an object, only its MD5 in the ETag proves it complete.
-fn is_complete(answer: &Answer) -> bool {
-    if answer.header("content-length").is_some() || answer.header("transfer-encoding").is_some() {
+fn is_complete(response: &HttpResponse) -> bool {
+    if response.header("content-length").is_some() || response.header("transfer-encoding").is_some()
+    {
         return true;
     }
-    let Some(etag) = answer.header("etag") else { return false };
-    let md5 = u128::from_be_bytes(Md5::digest(&answer.body).into());
+    let Some(etag) = response.header("etag") else { return false };
+    let md5 = u128::from_be_bytes(Md5::digest(&response.body).into());
     u128::from_str_radix(etag.trim_matches('"'), 16) == Ok(md5)
 }

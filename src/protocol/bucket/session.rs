@@ -7,7 +7,7 @@ use rusty_s3::Credentials;
 
 use super::error::AttemptError;
 use super::retry::Retries;
-use super::transport::Answer;
+use super::transport::HttpResponse;
 
 /// Temporary keys. The times are the wall clock's, which also advances while a host is suspended.
 pub struct Session {
@@ -17,9 +17,14 @@ pub struct Session {
 }
 
 impl Session {
-    /// The lifetime is measured on the clock of the `answer`, because ours may be wrong.
-    pub fn issued(keys: Credentials, expiry: Timestamp, answer: &Answer, now: SystemTime) -> Self {
-        let issued_at = answer.date().unwrap_or_else(Timestamp::now);
+    /// The lifetime is measured on the clock of the `response`, because ours may be wrong.
+    pub fn issued(
+        keys: Credentials,
+        expiry: Timestamp,
+        response: &HttpResponse,
+        now: SystemTime,
+    ) -> Self {
+        let issued_at = response.date().unwrap_or_else(Timestamp::now);
         let seconds = expiry.as_second() - issued_at.as_second();
         let lifetime = Duration::from_secs(seconds.try_into().unwrap_or(0));
         Session::new(keys, now, now + lifetime)

@@ -19,7 +19,7 @@ use crate::security::tls::TlsSettings;
 use crate::security::unix_seconds;
 use crate::units::{u64_of, usize_of};
 
-/// The size up to which an answer is read as an error document.
+/// The size up to which a response is read as an error document.
 pub const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub struct Outgoing<'a> {
     pub headers: &'a [(&'a str, &'a str)],
     pub body: Option<Payload<'a>>,
     /// One byte more than this is read, so that the caller can recognize a longer answer.
-    pub answer_bytes_max: u64,
+    pub response_bytes_max: u64,
     pub is_timeout_final: bool,
 }
 
@@ -104,13 +104,13 @@ impl Read for FileReader<'_> {
     }
 }
 
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub body: Vec<u8>,
     headers: HeaderMap,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -162,23 +162,24 @@ impl Transport {
         })
     }
 
-    /// Sends a request once, and reads its answer whatever the status is.
-    pub fn exchange(&self, request: &Outgoing<'_>) -> Result<Answer, AttemptError> {
+    /// Sends a request once, and reads its response whatever the status is.
+    pub fn exchange(&self, request: &Outgoing<'_>) -> Result<HttpResponse, AttemptError> {
         let started = Instant::now();
-        let response = match request.body {
+        let raw_response = match request.body {
             Some(Payload::Bytes(bytes)) => self.send(request, bytes),
             Some(Payload::File(body)) => {
                 self.send(request, SendBody::from_reader(&mut FileReader { body, at: 0 }))
             }
             None => self.send(request, ()),
         };
-        let answer = response.and_then(|response| read(response, request.answer_bytes_max));
+        let response =
+            raw_response.and_then(|raw_response| read(raw_response, request.response_bytes_max));
         // A file may take long on any link.
         let is_small = matches!(request.body, Some(Payload::Bytes(_)));
-        if answer.is_ok() && is_small && self.silence_max < started.elapsed() {
+        if response.is_ok() && is_small && self.silence_max < started.elapsed() {
             self.is_slow.store(true, Ordering::Relaxed);
         }
-        answer.map_err(|error| self.failure(&error, &origin(request.url)))
+        response.map_err(|error| self.failure(&error, &origin(request.url)))
     }
 
     /// An upload that drains from buffers into a slow link looks like a hang. It is first taken for
@@ -217,10 +218,10 @@ impl Transport {
     fn duration_max_of(&self, request: &Outgoing<'_>) -> Duration {
         let sent_bytes = request.body.map_or(0, Payload::bytes);
         let upload = Duration::from_secs(sent_bytes / BYTES_PER_SECOND_MIN);
-        2 * (self.silence_max + upload) + transfer_time(request.answer_bytes_max)
+        2 * (self.silence_max + upload) + transfer_time(request.response_bytes_max)
     }
 
-    /// ureq's own messages may quote the URL or the answer, so only the system's are passed on.
+    /// ureq's own messages may quote the URL or the response, so only the system's are passed on.
     fn failure(&self, error: &ureq::Error, origin: &str) -> AttemptError {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         let variable = self.variable;
@@ -280,12 +281,12 @@ fn transfer_time(bytes: u64) -> Duration {
     Duration::from_secs(bytes.min(EXPECTED_BYTES_MAX) / BYTES_PER_SECOND_MIN)
 }
 
-fn read(response: Response<Body>, bytes_max: u64) -> Result<Answer, ureq::Error> {
+fn read(response: Response<Body>, bytes_max: u64) -> Result<HttpResponse, ureq::Error> {
     let (head, source) = response.into_parts();
     let wanted = if head.status.is_success() { bytes_max } else { 0 };
     let limit = wanted.max(ERROR_BYTES_MAX).saturating_add(1);
     let expected = source.content_length().unwrap_or(0).min(limit).min(EXPECTED_BYTES_MAX);
     let mut body = Vec::with_capacity(usize_of(expected));
     source.into_reader().take(limit).read_to_end(&mut body)?;
-    Ok(Answer { status: head.status.as_u16(), body, headers: head.headers })
+    Ok(HttpResponse { status: head.status.as_u16(), body, headers: head.headers })
 }

@@ -14,7 +14,7 @@ use super::profile::read_text;
 use super::refusal::Refusal;
 use super::retry::Retries;
 use super::session::Session;
-use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
+use super::transport::{ERROR_BYTES_MAX, HttpResponse, Outgoing, Payload, Transport};
 use super::xml;
 
 /// A role, and the means to assume it.
@@ -63,19 +63,19 @@ impl WebIdentity {
             .append_pair("RoleSessionName", &self.session_name)
             .append_pair("WebIdentityToken", token.trim())
             .finish();
-        let answer = self.transport.exchange(&Outgoing {
+        let response = self.transport.exchange(&Outgoing {
             method: Method::POST,
             url: &self.url,
             headers: &[("content-type", "application/x-www-form-urlencoded")],
             body: Some(Payload::Bytes(form.as_bytes())),
-            answer_bytes_max: ERROR_BYTES_MAX,
+            response_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         })?;
-        read_session(&answer, now).ok_or_else(|| self.refusal(&answer, token.trim()))
+        read_session(&response, now).ok_or_else(|| self.refusal(&response, token.trim()))
     }
 
-    fn refusal(&self, answer: &Answer, token: &str) -> AttemptError {
-        let refusal = Refusal::read(answer);
+    fn refusal(&self, response: &HttpResponse, token: &str) -> AttemptError {
+        let refusal = Refusal::read(response);
         let why = format!(
             "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, the \
              role's trust policy and AWS_ENDPOINT_URL_STS",
@@ -87,15 +87,15 @@ impl WebIdentity {
     }
 }
 
-fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
-    if answer.status != 200 {
+fn read_session(response: &HttpResponse, now: SystemTime) -> Option<Session> {
+    if response.status != 200 {
         return None;
     }
-    let document = xml::parse(&answer.body)?;
+    let document = xml::parse(&response.body)?;
     let field = |name| xml::text(document.root(), name).map(str::trim);
     let id = field("AccessKeyId")?;
     let secret = field("SecretAccessKey")?;
     let keys = Credentials::new_with_token(id, secret, field("SessionToken")?);
     let expiry = field("Expiration")?.parse().ok()?;
-    Some(Session::issued(keys, expiry, answer, now))
+    Some(Session::issued(keys, expiry, response, now))
 }

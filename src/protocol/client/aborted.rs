@@ -10,7 +10,7 @@ use crate::client::{AbortedTransaction, last_offset};
 use crate::format::batch::BatchHeader;
 use crate::sorting::DynSort;
 
-/// Tells the batches of one answer apart, in their order.
+/// Tells the batches of one response apart, in their order.
 #[derive(Clone, Debug)]
 pub struct Aborted {
     /// Those that have not begun yet, the last one first.

@@ -25,9 +25,9 @@ impl Client {
             .with_host_filter(filter.host_filter)
             .with_operation(filter.operation)
             .with_permission_type(filter.permission_type);
-        let answer = self.any_connection().await?.ask(&request).await?;
-        check(answer.error_code, answer.error_message, "list ACLs")?;
-        let acls = answer.resources.iter().flat_map(|of| {
+        let response = self.any_connection().await?.ask(&request).await?;
+        check(response.error_code, response.error_message, "list ACLs")?;
+        let acls = response.resources.iter().flat_map(|of| {
             of.acls.iter().map(|it| {
                 let codes = [of.resource_type, of.pattern_type, it.operation, it.permission_type];
                 acl([&of.resource_name, &it.principal, &it.host], codes).map_err(unknown)

@@ -60,7 +60,7 @@ mod tests {
             api::INIT_PRODUCER_ID,
             api::DESCRIBE_CONFIGS,
         ];
-        let is_called = |key| guard::answer_fields(key).is_some() && !elsewhere.contains(&key);
+        let is_called = |key| guard::response_fields(key).is_some() && !elsewhere.contains(&key);
         for one in versions::ADVERTISED.iter().filter(|it| is_called(it.key)) {
             let key = kafka_protocol::messages::ApiKey::try_from(one.key).expect("known");
             let range = range(one.key).expect("advertised");

@@ -1,10 +1,10 @@
-//! The batches in the answer to a fetch.
+//! The batches in the response to a fetch.
 
 use crate::format::batch::{BatchError, BatchHeader};
 use crate::format::stored;
 use crate::units::usize_of;
 
-/// The whole batches of an answer; one that is cut at its end is left for the next answer.
+/// The whole batches of a response; one that is cut at its end is left for the next response.
 #[derive(Clone, Copy, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],

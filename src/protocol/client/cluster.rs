@@ -93,9 +93,9 @@ impl WeakClient {
 #[derive(Debug, Default)]
 struct State {
     /// Where the last question for any broker went. Brokers learn of a change at different times,
-    /// so staying with one keeps the answers from going back.
+    /// so staying with one keeps the responses from going back.
     asked: Option<String>,
-    /// Whether an answer has ever named more than one broker.
+    /// Whether a response has ever named more than one broker.
     has_several_brokers: bool,
     /// Whether a task looks for connections that have gone silent.
     is_watched: bool,
@@ -297,8 +297,8 @@ impl Client {
             request.topics.get_or_insert_default();
         }
         request.allow_auto_topic_creation = self.inner.options.auto_create || header.version < 4;
-        let answer = connection.call_with(header, &request).await?;
-        let cluster = Cluster::from(&answer);
+        let response = connection.call_with(header, &request).await?;
+        let cluster = Cluster::from(&response);
         self.note(&cluster);
         Ok(cluster)
     }
@@ -611,16 +611,16 @@ impl Tries<'_> {
 }
 
 impl From<&MetadataResponse> for Cluster {
-    fn from(answer: &MetadataResponse) -> Cluster {
-        let brokers = answer.brokers.iter().map(|broker| Broker {
+    fn from(response: &MetadataResponse) -> Cluster {
+        let brokers = response.brokers.iter().map(|broker| Broker {
             id: broker.node_id.0,
             address: join_address(&broker.host, broker.port),
         });
         Cluster {
-            id: answer.cluster_id.as_deref().map(str::to_owned),
-            controller: answer.controller_id.0,
+            id: response.cluster_id.as_deref().map(str::to_owned),
+            controller: response.controller_id.0,
             brokers: brokers.collect(),
-            topics: answer.topics.iter().map(Topic::from).collect(),
+            topics: response.topics.iter().map(Topic::from).collect(),
         }
     }
 }
@@ -631,8 +631,8 @@ pub fn join_address(host: &str, port: i32) -> String {
 }
 
 impl From<&MetadataResponseTopic> for Topic {
-    fn from(answer: &MetadataResponseTopic) -> Topic {
-        let mut partitions: Vec<Partition> = answer
+    fn from(response: &MetadataResponseTopic) -> Topic {
+        let mut partitions: Vec<Partition> = response
             .partitions
             .iter()
             .map(|partition| Partition {
@@ -646,9 +646,9 @@ impl From<&MetadataResponseTopic> for Topic {
             .collect();
         partitions.dyn_sort_by_key(|partition| partition.index);
         Topic {
-            name: answer.name.as_deref().map(|name| name.to_string()).unwrap_or_default(),
-            id: TopicId(answer.topic_id.into_bytes()),
-            error_code: answer.error_code,
+            name: response.name.as_deref().map(|name| name.to_string()).unwrap_or_default(),
+            id: TopicId(response.topic_id.into_bytes()),
+            error_code: response.error_code,
             partitions,
         }
     }

@@ -102,7 +102,7 @@ impl Client {
                 Err(error) => error,
             };
             match (error.code(), &error) {
-                // A failed try may have left it half made, and its answer has the cause.
+                // A failed try may have left it half made, and its response has the cause.
                 (Some(ErrorCode::TopicAlreadyExists), _) => {
                     return Err(storage_error.unwrap_or(error));
                 }
@@ -135,8 +135,8 @@ impl Client {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![creatable])
             .with_timeout_ms(milliseconds(self.options().timeout));
-        let answer = connection.call(&request).await?;
-        let created = only(&answer.topics, "topics").map_err(|why| connection.wrong(why))?;
+        let response = connection.call(&request).await?;
+        let created = only(&response.topics, "topics").map_err(|why| connection.wrong(why))?;
         let what = || format!("create topic {:?}", topic.name);
         ClientError::check_message(created.error_code, created.error_message.as_deref(), what)?;
         Ok(TopicId(created.topic_id.into_bytes()))
@@ -164,8 +164,8 @@ impl Client {
         } else {
             request.with_topic_names(vec![topic_name(name)])
         };
-        let answer = connection.call_with(header, &request).await?;
-        let deleted = only(&answer.responses, "topics").map_err(|why| connection.wrong(why))?;
+        let response = connection.call_with(header, &request).await?;
+        let deleted = only(&response.responses, "topics").map_err(|why| connection.wrong(why))?;
         let what = || format!("delete topic {name:?}");
         ClientError::check_message(deleted.error_code, deleted.error_message.as_deref(), what)
     }
@@ -194,8 +194,8 @@ impl Client {
             .with_resource_name(StrBytes::from_string(topic.to_owned()))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let answer = connection.call(&request).await?;
-        let result = only(&answer.results, "results").map_err(|why| connection.wrong(why))?;
+        let response = connection.call(&request).await?;
+        let result = only(&response.results, "results").map_err(|why| connection.wrong(why))?;
         let what = || format!("describe topic {topic:?}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)?;
         let entry = |entry: &DescribeConfigsResourceResult| ConfigEntry {
@@ -237,8 +237,8 @@ impl Client {
             .with_partitions(vec![partition]);
         let request =
             ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![named]);
-        let answer = connection.call(&request).await?;
-        let found = only(&answer.topics, "topics")
+        let response = connection.call(&request).await?;
+        let found = only(&response.topics, "topics")
             .and_then(|topic| only(&topic.partitions, "partitions"))
             .map_err(|why| connection.wrong(why))?;
         let what = || format!("look for offset {target} in partition {index} of {topic:?}");
@@ -264,10 +264,10 @@ impl Client {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX);
-        let answer = connection.call(&request).await?;
-        ClientError::check(answer.error_code, || "ask for a producer id".to_owned())?;
-        let id = answer.producer_id.0;
-        let epoch = answer.producer_epoch;
+        let response = connection.call(&request).await?;
+        ClientError::check(response.error_code, || "ask for a producer id".to_owned())?;
+        let id = response.producer_id.0;
+        let epoch = response.producer_epoch;
         Ok(ProducerIdentity { id: ProducerId(id), epoch: ProducerEpoch(epoch) })
     }
 }
@@ -280,7 +280,7 @@ pub(super) fn milliseconds(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// The only element of an answer about one thing.
+/// The only element of a response about one thing.
 fn only<'a, T>(list: &'a [T], what: &'static str) -> Result<&'a T, WireError> {
     match list {
         [one] => Ok(one),

@@ -20,7 +20,7 @@ pub struct Target<'a> {
     pub topic: &'a str,
     /// The partition.
     pub partition: i32,
-    /// What the answer waits for.
+    /// What the response waits for.
     pub acks: Acks,
 }
 
@@ -34,7 +34,7 @@ pub struct SentBatch {
 }
 
 impl Client {
-    /// Sends one batch to the partition's leader and waits for its answer; with [`Acks::None`]
+    /// Sends one batch to the partition's leader and waits for its response; with [`Acks::None`]
     /// only until it is handed to the connection.
     ///
     /// A batch is sent again when its leader has changed or the connection broke, and is then
@@ -73,7 +73,7 @@ impl Client {
         Ok(SentBatch { version, acks, response: connection.send(request).await?, connection })
     }
 
-    /// Reads from one partition: what is there, or an empty answer after `wait_max_ms`.
+    /// Reads from one partition: what is there, or an empty response after `wait_max_ms`.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the broker's code (1 for an offset that isn't there), and what

@@ -1,8 +1,8 @@
 //! One connection: requests out in order, answers back in order.
 //!
-//! Two tasks serve it. One writes what comes through a bounded channel and notes what awaits an
-//! answer; the other reads answers and hands each to whoever awaits it. A broker answers a
-//! connection's requests in their order, so an answer with another correlation id ends it.
+//! Two tasks serve it. One writes what comes through a bounded channel and notes what awaits a
+//! response; the other reads answers and hands each to whoever awaits it. A broker answers a
+//! connection's requests in their order, so a response with another correlation id ends it.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -29,7 +29,7 @@ use crate::security::tls::{self, explain};
 use crate::tasks;
 use crate::units::usize_of;
 use crate::wire::StrBytes;
-use crate::wire::control::{self, Answer, Ask};
+use crate::wire::control::{self, Ask, ControlResponse};
 use crate::wire::error::WireError;
 use crate::wire::frame::{FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES, frame_size};
 use crate::wire::guard;
@@ -40,10 +40,11 @@ use crate::wire::write::Message;
 /// Highest version of Produce and Fetch that this client sends: the newer ones name topics by id.
 const BY_NAME_MAX: i16 = 12;
 
-/// An answer up to this size is read without a share of a [`ReceiveBudget`].
+/// A response up to this size is read without a share of a [`ReceiveBudget`].
 const UNCOUNTED_BYTES_MAX: u32 = 64 << 10;
 
-/// Bytes of the answers that several connections receive at once. The others wait in their sockets.
+/// Bytes of the responses that several connections receive at once. The others wait in their
+/// sockets.
 #[derive(Clone, Debug)]
 pub struct ReceiveBudget {
     free: Arc<Semaphore>,
@@ -57,14 +58,14 @@ impl ReceiveBudget {
         ReceiveBudget { free: Arc::new(Semaphore::new(usize_of(u64::from(bytes)))), bytes }
     }
 
-    /// An answer that is larger than the budget takes all of it.
+    /// A response that is larger than the budget takes all of it.
     async fn take(&self, size: usize) -> Option<OwnedSemaphorePermit> {
         let size = u32::try_from(size).ok().filter(|it| UNCOUNTED_BYTES_MAX < *it)?;
         self.free.clone().acquire_many_owned(size.min(self.bytes)).await.ok()
     }
 }
 
-/// How a connection reads its answers.
+/// How a connection reads its responses.
 #[derive(Debug)]
 pub(super) enum Receiving {
     /// Each into memory of its own, as a client does.
@@ -151,13 +152,13 @@ struct Outgoing {
 #[derive(Debug)]
 struct Waiting {
     correlation_id: i32,
-    /// Limit of the answer's frame with [`Receiving::Ahead`].
+    /// Limit of the response's frame with [`Receiving::Ahead`].
     bytes_max: i32,
     reply: oneshot::Sender<BytesMut>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// An answer that is still to come.
+/// A response that is still to come.
 #[derive(Debug)]
 pub struct Answering {
     connection: Connection,
@@ -282,9 +283,9 @@ impl Connection {
         // Version 0 is answered by every broker, without tagged fields to be wary of.
         inner.versions = HashMap::from([(api::API_VERSIONS, 0)]);
         let first = Connection { inner: Arc::new(inner), session: None };
-        let answer = first.call(&ApiVersionsRequest::default()).await?;
-        ClientError::check(answer.error_code, || format!("asking {address} for its versions"))?;
-        let ranges = answer.api_keys.iter();
+        let response = first.call(&ApiVersionsRequest::default()).await?;
+        ClientError::check(response.error_code, || format!("asking {address} for its versions"))?;
+        let ranges = response.api_keys.iter();
         let theirs = ranges.map(|one| (one.api_key, one.min_version, one.max_version));
         let mut inner = Arc::into_inner(first.inner).expect("the call above has ended");
         inner.theirs = theirs.collect();
@@ -312,26 +313,26 @@ impl Connection {
         self.inner.ending.get().is_some() || self.inner.outgoing.is_closed()
     }
 
-    /// Whether it is open, has no clone, and no answer is due, not even one that nobody awaits.
+    /// Whether it is open, has no clone, and no response is due, not even one that nobody awaits.
     #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         // A session has a clone of its own.
         Arc::strong_count(&self.inner) == 1 + usize::from(self.session.is_some())
-            && self.answers_due() == 0
+            && self.responses_due() == 0
             && !self.is_closed()
     }
 
-    /// A number that stays the same for as long as an answer is due and none comes.
+    /// A number that stays the same for as long as a response is due and none comes.
     pub(super) fn awaited(&self) -> Option<i32> {
-        let due = i32::try_from(self.answers_due()).ok().filter(|it| *it != 0)?;
+        let due = i32::try_from(self.responses_due()).ok().filter(|it| *it != 0)?;
         Some(self.inner.next_id.load(Ordering::Relaxed).wrapping_sub(due))
     }
 
-    fn answers_due(&self) -> usize {
+    fn responses_due(&self) -> usize {
         self.inner.outgoing.max_capacity() - self.inner.permits.available_permits()
     }
 
-    /// Ends it for all clones; whoever waits for an answer gets [`ClientError::Lost`].
+    /// Ends it for all clones; whoever waits for a response gets [`ClientError::Lost`].
     pub(super) fn close(&self, why: &str) {
         let _ = self.inner.ending.set(why.to_owned());
         self.inner.permits.close();
@@ -358,17 +359,18 @@ impl Connection {
     }
 
     /// Sends a frame once fewer than the allowed number of requests are in flight, without waiting
-    /// for its answer. Frames leave in the order of these calls.
+    /// for its response. Frames leave in the order of these calls.
     ///
     /// # Errors
     /// [`ClientError::Lost`].
     pub async fn send(&self, request: Encoded) -> Result<Answering, ClientError> {
         let range = apis::range(request.header.api_key);
-        let has_tags = range.is_some_and(|api| api.answer_header_has_tags(request.header.version));
+        let has_tags =
+            range.is_some_and(|api| api.response_header_has_tags(request.header.version));
         self.send_limited(request, has_tags, FRAME_BYTES_MAX).await
     }
 
-    /// `has_tags` is about the answer's header, and `bytes_max` about its frame.
+    /// `has_tags` is about the response's header, and `bytes_max` about its frame.
     pub(super) async fn send_limited(
         &self,
         request: Encoded,
@@ -397,7 +399,7 @@ impl Connection {
         self.send(request).await?.body().await
     }
 
-    /// Sends a control request and waits for its answer.
+    /// Sends a control request and waits for its response.
     ///
     /// # Errors
     /// [`ClientError::Unsupported`], [`ClientError::Encode`], [`ClientError::Lost`],
@@ -415,7 +417,7 @@ impl Connection {
         let version = header.version;
         let frame = control::encode_request(&header, request).map_err(ClientError::Encode)?;
         let body = self.exchange(Encoded::whole(header, frame)).await?;
-        control::decode_answer(version, body).map_err(|source| self.wrong(source))
+        control::decode_response(version, body).map_err(|source| self.wrong(source))
     }
 
     /// Like [`Connection::call`] for the APIs that the client has a table of its own for: those
@@ -448,7 +450,7 @@ impl Connection {
     async fn exchange_guarded(&self, request: Encoded) -> Result<Bytes, ClientError> {
         let RequestHeader { api_key, version, .. } = request.header;
         let body = self.exchange(request).await?;
-        guard::check_answer(api_key, version, &body).map_err(|why| self.wrong(why))?;
+        guard::check_response(api_key, version, &body).map_err(|why| self.wrong(why))?;
         Ok(body.freeze())
     }
 
@@ -463,7 +465,7 @@ impl Connection {
 }
 
 impl Answering {
-    /// Waits for the answer's body; empty at once when the request has none.
+    /// Waits for the response's body; empty at once when the request has none.
     ///
     /// # Errors
     /// [`ClientError::Lost`], [`ClientError::Wire`].
@@ -494,12 +496,12 @@ impl Inner {
         // Just enough to notice an end while idle; frames go past the buffer.
         let read = BufReader::with_capacity(SIZE_BYTES, read);
         let (outgoing, requests) = mpsc::channel(options.in_flight_max.max(1));
-        // What awaits an answer is bounded by the permits that it holds.
+        // What awaits a response is bounded by the permits that it holds.
         let (sent, waiting) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(options.in_flight_max.max(1)));
         let ending = Ending::default();
         let writer = tasks::spawn(write_requests(write, requests, sent, Arc::clone(&ending)));
-        let reading = read_answers(read, waiting, receiving, permits.clone(), ending.clone());
+        let reading = read_responses(read, waiting, receiving, permits.clone(), ending.clone());
         let reader = tasks::spawn(reading);
         Inner {
             address: address.to_owned(),
@@ -518,7 +520,7 @@ impl Inner {
 /// Frames a request of [`Connection::ask`]. It is not generic, so that it is compiled once.
 fn encode_guarded(header: RequestHeader, request: &dyn Message) -> Result<Encoded, ClientError> {
     let RequestHeader { api_key, version, .. } = header;
-    assert!(guard::answer_fields(api_key).is_some(), "the client asks for what it can check");
+    assert!(guard::response_fields(api_key).is_some(), "the client asks for what it can check");
     let range = apis::range(api_key).expect("what is called is advertised");
     let frame = control::request_frame(&header, &range, version, request);
     Ok(Encoded::whole(header, frame.map_err(ClientError::Encode)?))
@@ -560,7 +562,7 @@ async fn write_requests(
     let _ = stream.shutdown().await;
 }
 
-async fn read_answers(
+async fn read_responses(
     mut stream: impl AsyncBufRead + Unpin,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
     mut receiving: Receiving,
@@ -569,7 +571,7 @@ async fn read_answers(
 ) {
     let why = loop {
         let step = match next_event(&mut stream, &mut waiting).await {
-            Event::Waiting(one) => read_answer(&mut stream, one, &mut receiving).await,
+            Event::Waiting(one) => read_response(&mut stream, one, &mut receiving).await,
             Event::Dropped => Err("it was closed".to_owned()),
             Event::Idle(Ok(0)) => Err("the broker closed it".to_owned()),
             // What is awaited is noted before it is sent.
@@ -589,7 +591,7 @@ async fn read_answers(
 
 /// What the reading task acts upon.
 enum Event {
-    /// An answer is due.
+    /// A response is due.
     Waiting(Waiting),
     /// The last clone of the connection is gone.
     Dropped,
@@ -597,7 +599,7 @@ enum Event {
     Idle(std::io::Result<usize>),
 }
 
-/// Waits for an answer to be due, or, as long as none is, for the broker to close the connection:
+/// Waits for a response to be due, or, as long as none is, for the broker to close the connection:
 /// that should be known before the next request is sent.
 async fn next_event(
     stream: &mut (impl AsyncBufRead + Unpin),
@@ -611,7 +613,7 @@ async fn next_event(
     }
 }
 
-async fn read_answer(
+async fn read_response(
     stream: &mut (impl AsyncRead + Unpin),
     mut waiting: Waiting,
     receiving: &mut Receiving,
@@ -645,7 +647,7 @@ async fn read_frame(
 ) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), String> {
     let mut prefix = [0; SIZE_BYTES];
     stream.read_exact(&mut prefix).await.map_err(read_failure)?;
-    let size = answer_size(prefix, FRAME_BYTES_MAX)?;
+    let size = response_size(prefix, FRAME_BYTES_MAX)?;
     let share = match budget {
         Some(budget) => budget.take(size).await,
         None => None,
@@ -661,7 +663,7 @@ async fn read_frame(
     Ok((frame, share))
 }
 
-pub(super) fn answer_size(prefix: [u8; SIZE_BYTES], bytes_max: i32) -> Result<usize, String> {
+pub(super) fn response_size(prefix: [u8; SIZE_BYTES], bytes_max: i32) -> Result<usize, String> {
     if let Some((_, text)) = OTHER_PROTOCOLS.iter().find(|(first, _)| prefix.starts_with(first)) {
         return Err((*text).to_owned());
     }

@@ -8,7 +8,7 @@ use crate::wire::error::{ErrorCode, WireError};
 
 const NO_TOKEN: &str = "no token";
 
-/// How the answers of other servers begin, and what is said then. No frame is that long.
+/// How the responses of other servers begin, and what is said then. No frame is that long.
 pub(super) const OTHER_PROTOCOLS: &[(&[u8], &str)] = &[
     (b"HTTP", "it speaks HTTP, not Kafka's protocol"),
     (b"SSH-", "it speaks SSH, not Kafka's protocol"),
@@ -26,7 +26,7 @@ pub enum ClientError {
         /// As the system says.
         source: std::io::Error,
     },
-    /// The connection ended before the answer came.
+    /// The connection ended before the response came.
     #[error("the connection to {address} is lost: {why}")]
     Lost {
         /// Host and port.
@@ -34,7 +34,7 @@ pub enum ClientError {
         /// What happened to it.
         why: String,
     },
-    /// The answer isn't one.
+    /// The response isn't one.
     #[error("an answer of {address} is wrong: {source}")]
     Wire {
         /// Host and port.

@@ -1,4 +1,4 @@
-//! A Fetch request without a session, and its answer.
+//! A Fetch request without a session, and its response.
 
 use bytes::{Bytes, BytesMut};
 
@@ -44,7 +44,7 @@ pub struct FetchLimits {
     pub wait_max_ms: i32,
     /// Answer as soon as there are so many bytes.
     pub bytes_min: i32,
-    /// Bound of the whole answer, but for a first batch that is larger.
+    /// Bound of the whole response, but for a first batch that is larger.
     pub bytes_max: i32,
     /// Which records may be among them.
     pub isolation: Isolation,
@@ -167,7 +167,7 @@ fn encode_partition(writer: &mut crate::wire::write::Writer, from: &FetchFrom, v
     writer.no_tags();
 }
 
-/// Reads the answer to [`encode_fetch`]: what each partition gave, errors of single partitions
+/// Reads the response to [`encode_fetch`]: what each partition gave, errors of single partitions
 /// included.
 ///
 /// # Errors
@@ -241,7 +241,7 @@ fn decode_partition(
 mod tests {
     use super::*;
     use crate::wire::error::ErrorCode;
-    use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer, Records};
+    use crate::wire::fetch::{FetchRequest, FetchResponse, Part, PartitionResponse, Records};
     use crate::wire::frame;
     use crate::wire::topics::{TopicGroup, TopicKey};
 
@@ -280,18 +280,18 @@ mod tests {
         let key = TopicKey::Name(StrBytes::from_static_str("a"));
         let aborted = vec![AbortedTransaction { producer_id: 1, first_offset: 2 }];
         let partitions = [
-            PartitionAnswer {
+            PartitionResponse {
                 high_watermark: 8,
                 last_stable: 7,
                 log_start: 6,
                 aborted: Some(aborted.clone()),
                 records: Records::Bytes(Bytes::from_static(b"batch")),
-                ..PartitionAnswer::refused(3, ErrorCode::None)
+                ..PartitionResponse::refused(3, ErrorCode::None)
             },
-            PartitionAnswer::refused(4, ErrorCode::OffsetOutOfRange),
+            PartitionResponse::refused(4, ErrorCode::OffsetOutOfRange),
         ];
         for version in 4..=12 {
-            let answer = FetchAnswer {
+            let response = FetchResponse {
                 version,
                 correlation_id: 5,
                 throttle_ms: 0,
@@ -302,7 +302,7 @@ mod tests {
                 nodes: &[],
             };
             let mut frame = BytesMut::new();
-            for part in answer.encode().expect("small") {
+            for part in response.encode().expect("small") {
                 let Part::Bytes(bytes) = part else { panic!("no slices") };
                 frame.extend_from_slice(&bytes);
             }

@@ -85,11 +85,11 @@ async fn offsets(
     connection: &Connection,
     ids: Vec<GroupId>,
 ) -> Result<ByName<Vec<Committed>>, ClientError> {
-    let mut answers = Vec::with_capacity(ids.len());
+    let mut responses = Vec::with_capacity(ids.len());
     if connection.header(OffsetFetchRequest::KEY)?.version < GROUPS_FROM {
         for id in ids {
             let request = OffsetFetchRequest::default().with_group_id(id.clone()).with_topics(None);
-            answers.push((id, connection.ask(&request).await?));
+            responses.push((id, connection.ask(&request).await?));
         }
     } else {
         let all_of = |id| OffsetFetchRequestGroup::default().with_group_id(id).with_topics(None);
@@ -97,15 +97,15 @@ async fn offsets(
         let request = OffsetFetchRequest::default().with_groups(groups);
         for group in connection.ask(&request).await?.groups {
             let id = group.group_id.clone();
-            answers.push((id, OffsetFetchResponse::default().with_groups(vec![group])));
+            responses.push((id, OffsetFetchResponse::default().with_groups(vec![group])));
         }
     }
-    let read = |(id, answer): (GroupId, OffsetFetchResponse)| {
+    let read = |(id, response): (GroupId, OffsetFetchResponse)| {
         let name = id.to_string();
-        let (code, mut committed) = read_committed(answer);
+        let (code, mut committed) = read_committed(response);
         committed.retain(|it| 0 <= it.offset);
         let checked = ClientError::check(code, || format!("ask for the offsets of group {name:?}"));
         (name, checked.map(|()| committed))
     };
-    Ok(answers.into_iter().map(read).collect())
+    Ok(responses.into_iter().map(read).collect())
 }

@@ -171,10 +171,10 @@ impl Client {
             0..=3 => request.with_key(text(key)),
             _ => request.with_coordinator_keys(vec![text(key)]),
         };
-        let answer: FindCoordinatorResponse = connection.ask_with(header, &request).await?;
-        let (code, message, host, port) = match answer.coordinators.first() {
+        let response: FindCoordinatorResponse = connection.ask_with(header, &request).await?;
+        let (code, message, host, port) = match response.coordinators.first() {
             Some(one) => (one.error_code, &one.error_message, &one.host, one.port),
-            None => (answer.error_code, &answer.error_message, &answer.host, answer.port),
+            None => (response.error_code, &response.error_message, &response.host, response.port),
         };
         let what = || format!("look for the coordinator of {noun} {key:?}");
         ClientError::check_message(code, message.as_deref(), what)?;
@@ -203,9 +203,9 @@ impl Client {
     /// The groups of one broker, which is asked once.
     #[doc(hidden)]
     pub async fn groups_at(&self, broker: i32) -> Result<Vec<GroupListing>, ClientError> {
-        let answer = self.broker(broker).await?.ask(&ListGroupsRequest::default()).await?;
-        ClientError::check(answer.error_code, || format!("list groups of {broker}"))?;
-        let listed = answer.groups.iter().map(|one| GroupListing {
+        let response = self.broker(broker).await?.ask(&ListGroupsRequest::default()).await?;
+        ClientError::check(response.error_code, || format!("list groups of {broker}"))?;
+        let listed = response.groups.iter().map(|one| GroupListing {
             id: one.group_id.to_string(),
             protocol_type: one.protocol_type.to_string(),
             state: one.group_state.to_string(),
@@ -233,8 +233,8 @@ impl Client {
     ) -> Result<Option<GroupDescription>, ClientError> {
         let connection = self.try_coordinator(group).await?;
         let request = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
-        let answer = connection.ask(&request).await?;
-        let described = only(&connection, answer.groups, "groups")?;
+        let response = connection.ask(&request).await?;
+        let described = only(&connection, response.groups, "groups")?;
         let is_absent =
             described.error_code == GROUP_ID_NOT_FOUND || &*described.group_state == DEAD;
         if !is_absent {
@@ -247,8 +247,8 @@ impl Client {
             return Ok(None);
         }
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)]);
-        let answer = connection.ask(&request).await?;
-        let described = only(&connection, answer.groups, "groups")?;
+        let response = connection.ask(&request).await?;
+        let described = only(&connection, response.groups, "groups")?;
         if described.error_code == GROUP_ID_NOT_FOUND {
             return share::describe_one(&connection, group).await;
         }
@@ -297,8 +297,8 @@ impl Client {
                     .with_topics(topics.map(|topics| topics.into_iter().map(renamed).collect())),
             ]),
         };
-        let answer = connection.ask_with(header, &request).await?;
-        let (code, mut committed) = read_committed(answer);
+        let response = connection.ask_with(header, &request).await?;
+        let (code, mut committed) = read_committed(response);
         ClientError::check(code, || format!("ask for the offsets of group {group:?}"))?;
         committed.retain(|one| one.offset >= 0);
         committed.dyn_sort_by(|one, other| one.at.cmp(&other.at));
@@ -360,9 +360,9 @@ impl Client {
         let request = OffsetDeleteRequest::default()
             .with_group_id(group_id(group))
             .with_topics(topics.collect());
-        let answer = connection.ask(&request).await?;
-        ClientError::check(answer.error_code, || format!("delete offsets of group {group:?}"))?;
-        let results = answer.topics.iter().flat_map(|topic| {
+        let response = connection.ask(&request).await?;
+        ClientError::check(response.error_code, || format!("delete offsets of group {group:?}"))?;
+        let results = response.topics.iter().flat_map(|topic| {
             let each = topic.partitions.iter();
             each.map(|one| (TopicPartition::new(&topic.name, one.partition_index), one.error_code))
         });
@@ -381,8 +381,8 @@ impl Client {
     async fn try_delete_group(&self, group: &str) -> Result<(), ClientError> {
         let connection = self.coordinator(group).await?;
         let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
-        let answer = connection.ask(&request).await?;
-        let deleted = only(&connection, answer.results, "results")?;
+        let response = connection.ask(&request).await?;
+        let deleted = only(&connection, response.results, "results")?;
         ClientError::check(deleted.error_code, || format!("delete group {group:?}"))
     }
 }
@@ -459,8 +459,8 @@ fn renamed(topic: OffsetFetchRequestTopic) -> OffsetFetchRequestTopics {
 }
 
 /// The group's error, or else the first partition's, and its offsets.
-pub(super) fn read_committed(answer: OffsetFetchResponse) -> (i16, Vec<Committed>) {
-    let mut code = answer.error_code;
+pub(super) fn read_committed(response: OffsetFetchResponse) -> (i16, Vec<Committed>) {
+    let mut code = response.error_code;
     let mut committed = Vec::new();
     let mut add = |topic: &str, partition: i32, found: (i64, i32, Option<&str>)| {
         committed.push(Committed {
@@ -470,14 +470,14 @@ pub(super) fn read_committed(answer: OffsetFetchResponse) -> (i16, Vec<Committed
             metadata: found.2.unwrap_or_default().to_owned(),
         });
     };
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for one in &topic.partitions {
             code = if code == 0 { one.error_code } else { code };
             let found = (one.committed_offset, one.committed_leader_epoch, one.metadata.as_deref());
             add(&topic.name, one.partition_index, found);
         }
     }
-    for group in &answer.groups {
+    for group in &response.groups {
         code = if code == 0 { group.error_code } else { code };
         for topic in &group.topics {
             for one in &topic.partitions {
@@ -510,9 +510,9 @@ pub(super) fn commit_topics(offsets: &[Committed]) -> Vec<OffsetCommitRequestTop
 /// Fails with the first partition that was refused.
 pub(super) fn check_commit(
     group: &str,
-    answer: kafka_protocol::messages::OffsetCommitResponse,
+    response: kafka_protocol::messages::OffsetCommitResponse,
 ) -> Result<(), ClientError> {
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for one in &topic.partitions {
             let name = &topic.name;
             let index = one.partition_index;

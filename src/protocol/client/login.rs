@@ -130,21 +130,21 @@ impl Session {
 
     async fn handshake(&self, mechanism: Mechanism) -> Result<(), ClientError> {
         let request = SaslHandshakeRequest::default().with_mechanism(mechanism.name().into());
-        let answer = self.connection.ask(&request).await?;
-        let message = match answer.mechanisms.as_slice() {
+        let response = self.connection.ask(&request).await?;
+        let message = match response.mechanisms.as_slice() {
             [] => "the listener takes no login; see security.protocol".to_owned(),
             offered => format!("the listener offers {offered:?}; see sasl.mechanism"),
         };
-        ClientError::check_message(answer.error_code, Some(&message), || self.what())
+        ClientError::check_message(response.error_code, Some(&message), || self.what())
     }
 
     async fn token(&self, token: String) -> Result<SaslAuthenticateResponse, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-        let answer = self.connection.ask(&request).await?;
-        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), || {
+        let response = self.connection.ask(&request).await?;
+        ClientError::check_message(response.error_code, response.error_message.as_deref(), || {
             self.what()
         })?;
-        Ok(answer)
+        Ok(response)
     }
 
     fn what(&self) -> String {

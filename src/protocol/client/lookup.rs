@@ -50,7 +50,7 @@ pub type Lookup = (TopicPartition, Result<FoundOffset, ClientError>);
 impl Client {
     /// The first offset at or after `target` (milliseconds, or one of
     /// [`timestamp`]'s) in each of the partitions. The partitions of one topic
-    /// should stand together; the answers come in their order.
+    /// should stand together; the responses come in their order.
     ///
     /// # Errors
     /// [`ClientError`] when a leader can't be asked; that a partition has an error stands in its
@@ -164,9 +164,9 @@ pub async fn lookup_at(
     asker: Asker,
 ) -> Result<Vec<Lookup>, ClientError> {
     let request = request(wanted, target, asker);
-    let answer = connection.call(&request).await?;
+    let response = connection.call(&request).await?;
     let mut found = Vec::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for one in &topic.partitions {
             let at = TopicPartition::new(&topic.name, one.partition_index);
             let what = || {

@@ -75,11 +75,11 @@ impl Client {
         let header = connection.header(DescribeClusterRequest::KEY)?;
         let request =
             DescribeClusterRequest::default().with_include_fenced_brokers(header.version >= 2);
-        let answer = connection.ask_with(header, &request).await?;
-        let message = answer.error_message.as_deref();
+        let response = connection.ask_with(header, &request).await?;
+        let message = response.error_message.as_deref();
         let what = || "describe the cluster".to_owned();
-        ClientError::check_message(answer.error_code, message, what)?;
-        let mut brokers: Vec<_> = answer
+        ClientError::check_message(response.error_code, message, what)?;
+        let mut brokers: Vec<_> = response
             .brokers
             .iter()
             .map(|broker| Node {
@@ -90,8 +90,8 @@ impl Client {
             })
             .collect();
         brokers.dyn_sort_by_key(|broker| broker.id);
-        let id = Some(answer.cluster_id.to_string()).filter(|id| !id.is_empty());
-        Ok(ClusterDescription { id, controller: answer.controller_id.0, brokers })
+        let id = Some(response.cluster_id.to_string()).filter(|id| !id.is_empty());
+        Ok(ClusterDescription { id, controller: response.controller_id.0, brokers })
     }
 
     /// Before Kafka 2.8 Metadata has to do.
@@ -114,10 +114,10 @@ impl Client {
     /// [`ClientError`].
     pub async fn log_directories(&self, broker: i32) -> Result<Vec<LogDirectory>, ClientError> {
         let connection = self.broker(broker).await?;
-        let answer = connection.ask(&DescribeLogDirsRequest::default().with_topics(None)).await?;
+        let response = connection.ask(&DescribeLogDirsRequest::default().with_topics(None)).await?;
         let what = || format!("describe the log directories of broker {broker}");
-        ClientError::check(answer.error_code, what)?;
-        let directories = answer.results.iter().map(|one| LogDirectory {
+        ClientError::check(response.error_code, what)?;
+        let directories = response.results.iter().map(|one| LogDirectory {
             path: one.log_dir.to_string(),
             error_code: one.error_code,
             total: one.total_bytes,
@@ -151,13 +151,13 @@ pub async fn features(connection: &Connection) -> Result<Vec<Feature>, ClientErr
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(crate::wire::SOFTWARE_NAME))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-    let answer = connection.call_with(header, &request).await?;
-    ClientError::check(answer.error_code, || "ask for features".to_owned())?;
+    let response = connection.call_with(header, &request).await?;
+    ClientError::check(response.error_code, || "ask for features".to_owned())?;
     let level = |name: &str| {
-        let found = answer.finalized_features.iter().find(|one| &*one.name == name);
+        let found = response.finalized_features.iter().find(|one| &*one.name == name);
         found.map_or(0, |one| one.max_version_level)
     };
-    let features = answer.supported_features.iter().map(|one| Feature {
+    let features = response.supported_features.iter().map(|one| Feature {
         name: one.name.to_string(),
         supported: (one.min_version, one.max_version),
         level: level(&one.name),

@@ -14,7 +14,7 @@ use crate::wire::versions::{ApiRange, api};
 
 /// A connection for the requests of [`crate::wire::cluster`], one at a time.
 ///
-/// A call that fails or is cancelled ends the connection, so a late answer is never read.
+/// A call that fails or is cancelled ends the connection, so a late response is never read.
 #[derive(Debug)]
 pub struct Peer(Connection);
 
@@ -68,12 +68,16 @@ impl Peer {
         self.0.is_closed()
     }
 
-    /// Sends a request and waits for its answer, for `limit` at most.
+    /// Sends a request and waits for its response, for `limit` at most.
     ///
     /// # Errors
     /// [`ClientError::Unsupported`], [`ClientError::Lost`], [`ClientError::Timeout`],
-    /// [`ClientError::Wire`]. An error code is part of the answer.
-    pub async fn call<C: Call>(&self, call: &C, limit: Duration) -> Result<C::Answer, ClientError> {
+    /// [`ClientError::Wire`]. An error code is part of the response.
+    pub async fn call<C: Call>(
+        &self,
+        call: &C,
+        limit: Duration,
+    ) -> Result<C::Response, ClientError> {
         let response = self.exchange(self.encode(call)?, limit).await?;
         self.decode::<C>(response)
     }
@@ -83,7 +87,7 @@ impl Peer {
         let header = self.0.header_in(C::API.key, version);
         let frame = cluster::encode(&header, call).map_err(ClientError::Encode)?;
         let frame = Encoded::whole(header, frame);
-        Ok(Request { api: C::API, frame, response_bytes_max: call.answer_bytes_max() })
+        Ok(Request { api: C::API, frame, response_bytes_max: call.response_bytes_max() })
     }
 
     pub(super) async fn exchange(
@@ -93,14 +97,14 @@ impl Peer {
     ) -> Result<Response, ClientError> {
         let Request { api, frame, response_bytes_max } = request;
         let version = frame.header.version;
-        let has_tags = api.answer_header_has_tags(version);
+        let has_tags = api.response_header_has_tags(version);
         let body =
             async { self.0.send_limited(frame, has_tags, response_bytes_max).await?.body().await };
         let late = |_| timeout(format!("{} at {}", api.name, self.address()), limit);
         Ok(Response { version, body: tokio::time::timeout(limit, body).await.map_err(late)?? })
     }
 
-    pub(super) fn decode<C: Call>(&self, response: Response) -> Result<C::Answer, ClientError> {
+    pub(super) fn decode<C: Call>(&self, response: Response) -> Result<C::Response, ClientError> {
         cluster::decode::<C>(response.body, response.version).map_err(|it| self.0.wrong(it))
     }
 

@@ -17,7 +17,7 @@ use crate::wire::cluster::{self, DescribeQuorum, DescribedQuorum};
 use crate::wire::versions::api;
 
 /// Kafka's default for the most that a broker answers.
-const PARTITIONS_PER_ANSWER: i32 = 2_000;
+const PARTITIONS_PER_RESPONSE: i32 = 2_000;
 const TOPICS_PER_REQUEST: usize = 1_000;
 const RESOURCE_TOPIC: i8 = 2;
 
@@ -74,11 +74,11 @@ impl Client {
         &self,
     ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-        let answer = self.unshared().await?.ask(&request).await?;
+        let response = self.unshared().await?.ask(&request).await?;
         let what = || "list reassignments".to_owned();
-        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), what)?;
+        ClientError::check_message(response.error_code, response.error_message.as_deref(), what)?;
         let mut all = BTreeMap::new();
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for it in &topic.partitions {
                 let moving = (ids(&it.adding_replicas), ids(&it.removing_replicas));
                 all.insert(TopicPartition::new(&topic.name, it.partition_index), moving);
@@ -156,10 +156,10 @@ async fn described(
     let mut cursor = None;
     loop {
         let request = DescribeTopicPartitionsRequest::default()
-            .with_response_partition_limit(PARTITIONS_PER_ANSWER)
+            .with_response_partition_limit(PARTITIONS_PER_RESPONSE)
             .with_cursor(cursor);
-        let answer = connection.ask(&request).await?;
-        for topic in &answer.topics {
+        let response = connection.ask(&request).await?;
+        for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             for it in &topic.partitions {
                 let assignment = Assignment {
@@ -172,7 +172,7 @@ async fn described(
                 all.insert(TopicPartition::new(name, it.partition_index), assignment);
             }
         }
-        let Some(next) = answer.next_cursor else { return Ok(all) };
+        let Some(next) = response.next_cursor else { return Ok(all) };
         let from = Cursor::default().with_topic_name(next.topic_name);
         cursor = Some(from.with_partition_index(next.partition_index));
     }

@@ -1,4 +1,4 @@
-//! A Produce request for one batch, and its answer.
+//! A Produce request for one batch, and its response.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,10 +10,10 @@ use crate::wire::frame::RequestHeader;
 use crate::wire::read::Reader;
 use crate::wire::versions::{self, api};
 
-/// What a batch's answer waits for.
+/// What a batch's response waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Nothing: there is no answer.
+    /// Nothing: there is no response.
     None,
     /// The leader has it.
     Leader,
@@ -108,7 +108,7 @@ pub(super) fn encode(header: RequestHeader, one: &ProduceOne) -> Result<Encoded,
     Ok(Encoded { header, parts, is_answered: one.acks != Acks::None })
 }
 
-/// Reads the answer to [`encode_produce`].
+/// Reads the response to [`encode_produce`].
 ///
 /// # Errors
 /// [`ClientError::Wire`]; [`ClientError::Refused`] with the broker's code and words.
@@ -117,15 +117,15 @@ pub fn decode_produced(
     version: i16,
     body: BytesMut,
 ) -> Result<Produced, ClientError> {
-    let answer = decode(version, body).map_err(|source| connection.wrong(source))?;
-    let what = || format!("produce to partition {} of topic {:?}", answer.index, answer.topic);
-    ClientError::check_message(answer.error_code, answer.message.as_deref(), what)?;
-    Ok(answer.produced)
+    let response = decode(version, body).map_err(|source| connection.wrong(source))?;
+    let what = || format!("produce to partition {} of topic {:?}", response.index, response.topic);
+    ClientError::check_message(response.error_code, response.message.as_deref(), what)?;
+    Ok(response.produced)
 }
 
-/// An answer's only partition.
+/// A response's only partition.
 #[derive(Debug)]
-pub(super) struct OneAnswer {
+pub(super) struct OneResponse {
     pub topic: String,
     pub index: i32,
     pub error_code: i16,
@@ -133,7 +133,7 @@ pub(super) struct OneAnswer {
     pub produced: Produced,
 }
 
-pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneAnswer, WireError> {
+pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireError> {
     let range = versions::check(api::PRODUCE, version)?;
     let mut reader = Reader::new(body, range.is_flexible(version));
     one(reader.array(1, "topics")?, "topics")?;
@@ -147,7 +147,7 @@ pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneAnswer, WireErro
         log_start: if version >= 5 { reader.i64("log start offset")? } else { -1 },
     };
     let message = if version >= 8 { decode_message(&mut reader)? } else { None };
-    Ok(OneAnswer { topic, index, error_code, message, produced })
+    Ok(OneResponse { topic, index, error_code, message, produced })
 }
 
 /// The message for the batch, or else the first one for a record.
@@ -179,7 +179,7 @@ mod tests {
     use crate::wire::StrBytes;
     use crate::wire::error::ErrorCode;
     use crate::wire::frame;
-    use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, RecordError};
+    use crate::wire::produce::{PartitionResponse, ProduceFrame, ProduceResponse, RecordError};
     use crate::wire::text::InvalidIds;
     use crate::wire::topics::{CurrentLeader, TopicGroup, TopicKey};
 
@@ -218,15 +218,15 @@ mod tests {
     #[test]
     fn the_client_reads_what_the_broker_writes() {
         let key = TopicKey::Name(StrBytes::from_static_str("flights"));
-        let partitions = [PartitionAnswer {
+        let partitions = [PartitionResponse {
             base_offset: 7,
             log_start: 3,
             record_errors: vec![RecordError { batch_index: 2, message: Some("bad".to_owned()) }],
             leader: Some(CurrentLeader { id: BrokerId(1), epoch: LeaderEpoch(0) }),
-            ..PartitionAnswer::refused(4, ErrorCode::InvalidRecord)
+            ..PartitionResponse::refused(4, ErrorCode::InvalidRecord)
         }];
         for version in 3..=12 {
-            let answer = ProduceAnswer {
+            let response = ProduceResponse {
                 version,
                 correlation_id: 5,
                 topics: &[TopicGroup { key: key.clone(), partitions: 1 }],
@@ -234,7 +234,7 @@ mod tests {
                 nodes: &[],
                 throttle_ms: 0,
             };
-            let frame = answer.encode().expect("small");
+            let frame = response.encode().expect("small");
             let body = &frame[if version >= 9 { 9 } else { 8 }..];
             let read = decode(version, BytesMut::from(body)).expect("well-formed");
             assert_eq!((read.topic.as_str(), read.index, read.error_code), ("flights", 4, 87));

@@ -18,10 +18,10 @@ impl Client {
         &self,
     ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
         let request = DescribeClientQuotasRequest::default();
-        let answer = self.any_connection().await?.ask(&request).await?;
+        let response = self.any_connection().await?.ask(&request).await?;
         let what = || "list quotas".to_owned();
-        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), what)?;
-        let entries = answer.entries.iter().flatten().map(|entry| {
+        ClientError::check_message(response.error_code, response.error_message.as_deref(), what)?;
+        let entries = response.entries.iter().flatten().map(|entry| {
             let parts = entry.entity.iter().map(|it| {
                 (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned))
             });

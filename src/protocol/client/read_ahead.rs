@@ -1,13 +1,14 @@
-//! Reads the answers of a connection between brokers into one buffer that is used again and again.
+//! Reads the responses of a connection between brokers into one buffer that is used again and
+//! again.
 //!
-//! A follower receives everything that is produced, so each answer should cost one system call, no
-//! copy and no page fault. The size prefix is read together with what follows it. The frame is a
+//! A follower receives everything that is produced, so each response should cost one system call,
+//! no copy and no page fault. The size prefix is read together with what follows it. The frame is a
 //! slice of the buffer, and the next frame gets the same memory if all slices are dropped by then.
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::connection::{answer_size, read_failure};
+use super::connection::{read_failure, response_size};
 use crate::wire::frame::SIZE_BYTES;
 
 const CAPACITY_MIN: usize = 64 << 10;
@@ -35,7 +36,7 @@ impl ReadAhead {
         bytes_max: i32,
     ) -> Result<BytesMut, String> {
         self.fill(stream, SIZE_BYTES).await?;
-        let size = answer_size(self.buffer.get_i32().to_be_bytes(), bytes_max)?;
+        let size = response_size(self.buffer.get_i32().to_be_bytes(), bytes_max)?;
         // With room to spare, a read that leaves some tells tokio that the socket is drained.
         self.capacity = self.capacity.max((SIZE_BYTES + size + 1).next_power_of_two());
         self.fill(stream, size).await?;

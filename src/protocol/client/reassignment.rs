@@ -51,10 +51,14 @@ impl Client {
             let request = AlterPartitionReassignmentsRequest::default()
                 .with_timeout_ms(milliseconds(self.options().timeout))
                 .with_topics(topics.collect());
-            let answer = self.controller().await?.ask(&request).await?;
+            let response = self.controller().await?.ask(&request).await?;
             let what = || "reassign partitions".to_owned();
-            ClientError::check_message(answer.error_code, answer.error_message.as_deref(), what)?;
-            for topic in &answer.responses {
+            ClientError::check_message(
+                response.error_code,
+                response.error_message.as_deref(),
+                what,
+            )?;
+            for topic in &response.responses {
                 // A reassignment may end just before it is cancelled.
                 let ended = ErrorCode::NoReassignmentInProgress.to_wire();
                 for it in topic.partitions.iter().filter(|it| it.error_code != ended) {
@@ -85,11 +89,11 @@ impl Client {
                 .with_election_type(i8::from(kind == Election::Unclean))
                 .with_timeout_ms(milliseconds(self.options().timeout))
                 .with_topic_partitions(Some(topics.collect()));
-            let answer = self.controller().await?.ask(&request).await?;
+            let response = self.controller().await?.ask(&request).await?;
             let what = || "elect leaders".to_owned();
-            ClientError::check(answer.error_code, what)?;
+            ClientError::check(response.error_code, what)?;
             let needless = ErrorCode::ElectionNotNeeded.to_wire();
-            for topic in &answer.replica_election_results {
+            for topic in &response.replica_election_results {
                 for it in topic.partition_result.iter().filter(|it| it.error_code != needless) {
                     let message = it.error_message.as_deref();
                     if let Err(error) = ClientError::check_message(it.error_code, message, what) {
@@ -111,8 +115,8 @@ impl Client {
             Err(_) => self.any_connection().await?,
         };
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let answer = connection.ask(&request).await?;
+        let response = connection.ask(&request).await?;
         let what = || format!("unregister broker {id}");
-        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), what)
+        ClientError::check_message(response.error_code, response.error_message.as_deref(), what)
     }
 }

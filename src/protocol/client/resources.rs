@@ -114,8 +114,8 @@ impl Connection {
             .with_configuration_keys(Some(vec![text(name)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![described]);
         let header = self.header(api::DESCRIBE_CONFIGS)?;
-        let answer = self.call_with(header, &request).await?;
-        let result = only(self, answer.results, "results")?;
+        let response = self.call_with(header, &request).await?;
+        let result = only(self, response.results, "results")?;
         let what = || format!("describe {resource}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)?;
         let setting = result.configs.iter().find(|setting| setting.name.as_str() == name);
@@ -136,8 +136,8 @@ impl Client {
             .with_resource_name(text(&resource.name()))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![described]);
-        let answer = connection.call_with(header, &request).await?;
-        let result = only(&connection, answer.results, "results")?;
+        let response = connection.call_with(header, &request).await?;
+        let result = only(&connection, response.results, "results")?;
         let what = || format!("describe {resource}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)?;
         let setting = |one: &DescribeConfigsResourceResult| Setting {
@@ -170,8 +170,8 @@ impl Client {
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(vec![altered])
             .with_validate_only(only_check);
-        let answer = connection.ask(&request).await?;
-        let result = only(&connection, answer.responses, "responses")?;
+        let response = connection.ask(&request).await?;
+        let result = only(&connection, response.responses, "responses")?;
         let what = || format!("alter {resource}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)
     }
@@ -200,8 +200,8 @@ impl Client {
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![grown])
             .with_timeout_ms(milliseconds(self.options().timeout));
-        let answer = connection.ask(&request).await?;
-        let result = only(&connection, answer.results, "results")?;
+        let response = connection.ask(&request).await?;
+        let result = only(&connection, response.results, "results")?;
         let what = || format!("add partitions to topic {topic:?}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)
     }
@@ -236,8 +236,8 @@ impl Client {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(milliseconds(self.options().timeout));
-        let answer = connection.ask(&request).await?;
-        let topic = only(&connection, answer.topics, "topics")?;
+        let response = connection.ask(&request).await?;
+        let topic = only(&connection, response.topics, "topics")?;
         let one = only(&connection, topic.partitions, "partitions")?;
         ClientError::check(one.error_code, || {
             format!("delete records of partition {} of topic {:?}", at.partition, at.topic)

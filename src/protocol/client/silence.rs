@@ -23,12 +23,12 @@ pub(super) async fn watch(client: WeakClient) {
         let Some(client) = client.upgrade() else { return };
         let before = std::mem::take(&mut awaited);
         for connection in client.connections() {
-            let Some(answer) = connection.awaited() else { continue };
+            let Some(response) = connection.awaited() else { continue };
             let address = connection.address();
-            if before.get(address) == Some(&answer) && has_left(&client, address).await {
+            if before.get(address) == Some(&response) && has_left(&client, address).await {
                 connection.close("the broker does not answer, and has left the cluster");
             }
-            awaited.insert(address.to_owned(), answer);
+            awaited.insert(address.to_owned(), response);
         }
     }
 }

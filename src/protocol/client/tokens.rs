@@ -129,29 +129,29 @@ impl Tokens {
     /// The token in a text, and its lifetime. Nothing else of the text may reach a broker: it can
     /// hold a refresh token.
     fn granted(&self, text: &str) -> Result<(String, Duration), String> {
-        let answer: Value = serde_json::from_str(text).unwrap_or_default();
-        let field = |name: &str| answer[name].as_str().map(str::trim).filter(|it| !it.is_empty());
+        let response: Value = serde_json::from_str(text).unwrap_or_default();
+        let field = |name: &str| response[name].as_str().map(str::trim).filter(|it| !it.is_empty());
         let is_token = |it: &&str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_graphic());
         let is_bare = |it: &&str| !it.trim_end_matches('=').contains(['=', '"', '<', '{', '[']);
         let token = field("access_token").or(field("id_token"));
         let Some(token) = token.or(Some(text.trim()).filter(is_bare)).filter(is_token) else {
             let why = "it gives neither a token nor JSON with access_token or id_token";
-            return Err(format!("{why}{}", self.reasons(&answer)));
+            return Err(format!("{why}{}", self.reasons(&response)));
         };
         let left = jwt::unverified_expiry(token).map(|it| it.saturating_sub(unix_seconds()));
-        let seconds = left.into_iter().chain(answer["expires_in"].as_i64()).min();
+        let seconds = left.into_iter().chain(response["expires_in"].as_i64()).min();
         let seconds = u64::try_from(seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT)).unwrap_or(0);
         Ok((token.to_owned(), Duration::from_secs(seconds)))
     }
 
     /// The provider's own words for an error, in the fields of RFC 6749, 5.2 or in Okta's.
-    fn reasons(&self, answer: &Value) -> String {
+    fn reasons(&self, response: &Value) -> String {
         let fields = ["error", "error_description", "errorCode", "errorSummary"];
         let shown = |text: &str| match self.secret.as_str() {
             "" => format!(", {}", quoted(text)),
             secret => format!(", {}", quoted(&text.replace(secret, "(hidden)"))),
         };
-        fields.into_iter().filter_map(|name| answer[name].as_str()).map(shown).collect()
+        fields.into_iter().filter_map(|name| response[name].as_str()).map(shown).collect()
     }
 }
 

@@ -81,10 +81,10 @@ impl Client {
         let mut all = Vec::new();
         for broker in self.metadata(Some(&[])).await?.brokers {
             let connection = self.broker(broker.id).await?;
-            let answer = connection.ask(&request).await?;
+            let response = connection.ask(&request).await?;
             let what = || format!("list the transactions of broker {}", broker.id);
-            ClientError::check(answer.error_code, what)?;
-            for listed in answer.transaction_states.chunks(DESCRIBED_AT_ONCE) {
+            ClientError::check(response.error_code, what)?;
+            for listed in response.transaction_states.chunks(DESCRIBED_AT_ONCE) {
                 let ids = listed.iter().map(|it| it.transactional_id.clone()).collect();
                 all.extend(describe_at(&connection, ids).await?);
             }
@@ -127,8 +127,8 @@ impl Client {
             .with_producer_epoch(held.producer_epoch);
         let fence = move || async move {
             let connection = self.try_coordinator_of(CoordinatorKind::Transaction, id).await?;
-            let answer = connection.call(request).await?;
-            ClientError::check(answer.error_code, || format!("fence the producer of {id:?}"))
+            let response = connection.call(request).await?;
+            ClientError::check(response.error_code, || format!("fence the producer of {id:?}"))
         };
         self.retried(format!("fencing the producer of {id:?}"), fence).await
     }
@@ -162,7 +162,7 @@ impl Client {
         let mut open = Vec::from_iter(open.map(|it| OpenTransaction {
             at: at.clone(),
             producer_id: it.producer_id.0,
-            // Epochs have 16 bits everywhere but in this answer.
+            // Epochs have 16 bits everywhere but in this response.
             producer_epoch: i16::try_from(it.producer_epoch).unwrap_or(-1),
             coordinator_epoch: it.coordinator_epoch,
             first_offset: it.current_txn_start_offset,
@@ -203,8 +203,8 @@ async fn describe_at(
     ids: Vec<TransactionalId>,
 ) -> Result<Vec<TransactionDescription>, ClientError> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
-    let answer = connection.ask(&request).await?;
-    let known = answer.transaction_states.iter().filter(|it| it.error_code != NOT_FOUND);
+    let response = connection.ask(&request).await?;
+    let known = response.transaction_states.iter().filter(|it| it.error_code != NOT_FOUND);
     known.map(|it| description(connection, it)).collect()
 }
 

@@ -2,7 +2,7 @@
 //! limits, and the rules for redirects. The client for buckets shares the connector.
 
 mod connector;
-mod early_answer;
+mod early_response;
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use connector::TlsConnector;
 /// For a request with all its redirects.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// After decompression.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 const REDIRECTS_MAX: usize = 5;
 
 const TLS_OPTIONS: &str = "for a provider, ssl.* counts only as an option in sasl.jaas.config";
@@ -104,7 +104,7 @@ impl From<ureq::Error> for HttpFailure {
         match error {
             ureq::Error::Timeout(_) => transient(format!("no answer within {WAIT_MAX:?}")),
             ureq::Error::BodyExceedsLimit(_) => {
-                HttpFailure::lasting(format!("the answer has more than {ANSWER_BYTES_MAX} bytes"))
+                HttpFailure::lasting(format!("the answer has more than {RESPONSE_BYTES_MAX} bytes"))
             }
             ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
@@ -134,10 +134,10 @@ fn ask(
     for _ in 0..=REDIRECTS_MAX {
         let wait = WAIT_MAX.saturating_sub(started.elapsed());
         let agent = agent_with(Agent::config_builder().timeout_global(Some(wait)), tls.cloned());
-        let answer = send(&agent, &uri, post)?;
-        let location = answer.headers().get(header::LOCATION).and_then(|it| it.to_str().ok());
-        let (Some(location), 301..=303 | 307 | 308) = (location, answer.status().as_u16()) else {
-            return read(answer);
+        let response = send(&agent, &uri, post)?;
+        let location = response.headers().get(header::LOCATION).and_then(|it| it.to_str().ok());
+        let (Some(location), 301..=303 | 307 | 308) = (location, response.status().as_u16()) else {
+            return read(response);
         };
         let has_credentials = has_certificate || post.is_some();
         uri = redirected(&uri, location, has_credentials).map_err(HttpFailure::lasting)?;
@@ -171,9 +171,9 @@ fn send(agent: &Agent, uri: &Uri, post: Option<&Post>) -> Result<Response<Body>,
         .send(form.as_str())
 }
 
-fn read(mut answer: Response<Body>) -> Result<String, HttpFailure> {
-    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-    match answer.status().as_u16() {
+fn read(mut response: Response<Body>) -> Result<String, HttpFailure> {
+    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
+    match response.status().as_u16() {
         200 | 201 => Ok(text(&body?)),
         status => Err(HttpFailure {
             why: format!("HTTP status {status}"),

@@ -253,14 +253,14 @@ mod tests {
         let server =
             Challenge::new(scram, &first, nonce, |it| scram.credential(it, "pencil", salt));
         let server = server.expect("valid");
-        let answer = |challenge: &str| client_final(scram, "pencil", &first, challenge);
-        let (last, expected) = answer(&server.message).expect("valid");
+        let response = |challenge: &str| client_final(scram, "pencil", &first, challenge);
+        let (last, expected) = response(&server.message).expect("valid");
         assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
         assert_eq!(expected, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
         assert_eq!(server.verify(&last), Ok(expected));
         assert!((0..last.len()).all(|end| server.verify(&last[..end]).is_err()));
-        assert_eq!(answer(&server.message.replace("4096", "1")), None);
-        assert_eq!(answer(&server.message.replace("rOpr", "")), None);
+        assert_eq!(response(&server.message.replace("4096", "1")), None);
+        assert_eq!(response(&server.message.replace("rOpr", "")), None);
     }
 
     #[test]

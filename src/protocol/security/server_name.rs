@@ -58,14 +58,14 @@ pub async fn shake_hands(
     let is_invalid = ignore_invalid_name(&mut record);
     let config = if is_invalid { configs.for_invalid_names } else { configs.usual };
     let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
-    answer(stream, &mut session, record).await?;
+    respond(stream, &mut session, record).await?;
     while session.is_handshaking() {
         let mut record = read_record(stream, &mut allowance).await?;
         // A second hello may follow.
         if is_invalid {
             ignore_invalid_name(&mut record);
         }
-        answer(stream, &mut session, record).await?;
+        respond(stream, &mut session, record).await?;
     }
     Ok(session)
 }
@@ -151,7 +151,7 @@ async fn read_more(stream: &mut TcpStream, buffer: &mut Vec<u8>, count: u16) -> 
     }
 }
 
-async fn answer(
+async fn respond(
     stream: &mut TcpStream,
     session: &mut ServerConnection,
     record: Vec<u8>,

@@ -25,7 +25,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::control::{self, Answer, decode_body};
+use super::control::{self, ControlResponse, decode_body};
 use super::error::WireError;
 use super::frame::RequestHeader;
 use super::versions::{self, api};
@@ -113,16 +113,16 @@ requests! {
     DescribeTopicPartitions(DescribeTopicPartitionsRequest) = DESCRIBE_TOPIC_PARTITIONS,
 }
 
-macro_rules! answers {
-    ($($answer:ident = $key:ident,)*) => {
-        $(impl Answer for $answer {
+macro_rules! responses {
+    ($($response:ident = $key:ident,)*) => {
+        $(impl ControlResponse for $response {
             const API: i16 = api::$key;
         })*
     };
 }
 
 // What each of these may hold has a place in every version.
-answers! {
+responses! {
     SaslHandshakeResponse = SASL_HANDSHAKE,
     SaslAuthenticateResponse = SASL_AUTHENTICATE,
     CreateDelegationTokenResponse = CREATE_DELEGATION_TOKEN,
@@ -147,7 +147,7 @@ answers! {
     DescribeTopicPartitionsResponse = DESCRIBE_TOPIC_PARTITIONS,
 }
 
-impl Answer for ElectLeadersResponse {
+impl ControlResponse for ElectLeadersResponse {
     const API: i16 = api::ELECT_LEADERS;
 
     fn fit(&mut self, version: i16) {
@@ -157,7 +157,7 @@ impl Answer for ElectLeadersResponse {
     }
 }
 
-impl Answer for AlterPartitionReassignmentsResponse {
+impl ControlResponse for AlterPartitionReassignmentsResponse {
     const API: i16 = api::ALTER_PARTITION_REASSIGNMENTS;
 
     fn fit(&mut self, version: i16) {
@@ -167,7 +167,7 @@ impl Answer for AlterPartitionReassignmentsResponse {
     }
 }
 
-impl Answer for DescribeQuorumResponse {
+impl ControlResponse for DescribeQuorumResponse {
     const API: i16 = api::DESCRIBE_QUORUM;
 
     fn fit(&mut self, version: i16) {
@@ -193,7 +193,7 @@ impl Answer for DescribeQuorumResponse {
     }
 }
 
-impl Answer for UpdateFeaturesResponse {
+impl ControlResponse for UpdateFeaturesResponse {
     const API: i16 = api::UPDATE_FEATURES;
 
     /// From version 2 on there is one outcome for all.
@@ -208,7 +208,7 @@ impl Answer for UpdateFeaturesResponse {
 /// crate stops before it.
 const CORDONED_FROM: i16 = 5;
 
-impl Answer for DescribeLogDirsResponse {
+impl ControlResponse for DescribeLogDirsResponse {
     const API: i16 = api::DESCRIBE_LOG_DIRS;
 
     fn fit(&mut self, version: i16) {
@@ -224,25 +224,25 @@ impl Answer for DescribeLogDirsResponse {
     }
 }
 
-/// Encodes the answer to DescribeLogDirs, with whether its one directory is cordoned.
+/// Encodes the response to DescribeLogDirs, with whether its one directory is cordoned.
 ///
 /// # Errors
 /// As [`control::encode`].
 pub fn encode_log_dirs(
     header: &RequestHeader,
-    answer: DescribeLogDirsResponse,
+    response: DescribeLogDirsResponse,
     is_cordoned: bool,
 ) -> Result<Bytes, WireError> {
     if header.version < CORDONED_FROM {
-        return control::encode(header, answer);
+        return control::encode(header, response);
     }
     let range = versions::check(api::DESCRIBE_LOG_DIRS, header.version)?;
-    let has_tags = range.answer_header_has_tags(header.version);
-    let mut writer = Writer::answer(header.correlation_id, has_tags, 0);
-    writer.i32(answer.throttle_time_ms);
-    writer.i16(answer.error_code);
-    writer.array(Some(answer.results.len()));
-    for directory in &answer.results {
+    let has_tags = range.response_header_has_tags(header.version);
+    let mut writer = Writer::response(header.correlation_id, has_tags, 0);
+    writer.i32(response.throttle_time_ms);
+    writer.i16(response.error_code);
+    writer.array(Some(response.results.len()));
+    for directory in &response.results {
         put_log_dir(&mut writer, directory, is_cordoned);
     }
     writer.no_tags();

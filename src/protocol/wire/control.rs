@@ -1,7 +1,7 @@
 //! Everything but Produce and Fetch: `kafka-protocol`'s messages behind the [`guard`].
 //!
-//! An answer is filled for the newest version; [`Answer::fit`] clears what an older one doesn't
-//! have, since the crate refuses to encode a field that would be lost.
+//! A response is filled for the newest version; [`ControlResponse::fit`] clears what an older one
+//! doesn't have, since the crate refuses to encode a field that would be lost.
 
 mod share_groups;
 mod transactions;
@@ -228,8 +228,8 @@ fn codec_version(api_key: i16, version: i16) -> i16 {
     }
 }
 
-/// An answer that [`encode`] can write in any version that is served.
-pub trait Answer: Encodable + Decodable {
+/// A response that [`encode`] can write in any version that is served.
+pub trait ControlResponse: Encodable + Decodable {
     /// Its API.
     const API: i16;
 
@@ -239,46 +239,49 @@ pub trait Answer: Encodable + Decodable {
     }
 }
 
-/// Encodes an answer as a whole frame, size prefix included.
+/// Encodes a response as a whole frame, size prefix included.
 ///
 /// # Errors
 /// [`WireError::Unsupported`]; [`WireError::Malformed`] when a field has no place in this version,
-/// null where there may be none for example; [`WireError::AnswerTooLarge`].
-pub fn encode<A: Answer>(header: &RequestHeader, mut answer: A) -> Result<Bytes, WireError> {
-    answer.fit(header.version);
-    encode_fitted(A::API, header.version, header.correlation_id, &answer)
+/// null where there may be none for example; [`WireError::ResponseTooLarge`].
+pub fn encode<A: ControlResponse>(
+    header: &RequestHeader,
+    mut response: A,
+) -> Result<Bytes, WireError> {
+    response.fit(header.version);
+    encode_fitted(A::API, header.version, header.correlation_id, &response)
 }
 
 fn encode_fitted(
     api_key: i16,
     version: i16,
     correlation_id: i32,
-    answer: &dyn Message,
+    response: &dyn Message,
 ) -> Result<Bytes, WireError> {
     let range = versions::check(api_key, version)?;
     let codec = codec_version(api_key, version);
     let error = |text| WireError::Malformed { api_key, version, text };
-    let size = answer.encoded_bytes(codec).map_err(error)?;
-    let has_tags = range.answer_header_has_tags(version);
-    let mut writer = Writer::answer(correlation_id, has_tags, HEADER_BYTES_MIN + 1 + size);
-    writer.message(answer, codec).map_err(error)?;
+    let size = response.encoded_bytes(codec).map_err(error)?;
+    let has_tags = range.response_header_has_tags(version);
+    let mut writer = Writer::response(correlation_id, has_tags, HEADER_BYTES_MIN + 1 + size);
+    writer.message(response, codec).map_err(error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
-/// Decodes an answer's body, on the client's side.
+/// Decodes a response's body, on the client's side.
 ///
 /// # Errors
 /// [`WireError`]: unsupported version, a length that doesn't fit, or what the codec refuses.
-pub fn decode_answer<A: Answer>(version: i16, body: BytesMut) -> Result<A, WireError> {
-    decode_body(A::API, version, &mut checked_answer(A::API, version, body)?)
+pub fn decode_response<A: ControlResponse>(version: i16, body: BytesMut) -> Result<A, WireError> {
+    decode_body(A::API, version, &mut checked_response(A::API, version, body)?)
 }
 
-fn checked_answer(api_key: i16, version: i16, body: BytesMut) -> Result<Bytes, WireError> {
-    guard::check_answer(api_key, version, &body)?;
+fn checked_response(api_key: i16, version: i16, body: BytesMut) -> Result<Bytes, WireError> {
+    guard::check_response(api_key, version, &body)?;
     Ok(body.freeze())
 }
 
-/// The answer to ApiVersions: everything that is advertised. Features are the broker's to add.
+/// The response to ApiVersions: everything that is advertised. Features are the broker's to add.
 pub fn api_versions() -> ApiVersionsResponse {
     let ranges = ADVERTISED.iter().map(api_version).collect();
     ApiVersionsResponse::default().with_api_keys(ranges)
@@ -291,17 +294,17 @@ fn api_version(range: &ApiRange) -> ApiVersion {
         .with_max_version(range.max)
 }
 
-/// The answer to an ApiVersions request whose version isn't known (KIP-511): version 0, error 35,
+/// The response to an ApiVersions request whose version isn't known (KIP-511): version 0, error 35,
 /// and the range of ApiVersions, from which the client takes its next try.
 ///
 /// # Errors
-/// Never in practice; the types allow [`WireError::AnswerTooLarge`].
+/// Never in practice; the types allow [`WireError::ResponseTooLarge`].
 pub fn api_versions_unsupported(correlation_id: i32) -> Result<Bytes, WireError> {
     let range = versions::check(api::API_VERSIONS, 0)?;
-    let answer = ApiVersionsResponse::default()
+    let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.to_wire())
         .with_api_keys(vec![api_version(range)]);
-    encode_fitted(range.key, 0, correlation_id, &answer)
+    encode_fitted(range.key, 0, correlation_id, &response)
 }
 
 /// Whether a client may call itself, or its version, so (`ApiVersionsRequest.isValid`): letters,
@@ -312,7 +315,7 @@ pub fn is_software_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
 }
 
-impl Answer for ApiVersionsResponse {
+impl ControlResponse for ApiVersionsResponse {
     const API: i16 = api::API_VERSIONS;
 
     /// Versions 0 to 3 can't carry a feature whose lowest level is 0 (KAFKA-17011).
@@ -323,7 +326,7 @@ impl Answer for ApiVersionsResponse {
     }
 }
 
-impl Answer for MetadataResponse {
+impl ControlResponse for MetadataResponse {
     const API: i16 = api::METADATA;
 
     fn fit(&mut self, version: i16) {
@@ -338,7 +341,7 @@ impl Answer for MetadataResponse {
     }
 }
 
-impl Answer for ListOffsetsResponse {
+impl ControlResponse for ListOffsetsResponse {
     const API: i16 = api::LIST_OFFSETS;
 
     fn fit(&mut self, version: i16) {
@@ -349,10 +352,10 @@ impl Answer for ListOffsetsResponse {
     }
 }
 
-impl Answer for FindCoordinatorResponse {
+impl ControlResponse for FindCoordinatorResponse {
     const API: i16 = api::FIND_COORDINATOR;
 
-    /// Before version 4 there is one coordinator, whose fields are the answer's own.
+    /// Before version 4 there is one coordinator, whose fields are the response's own.
     fn fit(&mut self, version: i16) {
         if version >= 4 {
             return;
@@ -367,7 +370,7 @@ impl Answer for FindCoordinatorResponse {
     }
 }
 
-impl Answer for DescribeClusterResponse {
+impl ControlResponse for DescribeClusterResponse {
     const API: i16 = api::DESCRIBE_CLUSTER;
 
     fn fit(&mut self, version: i16) {
@@ -380,30 +383,30 @@ impl Answer for DescribeClusterResponse {
     }
 }
 
-impl Answer for CreateTopicsResponse {
+impl ControlResponse for CreateTopicsResponse {
     const API: i16 = api::CREATE_TOPICS;
 }
 
-impl Answer for DeleteTopicsResponse {
+impl ControlResponse for DeleteTopicsResponse {
     const API: i16 = api::DELETE_TOPICS;
 }
 
-impl Answer for OffsetForLeaderEpochResponse {
+impl ControlResponse for OffsetForLeaderEpochResponse {
     const API: i16 = api::OFFSET_FOR_LEADER_EPOCH;
 }
 
-impl Answer for DescribeConfigsResponse {
+impl ControlResponse for DescribeConfigsResponse {
     const API: i16 = api::DESCRIBE_CONFIGS;
 }
 
-impl Answer for InitProducerIdResponse {
+impl ControlResponse for InitProducerIdResponse {
     const API: i16 = api::INIT_PRODUCER_ID;
 }
 
 /// A request that the client sends.
 pub trait Ask: Encodable {
     /// What comes back.
-    type Answer: Answer;
+    type Answer: ControlResponse;
 }
 
 impl Ask for ApiVersionsRequest {
@@ -438,7 +441,7 @@ impl Ask for DescribeConfigsRequest {
 ///
 /// # Errors
 /// [`WireError::Unsupported`]; [`WireError::Malformed`] when a field has no place in this version;
-/// [`WireError::AnswerTooLarge`].
+/// [`WireError::ResponseTooLarge`].
 pub fn encode_request<Q: Ask>(header: &RequestHeader, request: &Q) -> Result<Bytes, WireError> {
     encode_any_request(header, Q::Answer::API, request)
 }

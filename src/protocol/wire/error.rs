@@ -357,9 +357,9 @@ pub enum WireError {
         /// What the codec said.
         text: String,
     },
-    /// An answer whose size doesn't fit the 31 bits of a frame's size.
+    /// A response whose size doesn't fit the 31 bits of a frame's size.
     #[error("an answer of {0} bytes is too large for a frame")]
-    AnswerTooLarge(u64),
+    ResponseTooLarge(u64),
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     /// Version of the body.
     pub version: i16,
-    /// Comes back in the answer.
+    /// Comes back in the response.
     pub correlation_id: i32,
     /// As the client calls itself.
     pub client_id: Option<StrBytes>,

@@ -25,15 +25,16 @@ pub const REQUEST_ELEMENTS_MAX: u64 = 100_000;
 /// Each such element is answered in a few bytes, or once however often it is named.
 ///
 /// A shard serves requests with more than [`REQUEST_ELEMENTS_MAX`] elements one at a time. One
-/// costs 130 MB at most, or up to 700 MB where the answer is a Metadata with as many names.
+/// costs 130 MB at most, or up to 700 MB where the response is a Metadata with as many names.
 pub const LIST_ELEMENTS_MAX: u64 = 1_000_000;
 
-/// Array elements that one answer may have in all, on the client's side.
-pub const ANSWER_ELEMENTS_MAX: u64 = 10_000_000;
+/// Array elements that one response may have in all, on the client's side.
+pub const RESPONSE_ELEMENTS_MAX: u64 = 10_000_000;
 
 static REQUESTS: LazyLock<Schemas> =
     LazyLock::new(|| schema::messages(include_str!("requests.txt")));
-static ANSWERS: LazyLock<Schemas> = LazyLock::new(|| schema::messages(include_str!("answers.txt")));
+static RESPONSES: LazyLock<Schemas> =
+    LazyLock::new(|| schema::messages(include_str!("answers.txt")));
 
 /// A field that is neither a struct nor an array, or an element of an array of such.
 pub(super) struct Leaf {
@@ -51,9 +52,9 @@ pub fn request_fields(api_key: i16) -> Option<&'static [Field]> {
     REQUESTS.get(&api_key).map(|it| &it.fields[..])
 }
 
-/// The schema of an answer that the client reads; Produce and Fetch have none.
-pub fn answer_fields(api_key: i16) -> Option<&'static [Field]> {
-    ANSWERS.get(&api_key).map(|it| &it.fields[..])
+/// The schema of a response that the client reads; Produce and Fetch have none.
+pub fn response_fields(api_key: i16) -> Option<&'static [Field]> {
+    RESPONSES.get(&api_key).map(|it| &it.fields[..])
 }
 
 /// Walks a request's body, and says how many array elements it has.
@@ -80,7 +81,7 @@ pub(super) fn visit_request(
 }
 
 /// Only where an element costs no more than itself: one of DescribeConfigs is answered with all
-/// configs of a topic. And never where an answer waits for other clients (JoinGroup, SyncGroup),
+/// configs of a topic. And never where a response waits for other clients (JoinGroup, SyncGroup),
 /// whose requests would wait for this one.
 fn elements_max(api_key: i16) -> u64 {
     match api_key {
@@ -96,14 +97,14 @@ fn elements_max(api_key: i16) -> u64 {
     }
 }
 
-/// Walks an answer's body, on the client's side.
+/// Walks a response's body, on the client's side.
 ///
 /// # Errors
-/// [`WireError`]: a length that doesn't fit, more than [`ANSWER_ELEMENTS_MAX`] elements, or an API
-/// without a schema here.
-pub fn check_answer(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
-    let fields = answer_fields(api_key).ok_or(WireError::Unsupported { api_key, version })?;
-    Walk::start(api_key, version, ANSWER_ELEMENTS_MAX, |_| Ok(()))?.run(fields, body)
+/// [`WireError`]: a length that doesn't fit, more than [`RESPONSE_ELEMENTS_MAX`] elements, or an
+/// API without a schema here.
+pub fn check_response(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
+    let fields = response_fields(api_key).ok_or(WireError::Unsupported { api_key, version })?;
+    Walk::start(api_key, version, RESPONSE_ELEMENTS_MAX, |_| Ok(()))?.run(fields, body)
 }
 
 struct Walk<V> {
@@ -217,7 +218,7 @@ mod tests {
 
     #[test]
     fn every_schema_stands_under_the_number_of_its_api() {
-        for (key, schema) in REQUESTS.iter().chain(ANSWERS.iter()) {
+        for (key, schema) in REQUESTS.iter().chain(RESPONSES.iter()) {
             assert_eq!(super::super::versions::find(*key).map(|it| it.name), Some(schema.name));
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A frame is a 4-byte size, a request header and a body ([`frame`]). Produce and Fetch, which
 //! carry the records, are taken apart and put together here by hand: a batch stays where it
-//! arrived, and an answer has holes where record bytes go straight from file to socket. Everything
+//! arrived, and a response has holes where record bytes go straight from file to socket. Everything
 //! else is `kafka-protocol`'s, behind a [`guard`] that checks lengths before anything is allocated.
 //!
 //! This module is not a stable interface.
@@ -44,7 +44,7 @@ pub mod cluster;
 pub mod share_client;
 
 pub mod admin;
-mod group_answers;
+mod group_responses;
 
 pub use kafka_protocol::protocol::StrBytes;
 

@@ -1,5 +1,5 @@
 //! OffsetCommit 10 and OffsetFetch 10, which name topics by id: the requests, which
-//! `kafka-protocol` reads up to version 9. Their answers it can write.
+//! `kafka-protocol` reads up to version 9. Their responses it can write.
 //!
 //! Bytes have been walked by the guard before, so that every length is right.
 

@@ -1,4 +1,4 @@
-//! Produce: requests in versions 3 to 13 and their answers.
+//! Produce: requests in versions 3 to 13 and their responses.
 //!
 //! ```text
 //! request: transactional id | acks i16 | timeout i32 | topics {
@@ -102,9 +102,9 @@ impl ProduceFrame {
     }
 }
 
-/// An answer to be encoded. Partitions stand in the order of the topics, as in the request.
+/// A response to be encoded. Partitions stand in the order of the topics, as in the request.
 #[derive(Clone, Copy, Debug)]
-pub struct ProduceAnswer<'a> {
+pub struct ProduceResponse<'a> {
     /// Version of the request.
     pub version: i16,
     /// Correlation id of the request.
@@ -112,7 +112,7 @@ pub struct ProduceAnswer<'a> {
     /// The request's topics.
     pub topics: &'a [TopicGroup],
     /// One for each of the request's partitions.
-    pub partitions: &'a [PartitionAnswer],
+    pub partitions: &'a [PartitionResponse],
     /// Where the leaders are that partitions name, from version 10 on.
     pub nodes: &'a [NodeEndpoint],
     /// How long the client should hold back, in milliseconds.
@@ -121,7 +121,7 @@ pub struct ProduceAnswer<'a> {
 
 /// What became of one partition's batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PartitionAnswer {
+pub struct PartitionResponse {
     /// The partition's number, as sent.
     pub index: i32,
     /// [`ErrorCode::None`] when it was appended.
@@ -149,10 +149,10 @@ pub struct RecordError {
     pub message: Option<String>,
 }
 
-impl PartitionAnswer {
-    /// An answer for a batch that wasn't appended.
-    pub fn refused(index: i32, error: ErrorCode) -> PartitionAnswer {
-        PartitionAnswer {
+impl PartitionResponse {
+    /// A response for a batch that wasn't appended.
+    pub fn refused(index: i32, error: ErrorCode) -> PartitionResponse {
+        PartitionResponse {
             index,
             error,
             base_offset: -1,
@@ -174,11 +174,11 @@ impl PartitionAnswer {
     }
 }
 
-impl ProduceAnswer<'_> {
+impl ProduceResponse<'_> {
     /// The whole frame, size prefix included, in one buffer allocated once.
     ///
     /// # Errors
-    /// [`WireError::AnswerTooLarge`], [`WireError::Unsupported`].
+    /// [`WireError::ResponseTooLarge`], [`WireError::Unsupported`].
     ///
     /// # Panics
     /// When the topics' counts don't add up to the number of partitions.
@@ -190,7 +190,7 @@ impl ProduceAnswer<'_> {
     /// small answers share one allocation.
     ///
     /// # Errors
-    /// As [`ProduceAnswer::encode`].
+    /// As [`ProduceResponse::encode`].
     pub fn encode_sharing(&self, spare: &mut BytesMut) -> Result<BytesMut, WireError> {
         let bytes = self.bytes_max();
         if SPARE_BYTES < bytes {
@@ -206,7 +206,7 @@ impl ProduceAnswer<'_> {
     fn encode_in(&self, buffer: BytesMut) -> Result<BytesMut, WireError> {
         let range = versions::check(api::PRODUCE, self.version)?;
         let flexible = range.is_flexible(self.version);
-        let mut writer = Writer::answer_in(buffer, self.correlation_id, flexible);
+        let mut writer = Writer::response_in(buffer, self.correlation_id, flexible);
         writer.array(Some(self.topics.len()));
         let mut rest = self.partitions;
         for topic in self.topics {
@@ -226,24 +226,24 @@ impl ProduceAnswer<'_> {
         writer.finish(ByteCount(0))
     }
 
-    fn encode_partition(&self, writer: &mut Writer, answer: &PartitionAnswer) {
-        writer.i32(answer.index);
-        writer.i16(answer.error.to_wire());
-        writer.i64(answer.base_offset);
-        writer.i64(answer.log_append_time);
+    fn encode_partition(&self, writer: &mut Writer, response: &PartitionResponse) {
+        writer.i32(response.index);
+        writer.i16(response.error.to_wire());
+        writer.i64(response.base_offset);
+        writer.i64(response.log_append_time);
         if self.version >= LOG_START_FROM {
-            writer.i64(answer.log_start);
+            writer.i64(response.log_start);
         }
         if self.version >= RECORD_ERRORS_FROM {
-            writer.array(Some(answer.record_errors.len()));
-            for error in &answer.record_errors {
+            writer.array(Some(response.record_errors.len()));
+            for error in &response.record_errors {
                 writer.i32(error.batch_index);
                 writer.text(error.message.as_deref());
                 writer.no_tags();
             }
-            writer.text(answer.message.as_deref());
+            writer.text(response.message.as_deref());
         }
-        match answer.leader {
+        match response.leader {
             Some(leader) if self.version >= CURRENT_LEADER_FROM => {
                 writer.uvarint(1);
                 writer.current_leader(0, leader);
@@ -262,7 +262,7 @@ impl ProduceAnswer<'_> {
         };
         FRAME
             + self.topics.iter().map(topic).sum::<usize>()
-            + self.partitions.iter().map(PartitionAnswer::bytes_max).sum::<usize>()
+            + self.partitions.iter().map(PartitionResponse::bytes_max).sum::<usize>()
             + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
     }
 }
@@ -312,15 +312,15 @@ mod tests {
     #[test]
     fn the_answer_is_allocated_once() {
         let topics = [TopicGroup { key: TopicKey::Id(Default::default()), partitions: 1 }];
-        let partitions = [PartitionAnswer {
+        let partitions = [PartitionResponse {
             record_errors: vec![RecordError { batch_index: 1, message: Some("x".repeat(300)) }],
             message: Some("y".repeat(300)),
             leader: Some(CurrentLeader { id: Default::default(), epoch: Default::default() }),
-            ..PartitionAnswer::refused(0, ErrorCode::InvalidRecord)
+            ..PartitionResponse::refused(0, ErrorCode::InvalidRecord)
         }];
         let nodes =
             [NodeEndpoint { id: Default::default(), host: "h".repeat(300), port: 1, rack: None }];
-        let answer = ProduceAnswer {
+        let response = ProduceResponse {
             version: 13,
             correlation_id: 0,
             topics: &topics,
@@ -328,6 +328,6 @@ mod tests {
             nodes: &nodes,
             throttle_ms: 0,
         };
-        assert!(answer.encode().expect("small").len() <= answer.bytes_max());
+        assert!(response.encode().expect("small").len() <= response.bytes_max());
     }
 }

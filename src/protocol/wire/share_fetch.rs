@@ -65,9 +65,9 @@ pub struct ShareLimits {
     pub records_max: i32,
 }
 
-/// An answer of either API.
+/// A response of either API.
 #[derive(Default, Debug)]
-pub struct ShareAnswer {
+pub struct ShareResponse {
     /// The time for which the client's quota holds it back.
     pub throttle_ms: i32,
     /// The error of the whole request.
@@ -75,14 +75,14 @@ pub struct ShareAnswer {
     /// The duration of the group's locks.
     pub lock_duration_ms: i32,
     /// The partitions about which there is something to say.
-    pub partitions: BTreeMap<NamedPartition, SharePartitionAnswer>,
+    pub partitions: BTreeMap<NamedPartition, SharePartitionResponse>,
     /// The addresses of the leaders that it names.
     pub nodes: Vec<NodeEndpoint>,
 }
 
-/// One partition of an answer.
+/// One partition of a response.
 #[derive(Default, Debug)]
-pub struct SharePartitionAnswer {
+pub struct SharePartitionResponse {
     /// The error of the fetch.
     pub error: Option<ErrorCode>,
     /// The error of the acknowledgements.
@@ -194,7 +194,7 @@ impl Body {
     }
 }
 
-impl ShareAnswer {
+impl ShareResponse {
     /// The size of all batches.
     pub fn records_length(&self) -> ByteCount {
         ByteCount(self.partitions.values().map(|it| it.records_length.0).sum())
@@ -203,12 +203,12 @@ impl ShareAnswer {
     /// The frame in pieces. Between them belong the batches of each partition that has some.
     ///
     /// # Errors
-    /// [`WireError::AnswerTooLarge`].
+    /// [`WireError::ResponseTooLarge`].
     pub fn encode(&self, header: &RequestHeader) -> Result<Vec<Bytes>, WireError> {
         let is_fetch = header.api_key == api::SHARE_FETCH;
         let mut cuts = vec![0];
         let mut writer =
-            Writer::answer(header.correlation_id, true, 64 * (1 + self.partitions.len()));
+            Writer::response(header.correlation_id, true, 64 * (1 + self.partitions.len()));
         writer.i32(self.throttle_ms);
         put_error(&mut writer, self.error, None);
         if is_fetch || RENEWAL_FROM <= header.version {
@@ -236,7 +236,7 @@ impl ShareAnswer {
     }
 }
 
-impl SharePartitionAnswer {
+impl SharePartitionResponse {
     /// Writes all but the batches, and returns their place.
     fn encode(&self, writer: &mut Writer, is_fetch: bool) -> Result<usize, WireError> {
         if is_fetch {

@@ -1,4 +1,4 @@
-//! The answer to DescribeShareGroupOffsets. `kafka-protocol` lacks version 1, which has the lag.
+//! The response to DescribeShareGroupOffsets. `kafka-protocol` lacks version 1, which has the lag.
 
 use bytes::Bytes;
 
@@ -51,14 +51,14 @@ pub struct PartitionOffsets {
     pub is_lost: bool,
 }
 
-/// Encodes the answer as a whole frame.
+/// Encodes the response as a whole frame.
 ///
 /// # Errors
-/// [`WireError::AnswerTooLarge`].
+/// [`WireError::ResponseTooLarge`].
 pub fn encode(header: &RequestHeader, groups: &[GroupOffsets]) -> Result<Bytes, WireError> {
     const USUAL_BYTES: usize = 256;
     const THROTTLE_MS: i32 = 0;
-    let mut writer = Writer::answer(header.correlation_id, true, USUAL_BYTES);
+    let mut writer = Writer::response(header.correlation_id, true, USUAL_BYTES);
     writer.i32(THROTTLE_MS);
     writer.array(Some(groups.len()));
     for group in groups {

@@ -5,7 +5,7 @@
 //! request  group | topics { id | partitions { number i32 | FIELDS } }
 //! answer   topics { id | partitions { number i32 | error i16 | message | FIELDS } }
 //!
-//!             FIELDS of the request                      FIELDS of the answer
+//!             FIELDS of the request                      FIELDS of the response
 //! Initialize  state epoch, start
 //! Read        leader epoch                               state epoch, start, batches
 //! Write       both epochs, start, done count (1), batches
@@ -45,7 +45,7 @@ const REFUSED: &StoredState = &StoredState {
 /// The outcome for one partition. Fields that the API lacks are those of [`StoredState::UNKNOWN`].
 pub type StateOutcome = Result<StoredState, ErrorCode>;
 
-/// A partition of a request or of an answer.
+/// A partition of a request or of a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item<T> {
     /// The topic.
@@ -122,17 +122,17 @@ impl ShareStateRequest {
     }
 }
 
-/// Encodes an answer as a whole frame. `explain` gives the message for an error.
+/// Encodes a response as a whole frame. `explain` gives the message for an error.
 ///
 /// # Errors
-/// [`WireError::AnswerTooLarge`].
-pub fn encode_answer(
+/// [`WireError::ResponseTooLarge`].
+pub fn encode_response(
     header: &RequestHeader,
     items: &[Item<StateOutcome>],
     explain: fn(ErrorCode) -> &'static str,
 ) -> Result<Bytes, WireError> {
     const USUAL_BYTES: usize = 128;
-    let mut writer = Writer::answer(header.correlation_id, true, USUAL_BYTES);
+    let mut writer = Writer::response(header.correlation_id, true, USUAL_BYTES);
     write_items(&mut writer, items, |writer, outcome| {
         let error = outcome.as_ref().err().copied();
         let state = outcome.as_ref().unwrap_or(REFUSED);
@@ -149,7 +149,7 @@ pub fn encode_answer(
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
-pub(super) fn decode_answer(
+pub(super) fn decode_response(
     body: &mut Body,
     key: i16,
     version: i16,

@@ -21,8 +21,8 @@ pub enum TopicKey {
     Id(TopicId),
 }
 
-/// A topic and how many of a request's (or an answer's) partitions are its own. Partitions stand in
-/// one list, those of the first topic first.
+/// A topic and how many of a request's (or a response's) partitions are its own. Partitions stand
+/// in one list, those of the first topic first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicGroup {
     /// The topic.
@@ -43,7 +43,7 @@ pub struct CurrentLeader {
     pub epoch: LeaderEpoch,
 }
 
-/// Where a leader that an answer names can be reached.
+/// Where a leader that a response names can be reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeEndpoint {
     /// The broker.
@@ -90,7 +90,7 @@ impl Writer {
         self.no_tags();
     }
 
-    /// The end of an answer's body: tagged field 0 with the leaders' endpoints, if there are any.
+    /// The end of a response's body: tagged field 0 with the leaders' endpoints, if there are any.
     pub(super) fn node_endpoints(&mut self, nodes: &[NodeEndpoint]) {
         if nodes.is_empty() {
             return self.no_tags();

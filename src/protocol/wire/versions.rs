@@ -302,9 +302,9 @@ impl ApiRange {
         self.is_flexible(version)
     }
 
-    /// Whether the answer's header ends in tagged fields (header version 1). Never for ApiVersions:
-    /// a client reads that answer before it knows what the broker speaks.
-    pub const fn answer_header_has_tags(&self, version: i16) -> bool {
+    /// Whether the response's header ends in tagged fields (header version 1). Never for
+    /// ApiVersions: a client reads that answer before it knows what the broker speaks.
+    pub const fn response_header_has_tags(&self, version: i16) -> bool {
         self.is_flexible(version) && self.key != api::API_VERSIONS
     }
 }
@@ -325,7 +325,7 @@ mod tests {
                 let header = key.request_header_version(version);
                 assert_eq!(header == 2, range.request_header_has_tags(version), "{}", range.name);
                 let header = key.response_header_version(version);
-                assert_eq!(header == 1, range.answer_header_has_tags(version), "{}", range.name);
+                assert_eq!(header == 1, range.response_header_has_tags(version), "{}", range.name);
             }
         }
     }
@@ -340,7 +340,7 @@ mod tests {
             })
             .map(|range| range.name)
             .collect();
-        // Of OffsetCommit and OffsetFetch 10 it has the answers; see `wire::offsets`.
+        // Of OffsetCommit and OffsetFetch 10 it has the responses; see `wire::offsets`.
         assert_eq!(
             ahead,
             [

@@ -48,13 +48,13 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts a frame: room for the size, then the answer's correlation id and header tags.
-    pub fn answer(correlation_id: i32, flexible: bool, capacity: usize) -> Writer {
-        Writer::answer_in(BytesMut::with_capacity(capacity), correlation_id, flexible)
+    /// Starts a frame: room for the size, then the response's correlation id and header tags.
+    pub fn response(correlation_id: i32, flexible: bool, capacity: usize) -> Writer {
+        Writer::response_in(BytesMut::with_capacity(capacity), correlation_id, flexible)
     }
 
-    /// Starts a frame as [`Writer::answer`] does, in an empty buffer that the caller provides.
-    pub fn answer_in(mut bytes: BytesMut, correlation_id: i32, flexible: bool) -> Writer {
+    /// Starts a frame as [`Writer::response`] does, in an empty buffer that the caller provides.
+    pub fn response_in(mut bytes: BytesMut, correlation_id: i32, flexible: bool) -> Writer {
         bytes.put_i32(0);
         bytes.put_i32(correlation_id);
         let mut writer = Writer { bytes, flexible };
@@ -136,9 +136,9 @@ impl Writer {
     /// Length of records that follow.
     ///
     /// # Errors
-    /// [`WireError::AnswerTooLarge`] from 2^31 bytes on.
+    /// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
     pub fn records_length(&mut self, length: ByteCount) -> Result<(), WireError> {
-        i32::try_from(length.0).map_err(|_| WireError::AnswerTooLarge(length.0))?;
+        i32::try_from(length.0).map_err(|_| WireError::ResponseTooLarge(length.0))?;
         self.array(Some(usize_of(length.0)));
         Ok(())
     }
@@ -161,14 +161,14 @@ impl Writer {
         self.bytes
     }
 
-    /// The frame begun by [`Writer::answer`], its size filled in; `elsewhere` bytes of it are not
+    /// The frame begun by [`Writer::response`], its size filled in; `elsewhere` bytes of it are not
     /// here.
     ///
     /// # Errors
-    /// [`WireError::AnswerTooLarge`] from 2^31 bytes on.
+    /// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
     pub fn finish(mut self, elsewhere: ByteCount) -> Result<BytesMut, WireError> {
         let size = u64_of(self.bytes.len() - SIZE_BYTES) + elsewhere.0;
-        let size = i32::try_from(size).map_err(|_| WireError::AnswerTooLarge(size))?;
+        let size = i32::try_from(size).map_err(|_| WireError::ResponseTooLarge(size))?;
         self.bytes[..SIZE_BYTES].copy_from_slice(&size.to_be_bytes());
         Ok(self.bytes)
     }
@@ -200,9 +200,9 @@ mod tests {
 
     #[test]
     fn the_size_counts_what_is_elsewhere() {
-        let frame = Writer::answer(7, false, 16).finish(ByteCount(100)).expect("small");
+        let frame = Writer::response(7, false, 16).finish(ByteCount(100)).expect("small");
         assert_eq!(&frame[..], [0, 0, 0, 104, 0, 0, 0, 7]);
-        let large = Writer::answer(7, false, 16).finish(ByteCount(1 << 31));
-        assert_eq!(large, Err(WireError::AnswerTooLarge((1 << 31) + 4)));
+        let large = Writer::response(7, false, 16).finish(ByteCount(1 << 31));
+        assert_eq!(large, Err(WireError::ResponseTooLarge((1 << 31) + 4)));
     }
 }

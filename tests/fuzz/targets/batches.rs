@@ -83,7 +83,7 @@ fn old_messages() {
     });
 }
 
-/// What the follower takes of an answer, its log takes too.
+/// What the follower takes of a response, its log takes too.
 #[test]
 fn fetched_batches() {
     let _alone = counting::alone();

@@ -5,7 +5,7 @@ use kafka_protocol::messages as kafka;
 use kafka_protocol::protocol::Encodable;
 use uringlog::broker::cluster::observer::Applier;
 use uringlog::format::kraft_snapshot::SnapshotId;
-use uringlog::replica::observer::{Action, Answer, Observer, Piece, Settings};
+use uringlog::replica::observer::{Action, Observer, Piece, Response, Settings};
 use uringlog::units::{LeaderEpoch, Offset, Position};
 use uringlog::wire::cluster::{self, Call};
 use uringlog::wire::versions::api::READ_SHARE_GROUP_STATE;
@@ -14,12 +14,12 @@ use super::mutate;
 use super::runner::{PARSER_HEAP, Target};
 use crate::counting;
 
-/// A valid answer, and whether a changed copy is accepted.
+/// A valid response, and whether a changed copy is accepted.
 type Sample = (Vec<u8>, fn(&[u8]) -> bool);
 
-fn encoded(answer: &impl Encodable, version: i16) -> Vec<u8> {
+fn encoded(response: &impl Encodable, version: i16) -> Vec<u8> {
     let mut bytes = BytesMut::new();
-    answer.encode(&mut bytes, version).expect("a valid answer");
+    response.encode(&mut bytes, version).expect("a valid answer");
     bytes.to_vec()
 }
 
@@ -27,16 +27,16 @@ fn reads<C: Call>(bytes: &[u8]) -> bool {
     cluster::decode::<C>(BytesMut::from(bytes), C::API.max).is_ok()
 }
 
-fn sample<C: Call>(answer: &impl Encodable, version: i16) -> Sample {
-    (encoded(answer, version), reads::<C>)
+fn sample<C: Call>(response: &impl Encodable, version: i16) -> Sample {
+    (encoded(response, version), reads::<C>)
 }
 
 fn two<T: Default + Clone>() -> Vec<T> {
     vec![T::default(); 2]
 }
 
-fn enveloped(answer: &impl Encodable, version: i16) -> kafka::EnvelopeResponse {
-    let with_header = [&[0; 5][..], &encoded(answer, version)].concat();
+fn enveloped(response: &impl Encodable, version: i16) -> kafka::EnvelopeResponse {
+    let with_header = [&[0; 5][..], &encoded(response, version)].concat();
     kafka::EnvelopeResponse::default().with_response_data(Some(with_header.into()))
 }
 
@@ -148,14 +148,14 @@ fn cluster_answers() {
     });
 }
 
-/// Gives the answers to an observer that knows the leader; whether the last one is applied.
-fn observes(answers: Vec<Answer>) -> bool {
+/// Gives the responses to an observer that knows the leader; whether the last one is applied.
+fn observes(responses: Vec<Response>) -> bool {
     let mut observer = Observer::new(Settings { backoff_ms: 1, fetch_timeout_ms: 1 });
     let (mut applier, mut is_applied) = (Applier::default(), false);
-    let named = Answer::NotLeader { epoch: LeaderEpoch(100), leader: Some(String::new()) };
-    for answer in [named].into_iter().chain(answers) {
+    let named = Response::NotLeader { epoch: LeaderEpoch(100), leader: Some(String::new()) };
+    for response in [named].into_iter().chain(responses) {
         let number = observer.request(&[], 0).number;
-        for action in observer.answered(number, answer, 0) {
+        for action in observer.answered(number, response, 0) {
             is_applied = match action {
                 Action::Apply(batch) => applier.apply(&batch).is_ok(),
                 Action::Load(id, snapshot) => Applier::default().replaced_by(id, snapshot).is_ok(),
@@ -193,12 +193,12 @@ fn observed_metadata() {
     let (log, snapshot) = (read(format!("{:020}.log", 0)), read(id.to_string()));
     let of_log = |bytes: &[u8]| {
         let high_watermark = Some(Offset::MAX);
-        observes(vec![Answer::Records { records: bytes.into(), high_watermark }])
+        observes(vec![Response::Records { records: bytes.into(), high_watermark }])
     };
     let of_snapshot = |bytes: &[u8]| {
         let size = bytes.len() as u64;
         let piece = Piece { id, size, position: Position(0), bytes: bytes.into() };
-        observes(vec![Answer::Snapshot(id), Answer::Piece(piece)])
+        observes(vec![Response::Snapshot(id), Response::Piece(piece)])
     };
     assert!(of_log(&log) && of_snapshot(&snapshot));
     // A batch whose codec is changed may be unpacked to 8 MiB.

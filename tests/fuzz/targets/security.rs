@@ -193,9 +193,9 @@ fn logins() {
         case.execute(&frames.concat(), |_| {
             session.hang_up();
             frames.iter().for_each(|it| drop(session.ask(it)));
-            // In the middle of a login the answer is an empty one.
-            let answer = session.ask(&frame(api::METADATA, 1, 4, "")).unwrap_or_default();
-            let is_in = String::from_utf8_lossy(&answer).contains("127.0.0.1");
+            // In the middle of a login the response is an empty one.
+            let response = session.ask(&frame(api::METADATA, 1, 4, "")).unwrap_or_default();
+            let is_in = String::from_utf8_lossy(&response).contains("127.0.0.1");
             assert!(
                 !is_in || text.ends_with("\0a\0secret") || text.contains(&token),
                 "it is forged"

@@ -78,21 +78,22 @@ impl Session {
         }
     }
 
-    /// The body of the answer; `None` if the connection has ended, or there need be no answer yet.
+    /// The body of the response; `None` if the connection has ended, or there need be no response
+    /// yet.
     pub fn ask(&mut self, request: &[u8]) -> Option<Bytes> {
         let (key, version) = frame::peek(request).unwrap_or((-1, 0));
         let mut stream = self.stream.take().unwrap_or_else(|| self.connect());
         stream.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat()).ok()?;
         let size = receive(&mut stream, 4, may_stay_silent(request))?.get_u32();
-        let mut answer = receive(&mut stream, size as usize, false).expect("a whole answer");
-        assert_eq!(answer.split_to(4), request[4..8], "the correlation id");
+        let mut response = receive(&mut stream, size as usize, false).expect("a whole answer");
+        assert_eq!(response.split_to(4), request[4..8], "the correlation id");
         let range = versions::check(key, version).ok()?;
-        answer.advance(range.answer_header_has_tags(version).into());
+        response.advance(range.response_header_has_tags(version).into());
         // A throttled connection is not read meanwhile.
-        if self.learn(key, version, answer.clone()) == 0 {
+        if self.learn(key, version, response.clone()) == 0 {
             self.stream = Some(stream);
         }
-        Some(answer)
+        Some(response)
     }
 
     pub fn hang_up(&mut self) {
@@ -122,10 +123,10 @@ impl Session {
     }
 
     /// Returns the throttle time.
-    fn learn(&mut self, key: i16, version: i16, mut answer: Bytes) -> i32 {
+    fn learn(&mut self, key: i16, version: i16, mut response: Bytes) -> i32 {
         macro_rules! decoded {
             ($kind:ty) => {
-                <$kind>::decode(&mut answer, version).expect("a client can read the answer")
+                <$kind>::decode(&mut response, version).expect("a client can read the answer")
             };
         }
         let known = &mut self.known;

@@ -1,4 +1,4 @@
-//! When the ISR changes, and what the controller's answers mean.
+//! When the ISR changes, and what the controller's responses mean.
 
 use uringlog::replica::leader::{Change, Committed, FollowerFetch, IsrMoves};
 use uringlog::units::{BrokerId, LeaderEpoch};
@@ -24,7 +24,7 @@ fn a_follower_joins_with_the_high_watermark_and_the_start_of_the_epoch() {
     scene.fetch(3, 120);
     let change = scene.change();
     assert_eq!((members(&change), change.partition_epoch), (vec![(1, 10), (2, 20), (3, 30)], 7));
-    let moves = scene.answer(&change, Ok(made(&change)));
+    let moves = scene.respond(&change, Ok(made(&change)));
     assert_eq!(moves, IsrMoves { has_expanded: true, has_shrunk: false });
     assert_eq!(scene.publish(|it| it.set_isr(&[1, 2, 3])), IsrMoves::default());
     assert!(!scene.leadership.is_under_replicated());
@@ -85,7 +85,7 @@ fn there_is_one_change_at_a_time() {
     scene.store_up_to(130);
     scene.tick_after(2 * LAG_MS);
     assert_eq!(scene.leadership.pop_change(), None);
-    scene.answer(&first, Ok(made(&first)));
+    scene.respond(&first, Ok(made(&first)));
     scene.fetch(3, 130);
     assert_eq!(scene.change().partition_epoch, 8);
 }
@@ -94,11 +94,11 @@ fn there_is_one_change_at_a_time() {
 fn a_refused_member_is_proposed_again_with_its_next_fetch() {
     for error in [107, 55] {
         let (mut scene, change) = expanding();
-        scene.answer(&change, Err(error));
+        scene.respond(&change, Err(error));
         assert_eq!(scene.isrs().1, [1, 2]);
         scene.fetch(3, START);
         assert_eq!(members(&scene.change()), members(&change));
-        scene.answer(&change, Err(error));
+        scene.respond(&change, Err(error));
         assert_eq!(scene.isrs().1, [1, 2, 3], "the answer is not to this change");
     }
 }
@@ -107,7 +107,7 @@ fn a_refused_member_is_proposed_again_with_its_next_fetch() {
 fn other_errors_leave_the_change_pending_until_the_image_decides() {
     for error in [3, 42, 74, 95, 100, 108] {
         let (mut scene, change) = expanding();
-        scene.answer(&change, Err(error));
+        scene.respond(&change, Err(error));
         assert_eq!((scene.isrs().1, scene.leadership.pop_change()), (vec![1, 2, 3], None));
         scene.tick_after(LAG_MS / 2);
         assert_eq!(scene.change(), change, "the controller may have been a deposed one");
@@ -121,7 +121,7 @@ fn an_image_without_news_of_the_partition_changes_no_isr() {
     let (mut scene, change) = expanding();
     scene.publish(|_| {});
     assert_eq!(scene.isrs(), (vec![1, 2], vec![1, 2, 3]));
-    scene.answer(&change, Ok(made(&change)));
+    scene.respond(&change, Ok(made(&change)));
     scene.publish(|_| {});
     assert_eq!(scene.isrs().0, [1, 2, 3]);
 }
@@ -133,7 +133,7 @@ fn an_answer_that_the_image_has_overtaken_is_ignored() {
     scene.fetch(3, START);
     scene.change();
     for result in [Ok(made(&first)), Err(107)] {
-        scene.answer(&first, result);
+        scene.respond(&first, result);
         assert_eq!(scene.isrs(), (vec![1, 2], vec![1, 2, 3]));
     }
 }
@@ -151,7 +151,7 @@ fn an_answer_that_is_no_state_of_this_leadership_is_ignored() {
         let (mut scene, change) = expanding();
         let mut state = made(&change);
         flaw(&mut state);
-        scene.answer(&change, Ok(state));
+        scene.respond(&change, Ok(state));
         assert_eq!(scene.isrs(), (vec![1, 2], vec![1, 2, 3]));
     }
 }

@@ -36,7 +36,7 @@ fn a_proposed_member_does_not_fill_the_min_isr() {
     scene.fetch(2, START);
     let change = scene.change();
     assert_eq!(scene.high_watermark(), 80);
-    scene.answer(&change, Ok(made(&change)));
+    scene.respond(&change, Ok(made(&change)));
     assert_eq!(scene.high_watermark(), START);
 }
 
@@ -111,7 +111,7 @@ fn it_moves_when_the_image_shows_a_smaller_isr_and_not_before() {
     scene.store_up_to(130);
     scene.tick_after(LAG_MS + 1);
     let change = scene.change();
-    scene.answer(&change, Ok(made(&change)));
+    scene.respond(&change, Ok(made(&change)));
     assert_eq!(scene.high_watermark(), START);
     assert!(scene.publish(|it| it.set_isr(&[1])).has_shrunk);
     assert_eq!(scene.high_watermark(), 130);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::kraft_snapshot::{Snapshot, SnapshotId};
-use uringlog::replica::observer::{Answer, FetchTarget, LogEnd, Piece, Request};
+use uringlog::replica::observer::{FetchTarget, LogEnd, ObserverResponse, Piece, Request};
 use uringlog::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, TopicName};
 
@@ -155,15 +155,16 @@ impl Quorum {
         }
     }
 
-    /// An answer has at most `batches_max` batches, or a hundred times as many bytes of a snapshot.
-    pub fn answer(&self, request: &Request, batches_max: usize) -> Answer {
+    /// A response has at most `batches_max` batches, or a hundred times as many bytes of a
+    /// snapshot.
+    pub fn respond(&self, request: &Request, batches_max: usize) -> ObserverResponse {
         let mut leaders = [Some(&self.leader), self.deposed.as_ref()].into_iter().flatten();
         match leaders.find(|it| ADDRESSES[it.place] == request.address) {
             Some(leader) if leader.epoch == request.epoch => leader.serve(request, batches_max),
             other => {
                 let leader = other.unwrap_or(&self.leader);
                 let address = Some(ADDRESSES[leader.place].to_owned());
-                Answer::NotLeader { epoch: leader.epoch, leader: address }
+                ObserverResponse::NotLeader { epoch: leader.epoch, leader: address }
             }
         }
     }
@@ -187,7 +188,7 @@ impl Leader {
         Snapshot { values, ..Snapshot::default() }.encode(end.epoch, Timestamp(0))
     }
 
-    fn serve(&self, request: &Request, batches_max: usize) -> Answer {
+    fn serve(&self, request: &Request, batches_max: usize) -> ObserverResponse {
         match request.wanted {
             FetchTarget::Log { from, .. } => {
                 assert!(from.epoch <= request.epoch, "a controller would call that invalid");
@@ -197,24 +198,29 @@ impl Leader {
                 let bytes = self.snapshot();
                 let rest = &bytes[position.0 as usize..];
                 let part = BytesMut::from(&rest[..rest.len().min(100 * batches_max)]);
-                Answer::Piece(Piece { id, size: bytes.len() as u64, position, bytes: part })
+                ObserverResponse::Piece(Piece {
+                    id,
+                    size: bytes.len() as u64,
+                    position,
+                    bytes: part,
+                })
             }
-            FetchTarget::Snapshot { .. } => Answer::Failed,
+            FetchTarget::Snapshot { .. } => ObserverResponse::Failed,
         }
     }
 
     /// Every entry has one offset.
-    fn fetch(&self, from: LogEnd, batches_max: usize) -> Answer {
+    fn fetch(&self, from: LogEnd, batches_max: usize) -> ObserverResponse {
         let snapshot = self.snapshot_id();
         if let Some(id) = snapshot.filter(|it| from.offset < it.end || from.epoch < it.epoch) {
-            return Answer::Snapshot(id);
+            return ObserverResponse::Snapshot(id);
         }
         let first = from.offset.0 as usize;
         if 0 < first && self.log.get(first - 1).is_none_or(|it| it.end != from) {
-            return Answer::Diverging;
+            return ObserverResponse::Diverging;
         }
         let entries = self.log[first..].iter().take(batches_max);
         let records = entries.flat_map(|it| it.bytes.iter().copied()).collect();
-        Answer::Records { records, high_watermark: self.high_watermark() }
+        ObserverResponse::Records { records, high_watermark: self.high_watermark() }
     }
 }

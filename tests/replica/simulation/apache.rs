@@ -158,7 +158,7 @@ impl Apache {
         Some(Ask { leader_epoch, offset: log.end, last_epoch, log_start: log.start })
     }
 
-    /// Takes the answer to that. `theirs` is what ListOffsets would tell.
+    /// Takes the response to that. `theirs` is what ListOffsets would tell.
     pub fn follow(&mut self, key: Key, reading: Reading, theirs: Option<(Offset, Offset)>) {
         let log = self.logs.get_mut(&key).expect("it has asked");
         let offset = log.end;

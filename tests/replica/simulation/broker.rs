@@ -62,7 +62,7 @@ pub struct Sender {
     pub now: Timestamp,
 }
 
-/// One partition of an answer.
+/// One partition of a response.
 #[derive(Clone, Default, Debug)]
 pub struct Reading {
     pub error: i16,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use uringlog::format::batch::HEADER_BYTES;
 use uringlog::replica::assignment::Directory;
-use uringlog::replica::follower::{Answer, Ask, Fetch, Key, Lookup, RequestId, Row};
+use uringlog::replica::follower::{Ask, Fetch, Key, LeaderResponse, Lookup, RequestId, Row};
 use uringlog::replica::leader::Committed;
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
@@ -22,7 +22,7 @@ const CHECKED_FROM: usize = 16;
 
 pub type Altered = Vec<(Key, Result<Committed, i16>)>;
 
-/// Requests to the controller and their answers have a serial number.
+/// Requests to the controller and their responses have a serial number.
 #[derive(Clone, Debug)]
 pub enum Message {
     Fetch(Fetch),
@@ -75,13 +75,13 @@ impl Network {
         (!due.is_empty()).then(|| self.packets.remove(random.of(&due)).1)
     }
 
-    /// The bytes of an answer. A leader sends them from its file, which may have changed since.
+    /// The bytes of a response. A leader sends them from its file, which may have changed since.
     pub fn encode(
         &self,
         fetched: Fetched,
         leader: &dyn Broker,
         random: &mut Random,
-    ) -> Answer<Vec<Row>> {
+    ) -> LeaderResponse<Vec<Row>> {
         let Fetched { request, error, session_id, rows } = fetched;
         let row = |(key, ask, reading): (Key, Ask, Reading)| {
             let Reading { error, high_watermark, log_start, diverging, batches } = reading;
@@ -97,7 +97,7 @@ impl Network {
             }
             Row { key, error, high_watermark, log_start, diverging, records }
         };
-        Answer { request, error, session_id, rows: rows.into_iter().map(row).collect() }
+        LeaderResponse { request, error, session_id, rows: rows.into_iter().map(row).collect() }
     }
 
     fn is_faulty(&self, random: &mut Random) -> bool {

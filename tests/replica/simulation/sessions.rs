@@ -80,10 +80,10 @@ pub fn serve(
     by: Sender,
     mut limit: usize,
 ) -> Fetched {
-    let mut answer = Fetched { request: fetch.id, error: 0, session_id: 0, rows: Vec::new() };
+    let mut response = Fetched { request: fetch.id, error: 0, session_id: 0, rows: Vec::new() };
     let (session_id, mut session) = match sessions.take(fetch) {
         Ok(found) => found,
-        Err(error) => return Fetched { error, ..answer },
+        Err(error) => return Fetched { error, ..response },
     };
     session.update(fetch);
     for Cached { key, ask, sent } in &mut session.partitions {
@@ -92,11 +92,11 @@ pub fn serve(
         let before = std::mem::replace(sent, (reading.high_watermark, reading.log_start));
         let has_news = reading.error != code::NONE || reading.diverging.is_some();
         if has_news || before != *sent || !reading.batches.is_empty() {
-            answer.rows.push((*key, *ask, reading));
+            response.rows.push((*key, *ask, reading));
         }
     }
-    let was_served = |key| answer.rows.iter().any(|it| it.0 == key && !it.2.batches.is_empty());
+    let was_served = |key| response.rows.iter().any(|it| it.0 == key && !it.2.batches.is_empty());
     session.partitions.sort_by_key(|it| was_served(it.key));
     sessions.all.insert(session_id, session);
-    Fetched { session_id, ..answer }
+    Fetched { session_id, ..response }
 }

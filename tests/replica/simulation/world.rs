@@ -207,14 +207,14 @@ impl World {
 
     fn deliver(&mut self) {
         let Some(packet) = self.network.receive(self.now, &mut self.random) else { return };
-        let answer = match &packet.message {
+        let response = match &packet.message {
             Message::Fetch(_) | Message::Lookup(_) => self.serve(&packet),
             Message::Alter(..) | Message::Assign(..) => self.control(&packet),
-            _ => return self.take_answer(packet),
+            _ => return self.take_response(packet),
         };
-        if let Some(message) = answer {
-            let answer = Packet { from: packet.to, to: packet.from, message, ..packet };
-            self.network.send(answer, self.now, &mut self.random);
+        if let Some(message) = response {
+            let response = Packet { from: packet.to, to: packet.from, message, ..packet };
+            self.network.send(response, self.now, &mut self.random);
         }
     }
 
@@ -268,7 +268,7 @@ impl World {
         proposals.iter().map(row).collect()
     }
 
-    fn take_answer(&mut self, Packet { from, to, broker_epoch, message }: Packet) {
+    fn take_response(&mut self, Packet { from, to, broker_epoch, message }: Packet) {
         let mut node = self.nodes.remove(&to).expect("only nodes send requests");
         match message {
             _ if node.broker_epoch() != Some(broker_epoch) => {}

@@ -101,9 +101,9 @@ fn described(
         .with_resources(vec![resource])
         .with_include_synonyms(true)
         .with_include_documentation(true);
-    let mut answer = client.call(&request, 4);
-    assert_eq!(answer.results[0].error_code, 0);
-    answer.results.remove(0).configs.remove(0)
+    let mut response = client.call(&request, 4);
+    assert_eq!(response.results[0].error_code, 0);
+    response.results.remove(0).configs.remove(0)
 }
 
 /// Value and source of a config, and its synonyms' sources.
@@ -250,10 +250,10 @@ fn what_has_configs_is_listed() {
     client.create("topic", 1, &[]);
     let mut listed = |types: Vec<i8>| {
         let request = ListConfigResourcesRequest::default().with_resource_types(types);
-        let answer = client.call(&request, 1);
-        let resources = answer.config_resources.iter();
+        let response = client.call(&request, 1);
+        let resources = response.config_resources.iter();
         let pair = resources.map(|it| (it.resource_type, it.resource_name.to_string()));
-        (answer.error_code, pair.collect::<Vec<_>>())
+        (response.error_code, pair.collect::<Vec<_>>())
     };
     assert_eq!(listed(vec![OF_TOPIC]), (0, vec![(OF_TOPIC, "topic".to_owned())]));
     assert_eq!(listed(vec![OF_BROKER]), (0, vec![(OF_BROKER, "1".to_owned())]));
@@ -268,8 +268,8 @@ pub fn delete_records(client: &mut Client, topic: &str, offset: i64) -> (i16, i6
     let topic =
         DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-    let answer = client.call(&request, 2);
-    let result = &answer.topics[0].partitions[0];
+    let response = client.call(&request, 2);
+    let result = &response.topics[0].partitions[0];
     (result.error_code, result.low_watermark)
 }
 
@@ -342,8 +342,8 @@ fn log_directories_tell_sizes_in_every_version() {
     client.accepted("topic", 1, of(&["some bytes"]));
     for version in 1..=4 {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        let answer = client.call(&request, version);
-        let [directory] = &answer.results[..] else { panic!("one directory: {answer:?}") };
+        let response = client.call(&request, version);
+        let [directory] = &response.results[..] else { panic!("one directory: {response:?}") };
         assert_eq!(directory.error_code, 0);
         let [topic] = &directory.topics[..] else { panic!("one topic: {directory:?}") };
         let sizes: Vec<_> =
@@ -360,8 +360,8 @@ fn offsets(client: &mut Client, times: &[i64], version: i16) -> Vec<(i16, i64)> 
         let topic =
             ListOffsetsTopic::default().with_name(name("topic")).with_partitions(vec![wanted]);
         let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-        let answer = client.call(&request, version);
-        let found = &answer.topics[0].partitions[0];
+        let response = client.call(&request, version);
+        let found = &response.topics[0].partitions[0];
         (found.error_code, found.offset)
     };
     times.iter().map(at).collect()
@@ -391,8 +391,8 @@ fn special_times_mean_what_they_mean_in_kafka() {
     let topic = ListOffsetsTopic::default()
         .with_name(name("topic"))
         .with_partitions(vec![twice.clone(), twice]);
-    let answer = client.call(&ListOffsetsRequest::default().with_topics(vec![topic]), 10);
-    let errors = answer.topics[0].partitions.iter().map(|it| it.error_code);
+    let response = client.call(&ListOffsetsRequest::default().with_topics(vec![topic]), 10);
+    let errors = response.topics[0].partitions.iter().map(|it| it.error_code);
     assert_eq!(errors.collect::<Vec<_>>(), [INVALID_REQUEST; 2]);
 }
 
@@ -408,12 +408,12 @@ fn topics_are_described_page_by_page() {
         let request = DescribeTopicPartitionsRequest::default()
             .with_response_partition_limit(2)
             .with_cursor(cursor.take());
-        let answer = client.call(&request, 0);
-        for topic in &answer.topics {
+        let response = client.call(&request, 0);
+        for topic in &response.topics {
             let name = topic.name.as_ref().expect("topics have names").to_string();
             seen.extend(topic.partitions.iter().map(|it| (name.clone(), it.partition_index)));
         }
-        cursor = answer.next_cursor.map(|it| {
+        cursor = response.next_cursor.map(|it| {
             Cursor::default()
                 .with_topic_name(it.topic_name)
                 .with_partition_index(it.partition_index)
@@ -436,8 +436,8 @@ fn one_broker_has_nothing_to_elect_or_move() {
         .with_topic(name("topic"))
         .with_partitions(vec![0, 5]);
     let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
-    let answer = client.call(&request, 2);
-    let results = &answer.replica_election_results[0].partition_result;
+    let response = client.call(&request, 2);
+    let results = &response.replica_election_results[0].partition_result;
     let errors: Vec<_> = results.iter().map(|it| it.error_code).collect();
     assert_eq!(errors, [ELECTION_NOT_NEEDED, UNKNOWN_TOPIC_OR_PARTITION]);
     let listed = ListPartitionReassignmentsRequest::default().with_topics(None);
@@ -447,9 +447,9 @@ fn one_broker_has_nothing_to_elect_or_move() {
         .with_name(name("topic"))
         .with_partitions(vec![cancel]);
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
-    let answer = client.call(&request, 0);
-    assert_eq!(answer.responses[0].partitions[0].error_code, NO_REASSIGNMENT_IN_PROGRESS);
-    assert_eq!((answer.error_code, answer.error_message), (0, None));
+    let response = client.call(&request, 0);
+    assert_eq!(response.responses[0].partitions[0].error_code, NO_REASSIGNMENT_IN_PROGRESS);
+    assert_eq!((response.error_code, response.error_message), (0, None));
     let nothing = client.call(&AlterPartitionReassignmentsRequest::default(), 0);
     assert_eq!(nothing.error_message, Some(text("")));
 }

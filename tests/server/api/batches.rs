@@ -101,9 +101,9 @@ fn assert_refused(cases: &[Case]) {
         client.accepted("topic", 0, of(&["before"]));
         let idle = broker.memory_kib("VmHWM");
         for (what, bytes, code) in cases {
-            let answer = client.produce("topic", 0, bytes.clone());
-            assert_eq!(answer.error_code, *code, "{engine}: {what}: {answer:?}");
-            assert_eq!(answer.base_offset, -1, "{engine}: {what}");
+            let response = client.produce("topic", 0, bytes.clone());
+            assert_eq!(response.error_code, *code, "{engine}: {what}: {response:?}");
+            assert_eq!(response.base_offset, -1, "{engine}: {what}");
             assert_eq!(client.end("topic", 0), 1, "{engine}: {what}");
         }
         assert_eq!(client.accepted("topic", 0, of(&["after"])), 1);
@@ -139,8 +139,8 @@ fn a_batch_of_just_message_max_bytes_is_taken() {
     let largest = batch::large(1, BATCH_BYTES_MAX - overhead);
     assert_eq!(largest.len(), BATCH_BYTES_MAX);
     client.accepted("topic", 0, largest.clone());
-    let answer = client.fetch("topic", 0, 0, 1);
-    let stored = answer.records.expect("at least one whole batch");
+    let response = client.fetch("topic", 0, 0, 1);
+    let stored = response.records.expect("at least one whole batch");
     assert_eq!(records(&stored), [(0, records(&largest).remove(0).1)]);
 }
 
@@ -156,8 +156,8 @@ fn a_refused_batch_beside_a_good_one_is_refused_alone() {
         let bad = crate::support::client::produce_request("bad", 0, wrong, -1);
         let mut both = good;
         both.topic_data.extend(bad.topic_data);
-        let answer = client.call(&both, version);
-        let codes: Vec<_> = answer
+        let response = client.call(&both, version);
+        let codes: Vec<_> = response
             .responses
             .iter()
             .map(|topic| (topic.name.as_str(), topic.partition_responses[0].error_code))

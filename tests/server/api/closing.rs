@@ -22,8 +22,8 @@ fn produce(topic: &str, partition: i32, acks: i16) -> Vec<u8> {
 /// Reads up to the regular end of the stream.
 fn acknowledged(stream: &mut impl Read, reason: &str) -> i64 {
     let mut count = 0;
-    while let Some(answer) = acknowledgement(stream).expect(reason) {
-        assert_eq!(only(answer).error_code, 0, "{reason}");
+    while let Some(response) = acknowledgement(stream).expect(reason) {
+        assert_eq!(only(response).error_code, 0, "{reason}");
         count += 1;
     }
     count
@@ -106,8 +106,12 @@ fn the_timeout_of_a_request_does_not_bound_the_local_write() {
         for (number, acks) in (0..20).zip([1, 1, -1, -1].into_iter().cycle()) {
             let request =
                 produce_request("topic", number % 2, batch::large(1, 200_000).into(), acks);
-            let answer = only(client.call(&request.with_timeout_ms(0), PRODUCE));
-            assert_eq!((answer.error_code, answer.base_offset), (0, (number / 2).into()), "{host}");
+            let response = only(client.call(&request.with_timeout_ms(0), PRODUCE));
+            assert_eq!(
+                (response.error_code, response.base_offset),
+                (0, (number / 2).into()),
+                "{host}"
+            );
         }
     }
 }
@@ -145,6 +149,6 @@ fn a_slow_write_is_waited_for_while_other_writes_complete() {
         client.accepted("topic", 1, batch::of(&["fast"]));
     }
     drop(fault);
-    let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
-    assert_eq!(answer.error_code, 0);
+    let response = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
+    assert_eq!(response.error_code, 0);
 }

@@ -44,8 +44,8 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
         .with_group_id(GroupId(text("g")))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
-    let answer = client.call(&request, 8);
-    let outcomes = &answer.topics[0].partitions;
+    let response = client.call(&request, 8);
+    let outcomes = &response.topics[0].partitions;
     assert_eq!(outcomes.len(), 300);
     assert!(outcomes.iter().all(|it| it.error_code == outcomes[0].error_code), "all or nothing");
     outcomes[0].error_code
@@ -54,8 +54,8 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
 /// The offsets of all partitions, which are the same.
 fn committed(client: &mut Client) -> i64 {
     let request = OffsetFetchRequest::default().with_group_id(GroupId(text("g"))).with_topics(None);
-    let answer = client.call(&request, 7);
-    let offsets = &answer.topics[0].partitions;
+    let response = client.call(&request, 7);
+    let offsets = &response.topics[0].partitions;
     assert_eq!(offsets.len(), 300);
     assert!(offsets.iter().all(|it| it.committed_offset == offsets[0].committed_offset));
     offsets[0].committed_offset

@@ -82,9 +82,9 @@ fn consume(client: &mut Client) -> Vec<(String, String)> {
     let mut next = 0;
     let mut found = Vec::new();
     loop {
-        let answer = client.fetch("topic", 0, next, 1 << 20);
-        assert_eq!(answer.error_code, 0, "at {next}");
-        let bytes = answer.records.unwrap_or_default();
+        let response = client.fetch("topic", 0, next, 1 << 20);
+        assert_eq!(response.error_code, 0, "at {next}");
+        let bytes = response.records.unwrap_or_default();
         let mut rest = &bytes[..];
         let before = next;
         while let Ok(header) = BatchHeader::decode(rest) {
@@ -163,9 +163,9 @@ fn a_record_without_a_key_is_refused() {
     client.create("topic", 1, COMPACTED);
     let mut batch = BatchBuilder::new(Codec::None);
     batch.push(&NewRecord::value(now(), b"without"));
-    let answer = client.produce("topic", 0, batch.build().freeze());
-    assert_eq!(answer.error_code, INVALID_RECORD, "{answer:?}");
-    assert_eq!(answer.record_errors.len(), 1);
+    let response = client.produce("topic", 0, batch.build().freeze());
+    assert_eq!(response.error_code, INVALID_RECORD, "{response:?}");
+    assert_eq!(response.record_errors.len(), 1);
     assert_eq!(client.end("topic", 0), 0);
 }
 

@@ -26,12 +26,12 @@ fn witnessed(launch: &Launch) -> (Broker, Client) {
 /// The witness is served as ever.
 fn assert_served(witness: &mut Client) {
     let offset = witness.accepted(TOPIC, 0, batch::of(&["still there"]));
-    let answer = witness.fetch(TOPIC, 0, offset, 1 << 20);
-    let records = batch::records(&answer.records.expect("records"));
+    let response = witness.fetch(TOPIC, 0, offset, 1 << 20);
+    let records = batch::records(&response.records.expect("records"));
     assert_eq!(records, [(offset, b"still there".to_vec())]);
 }
 
-/// Sends bytes on a connection of their own, which has to be closed without an answer.
+/// Sends bytes on a connection of their own, which has to be closed without a response.
 fn assert_closes(broker: &Broker, bytes: &[u8], what: &str) {
     let outcome = broker.connect().outcome(bytes);
     assert_eq!(outcome, Outcome::Closed, "{what}");
@@ -123,8 +123,8 @@ fn an_unknown_api_or_version_ends_the_connection_and_apiversions_answers_any_ver
     }
     for version in [-1, 5, i16::MAX] {
         let outcome = broker.connect().outcome(&frame(api::API_VERSIONS, version, false, &[]));
-        let Outcome::Answer(answer) = outcome else { panic!("ApiVersions {version}: closed") };
-        let error = i16::from_be_bytes([answer[4], answer[5]]);
+        let Outcome::Answer(response) = outcome else { panic!("ApiVersions {version}: closed") };
+        let error = i16::from_be_bytes([response[4], response[5]]);
         assert_eq!(error, 35, "ApiVersions {version}: UNSUPPORTED_VERSION, in version 0");
     }
     assert_served(&mut witness);

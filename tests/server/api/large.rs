@@ -90,8 +90,8 @@ fn commits_and_fetches_of_offsets_above_1_and_10_mib_are_served() {
     for (rounds, strangers, bytes_min) in [(1, 40, MIB), (9, 400, 10 * MIB)] {
         let request = commit(rounds);
         assert!(bytes_min < encode(&request, 9, 1).len());
-        let answer = client.call(&request, 9);
-        let outcomes = &answer.topics[0].partitions;
+        let response = client.call(&request, 9);
+        let outcomes = &response.topics[0].partitions;
         assert_eq!(outcomes.len(), request.topics[0].partitions.len());
         assert!(outcomes.iter().all(|it| it.error_code == 0), "{:?}", outcomes[0]);
         let request = fetch(strangers);
@@ -109,8 +109,8 @@ fn commits_and_fetches_of_offsets_above_1_and_10_mib_are_served() {
 fn a_commit_that_fits_no_batch_is_refused_and_its_connection_lives() {
     let (_broker, mut client) = started(&Launch::new("uring"));
     client.create("topic", PARTITIONS, &[]);
-    let answer = client.call(&commit(9), 9);
-    let outcomes = &answer.topics[0].partitions;
+    let response = client.call(&commit(9), 9);
+    let outcomes = &response.topics[0].partitions;
     assert!(outcomes.iter().all(|it| it.error_code == UNKNOWN_SERVER_ERROR));
     assert!(client.call(&commit(0), 9).topics[0].partitions.is_empty());
 }
@@ -213,9 +213,9 @@ fn topics_of_more_than_1_mib_are_created() {
     let request =
         CreateTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(60_000);
     assert!(MIB < encode(&request, 5, 1).len());
-    let answer = client.call(&request, 5);
-    assert_eq!(answer.topics.len(), 9_000);
-    assert_eq!(answer.topics.iter().filter(|it| it.error_code == 0).count(), 9);
+    let response = client.call(&request, 5);
+    assert_eq!(response.topics.len(), 9_000);
+    assert_eq!(response.topics.iter().filter(|it| it.error_code == 0).count(), 9);
     let created = client.try_metadata(None).expect("it answers").topics;
     assert_eq!(created.iter().filter(|topic| !topic.is_internal).count(), 9);
 }
@@ -256,7 +256,7 @@ fn many_large_requests_at_once_are_all_served_within_the_budget() {
         assert!(matches!(outcome, Outcome::Answer(_)), "it is served");
     }
     let peak = broker.memory_kib("VmHWM");
-    // The budget, one large frame over it, and an answer that names everything again.
+    // The budget, one large frame over it, and a response that names everything again.
     assert!(peak < 700 << 10, "{peak} KiB at the peak");
 }
 

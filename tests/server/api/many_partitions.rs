@@ -1,4 +1,4 @@
-//! More new partitions than an answer waits for: whatever comes next finds them as if they were
+//! More new partitions than a response waits for: whatever comes next finds them as if they were
 //! all there.
 
 use std::fs;
@@ -15,7 +15,7 @@ fn launch(engine: &str) -> Launch {
     Launch::new(engine).shards(2)
 }
 
-/// Right after the answer.
+/// Right after the response.
 fn created(launch: &Launch) -> Broker {
     let broker = launch.start();
     broker.connect().create(TOPIC, PARTITIONS, &[]);

@@ -34,8 +34,8 @@ fn produce_all(partitions: i32, batch: impl Fn(i32) -> Vec<u8>) -> ProduceReques
 
 /// Error and base offset of each partition, in the oldest answer that is due.
 fn produced(client: &mut Client) -> Vec<(i16, i64)> {
-    let answer = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
-    let partitions = &answer.responses[0].partition_responses;
+    let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
+    let partitions = &response.responses[0].partition_responses;
     assert!(partitions.iter().zip(0..).all(|(it, index)| it.index == index), "{partitions:?}");
     partitions.iter().map(|it| (it.error_code, it.base_offset)).collect()
 }
@@ -64,9 +64,9 @@ fn long_poll(offsets: &[i64], bytes_min: i32) -> FetchRequest {
 }
 
 fn fetched(client: &mut Client) -> Vec<PartitionData> {
-    let mut answer = client.collect::<FetchRequest>(FETCH).expect("an answer");
-    assert_eq!(answer.error_code, 0);
-    answer.responses.remove(0).partitions
+    let mut response = client.collect::<FetchRequest>(FETCH).expect("an answer");
+    assert_eq!(response.error_code, 0);
+    response.responses.remove(0).partitions
 }
 
 fn counts(partitions: &[PartitionData]) -> Vec<usize> {
@@ -150,7 +150,7 @@ fn four_shards_answer_a_fetch_as_one_does() {
         let broker = launch.start();
         broker.connect().create(TOPIC, 9, &[]);
         fill(&mut broker.connect(), 9, 20, 1000);
-        let answers = |broker: &Broker| -> Vec<_> {
+        let responses = |broker: &Broker| -> Vec<_> {
             let mut client = broker.connect();
             let mut random = Random::new(16);
             let mut below = move |limit| i32::try_from(random.below(limit)).expect("small");
@@ -164,10 +164,10 @@ fn four_shards_answer_a_fetch_as_one_does() {
             });
             requests.map(|request| (client.call(&request, FETCH), request)).collect()
         };
-        let expected = answers(&broker);
+        let expected = responds(&broker);
         assert_eq!(broker.count("handovers"), 0);
         let broker = broker.stop().1.shards(4).start();
-        for ((found, request), (expected, _)) in answers(&broker).into_iter().zip(expected) {
+        for ((found, request), (expected, _)) in responds(&broker).into_iter().zip(expected) {
             let [one, other] = [&found, &expected].map(|it| counts(&it.responses[0].partitions));
             assert!(found == expected, "{engine}: {one:?}, not {other:?}, for {request:?}");
         }
@@ -248,8 +248,8 @@ fn a_connection_follows_its_partition_with_its_pipeline_and_its_session() {
             let request = produce_request(TOPIC, partition, batch::of(&["a"]).into(), -1);
             (0..300).for_each(|_| client.post(&request, PRODUCE).expect("sent"));
             for offset in 0..300 {
-                let answer = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
-                assert_eq!((answer.error_code, answer.base_offset), (0, offset), "{host}");
+                let response = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+                assert_eq!((response.error_code, response.base_offset), (0, offset), "{host}");
             }
         }
         assert!(broker.count("handovers") <= 2 * (64 + 72), "{host}");
@@ -257,11 +257,11 @@ fn a_connection_follows_its_partition_with_its_pipeline_and_its_session() {
         let mut session = 0;
         for epoch in 0..100 {
             let request = fetch_request(TOPIC, 0, i64::from(epoch), 1);
-            let answer =
+            let response =
                 client.call(&request.with_session_id(session).with_session_epoch(epoch), FETCH);
-            assert_eq!(answer.error_code, 0, "{host}: at epoch {epoch}");
-            assert_eq!(counts(&answer.responses[0].partitions), [1]);
-            session = answer.session_id;
+            assert_eq!(response.error_code, 0, "{host}: at epoch {epoch}");
+            assert_eq!(counts(&response.responses[0].partitions), [1]);
+            session = response.session_id;
         }
         assert_eq!(broker.count("connections_moved"), moved + 1, "{host}");
     }
@@ -397,8 +397,9 @@ fn thousands_of_batches_cross_in_one_message_and_arrive_in_order() {
     let batches = &mut request.topic_data[0].partition_data;
     *batches = batches.iter().cycle().take(10_000).cloned().collect();
     (0..2).for_each(|_| client.post(&request, PRODUCE).expect("sent"));
-    let answers = (0..2).map(|_| client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
-    let partitions = answers.flat_map(|mut answer| answer.responses.remove(0).partition_responses);
+    let responses = (0..2).map(|_| client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+    let partitions =
+        responses.flat_map(|mut response| response.responses.remove(0).partition_responses);
     assert!(partitions.map(|it| it.base_offset).eq((0..20_000).map(|it| it / 2)));
     assert_eq!(broker.count("handovers"), 2 * 2);
 }

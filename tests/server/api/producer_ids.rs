@@ -39,9 +39,9 @@ fn blocks_are_given_up_to(next: i64) -> RecordBatch {
 fn init(client: &mut Client) -> Result<i64, i16> {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(1);
-    let answer = client.call(&request, 2);
-    match answer.error_code {
-        0 => Ok(answer.producer_id.0),
+    let response = client.call(&request, 2);
+    match response.error_code {
+        0 => Ok(response.producer_id.0),
         code => Err(code),
     }
 }
@@ -98,7 +98,7 @@ fn when_all_producer_ids_are_given_out_clients_are_told_and_the_others_go_on() {
     assert_eq!(init(&mut broker.connect()), Err(UNKNOWN_SERVER_ERROR));
 }
 
-/// Requests that are sent ahead of their answers.
+/// Requests that are sent ahead of their responses.
 const DEPTH: u32 = 64;
 
 #[test]
@@ -119,9 +119,9 @@ fn a_transactional_id_whose_epochs_are_used_up_goes_on_with_another_producer_id(
             client.post(&request, 4).expect("the server reads");
         }
         for _ in 0..DEPTH {
-            let answer = client.collect::<InitProducerIdRequest>(4).expect("the server answers");
-            assert_eq!(answer.error_code, 0, "after {next:?}");
-            next = (answer.producer_id.0, answer.producer_epoch);
+            let response = client.collect::<InitProducerIdRequest>(4).expect("the server answers");
+            assert_eq!(response.error_code, 0, "after {next:?}");
+            next = (response.producer_id.0, response.producer_epoch);
             seen.push(next);
         }
     }

@@ -30,15 +30,15 @@ fn produce_to_an_unknown_topic_or_partition_is_refused_and_makes_neither() {
         client.create("known", 1, &[]);
         for (topic, partition) in [("unknown", 0), ("known", 1), ("known", -1), ("known", i32::MAX)]
         {
-            let answer = client.produce(topic, partition, of(&["x"]));
-            assert_eq!(answer.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}-{partition}");
-            let answer = client.fetch(topic, partition, 0, 1_000);
-            assert_eq!(answer.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}-{partition}");
+            let response = client.produce(topic, partition, of(&["x"]));
+            assert_eq!(response.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}-{partition}");
+            let response = client.fetch(topic, partition, 0, 1_000);
+            assert_eq!(response.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}-{partition}");
             let (error, _) = client.list_offset(topic, partition, -1);
             assert_eq!(error, UNKNOWN_TOPIC_OR_PARTITION, "{topic}-{partition}");
         }
-        let answer = client.try_metadata(None).expect("it answers");
-        assert_eq!(answer.topics.len(), 1, "the topic that was there");
+        let response = client.try_metadata(None).expect("it answers");
+        assert_eq!(response.topics.len(), 1, "the topic that was there");
     }
 }
 
@@ -48,8 +48,8 @@ fn acks_that_dont_exist_are_refused_and_acks_0_to_nowhere_ends_the_connection() 
     client.create("topic", 1, &[]);
     for acks in [-2, 2, i16::MAX] {
         let request = produce_request("topic", 0, of(&["x"]).into(), acks);
-        let answer = crate::support::client::only(client.call(&request, 9));
-        assert_eq!(answer.error_code, INVALID_REQUIRED_ACKS, "acks {acks}");
+        let response = crate::support::client::only(client.call(&request, 9));
+        assert_eq!(response.error_code, INVALID_REQUIRED_ACKS, "acks {acks}");
     }
     let silent = produce_request("nowhere", 0, of(&["x"]).into(), 0);
     assert_eq!(broker.connect().outcome(&encode(&silent, 9, 1)), Outcome::Closed);
@@ -77,9 +77,9 @@ fn a_fetch_outside_of_the_log_says_so_and_the_log_itself_is_served() {
             (start == 25).then_some(start)
         });
         for offset in [-1, 0, start - 1, 41, i64::MAX, i64::MIN] {
-            let answer = client.fetch("topic", 0, offset, 1 << 20);
-            assert_eq!(answer.error_code, OFFSET_OUT_OF_RANGE, "{engine}: offset {offset}");
-            assert!(answer.records.is_none_or(|records| records.is_empty()));
+            let response = client.fetch("topic", 0, offset, 1 << 20);
+            assert_eq!(response.error_code, OFFSET_OUT_OF_RANGE, "{engine}: offset {offset}");
+            assert!(response.records.is_none_or(|records| records.is_empty()));
         }
         let records = batch::consume(&mut client, "topic", 0, start);
         let offsets: Vec<_> = records.iter().map(|(offset, _)| *offset).collect();
@@ -169,6 +169,6 @@ fn impossible_topics_are_refused_with_kafkas_codes() {
     let refused = &client.call(&request, 5).topics[0];
     assert_eq!(refused.error_code, INVALID_REPLICATION_FACTOR);
     assert!(refused.error_message.is_some(), "with the reason");
-    let answer = client.try_metadata(None).expect("it answers");
-    assert_eq!(answer.topics.len(), 0);
+    let response = client.try_metadata(None).expect("it answers");
+    assert_eq!(response.topics.len(), 0);
 }

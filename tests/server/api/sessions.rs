@@ -47,10 +47,10 @@ pub fn request(id: i32, epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
         .with_topics(topics)
 }
 
-/// The partitions that an answer names, with the number of their records.
-pub fn told(answer: &FetchResponse) -> Vec<(i32, usize)> {
-    assert_eq!(answer.error_code, 0);
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+/// The partitions that a response names, with the number of their records.
+pub fn told(response: &FetchResponse) -> Vec<(i32, usize)> {
+    assert_eq!(response.error_code, 0);
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let count = |partition: &kafka_protocol::messages::fetch_response::PartitionData| {
         let records = partition.records.clone().unwrap_or_default();
         (partition.partition_index, batch::records(&records).len())
@@ -59,8 +59,8 @@ pub fn told(answer: &FetchResponse) -> Vec<(i32, usize)> {
 }
 
 /// Error, session and number of topics of a refusal.
-fn refused(answer: &FetchResponse) -> (i16, i32, usize) {
-    (answer.error_code, answer.session_id, answer.responses.len())
+fn refused(response: &FetchResponse) -> (i16, i32, usize) {
+    (response.error_code, response.session_id, response.responses.len())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A lookup by time goes on past segments that lack its answer: on "none" a consumer seeks to the
+//! A lookup by time goes on past segments that lack its response: on "none" a consumer seeks to the
 //! end, and skips every record before it.
 
 use std::fs;

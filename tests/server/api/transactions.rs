@@ -206,8 +206,8 @@ fn batches_that_follow_one_another_wait_for_the_first_ones_word() {
             client.post(&request, PRODUCE_2).expect("it is sent");
         }
         for sequence in 0..5 {
-            let answer = client.collect::<ProduceRequest>(PRODUCE_2).expect("it is answered");
-            assert_eq!(only(answer).error_code, 0, "{round} {sequence}");
+            let response = client.collect::<ProduceRequest>(PRODUCE_2).expect("it is answered");
+            assert_eq!(only(response).error_code, 0, "{round} {sequence}");
         }
         producer = cluster.end("copier", END_2, producer, true).expect("it is committed");
         // The next one may begin while this one is still being ended: the server waits a little.

@@ -205,7 +205,7 @@ fn a_flipped_marker_type_hides_no_later_transaction() {
     cluster.broker.stop();
     flip(&folder(&launch), &[(1, (69, 4))]);
     let broker = launch.start();
-    // An answer ends at the damage, so a consumer asks again from there.
+    // A response ends at the damage, so a consumer asks again from there.
     let seen = [0, 1, 2].map(|from| {
         let request = fetch_request("topic", 0, from, 1 << 20).with_isolation_level(1);
         let found = broker.connect().call(&request, FETCH).responses.remove(0).partitions.remove(0);

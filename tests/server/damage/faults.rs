@@ -50,14 +50,14 @@ impl Acknowledged {
         self.sent += 1;
         let value = format!("{:0250}", self.sent).into_bytes();
         let codes = [("plain", self.sent), ("keyed", self.sent % KEYS)].map(|(topic, key)| {
-            let answer = client.produce(topic, 0, batch::keyed(&key.to_be_bytes(), &value));
-            match answer.error_code {
-                0 => self.newest.insert((topic, key), (answer.base_offset, value.clone())),
+            let response = client.produce(topic, 0, batch::keyed(&key.to_be_bytes(), &value));
+            match response.error_code {
+                0 => self.newest.insert((topic, key), (response.base_offset, value.clone())),
                 // It may be stored all the same, and replace its key's value.
                 KAFKA_STORAGE_ERROR => self.newest.remove(&(topic, key)),
-                _ => panic!("{answer:?}"),
+                _ => panic!("{response:?}"),
             };
-            answer.error_code
+            response.error_code
         });
         codes == [0, 0]
     }
@@ -237,7 +237,7 @@ fn reads_that_fail_are_reported_and_no_consumer_skips_their_records() {
         for from in [10, 15] {
             match broker.connect().try_call(&fetch_request("topic", 0, from, 1 << 20), FETCH) {
                 Ok(it) => assert_eq!(it.responses[0].partitions[0].error_code, KAFKA_STORAGE_ERROR),
-                // The answer had begun.
+                // The response had begun.
                 Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof),
             }
         }
@@ -271,8 +271,8 @@ fn a_disk_that_stalls_holds_producers_back_and_loses_nothing() {
         let produce = |mut client: Client| {
             (0..BATCHES).for_each(|_| client.post(&request, PRODUCE).expect("it is sent"));
             for _ in 0..BATCHES {
-                let answer = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
-                assert_eq!(only(answer).error_code, 0);
+                let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
+                assert_eq!(only(response).error_code, 0);
             }
         };
         std::thread::scope(|scope| {
@@ -306,9 +306,9 @@ fn served(launch: &Launch) -> Vec<(Option<bytes::Bytes>, i64)> {
     for topic in client.try_metadata(None).expect("an answer").topics {
         let name = topic.name.expect("a name");
         for partition in topic.partitions {
-            let answer = client.fetch(&name, partition.partition_index, 0, 8 << 20);
-            assert_eq!(answer.error_code, 0, "{name:?}");
-            all.push((answer.records, answer.high_watermark));
+            let response = client.fetch(&name, partition.partition_index, 0, 8 << 20);
+            assert_eq!(response.error_code, 0, "{name:?}");
+            all.push((response.records, response.high_watermark));
         }
     }
     assert_eq!(broker.gauge("last_loss_timestamp_seconds"), 0);

@@ -1,5 +1,5 @@
-//! A wrong `.index` or `.timeindex` changes no answer and removes no record. It is rebuilt, and the
-//! server says so.
+//! A wrong `.index` or `.timeindex` changes no response and removes no record. It is rebuilt, and
+//! the server says so.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

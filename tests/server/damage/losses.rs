@@ -115,8 +115,8 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
         let behind_another = |from| {
             let mut request = fetch_request("other", 0, 0, 1 << 20);
             request.topics.extend(fetch_request("topic", 0, from, 100).topics);
-            let answer = broker.connect().call(&request, FETCH).responses.remove(1);
-            answer.partitions[0].records.as_ref().map_or(0, |it| it.len())
+            let response = broker.connect().call(&request, FETCH).responses.remove(1);
+            response.partitions[0].records.as_ref().map_or(0, |it| it.len())
         };
         broker.connect().create("other", 1, &[]);
         broker.connect().accepted("other", 0, batch::of(&["first"]));
@@ -138,8 +138,8 @@ fn a_reader_of_committed_records_passes_a_gap_up_to_an_open_transaction() {
     let broker = launch.start();
     let fetched = |from| {
         let request = fetch_request("topic", 0, from, 1 << 20).with_isolation_level(1);
-        let answer = broker.connect().call(&request, FETCH).responses.remove(0);
-        answer.partitions[0].records.clone().unwrap_or_default()
+        let response = broker.connect().call(&request, FETCH).responses.remove(0);
+        response.partitions[0].records.clone().unwrap_or_default()
     };
     let header = *RecordBatch::decode(fetched(40).into()).expect("a batch").header();
     assert_eq!((header.base_offset, header.last_offset_delta, header.record_count), (44, 0, 0));

@@ -156,14 +156,17 @@ fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
     let mut words = Vec::new();
     loop {
         let request = fetch_request("topic", 0, offset, 1 << 20).with_isolation_level(1);
-        let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
-        assert_eq!((answer.error_code, answer.last_stable_offset), (0, answer.high_watermark));
-        if offset == answer.high_watermark {
+        let response = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
+        assert_eq!(
+            (response.error_code, response.last_stable_offset),
+            (0, response.high_watermark)
+        );
+        if offset == response.high_watermark {
             return words;
         }
-        let mut ahead = answer.aborted_transactions.unwrap_or_default();
+        let mut ahead = response.aborted_transactions.unwrap_or_default();
         let mut aborted = Vec::new();
-        let bytes = answer.records.unwrap_or_default();
+        let bytes = response.records.unwrap_or_default();
         assert!(!bytes.is_empty(), "a consumer waits at {offset}");
         for (header, range) in batches(&bytes) {
             offset = header.base_offset + i64::from(header.last_offset_delta) + 1;
@@ -327,9 +330,9 @@ fn a_fetch_without_transactions_needs_no_further_descriptor() {
     assert_eq!(client.fetch("topic", 0, 0, 1).error_code, 0);
     let mut fault = disk.fail("EMFILE open topic-0/ 0");
     let request = fetch_request("topic", 0, 1, 1).with_isolation_level(1);
-    let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
-    assert_eq!(answer.error_code, 0);
-    assert_eq!(batch::records(&answer.records.unwrap_or_default()).len(), 1);
+    let response = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
+    assert_eq!(response.error_code, 0);
+    assert_eq!(batch::records(&response.records.unwrap_or_default()).len(), 1);
     assert!(0 < fault.strikes());
 }
 

@@ -60,8 +60,8 @@ fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
         wait::until("the sync has begun", || 0 < faults.syncs_waiting());
         assert_eq!(Client::open(port).list_offset("topic", 0, -1).1, 1, "it is not durable yet");
         faults.end_delays();
-        let answer = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
-        assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+        let response = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+        assert_eq!((response.error_code, response.base_offset), (0, 1));
         server.stop().expect("a clean stop");
     }
 }

@@ -110,7 +110,7 @@ fn the_plain_file_engine_uses_no_storage_ring() {
     assert_eq!((costs.get("ring_sqes"), costs.get("ring_enters")), (0, 0));
 }
 
-/// Batches sent ahead of their answers, so many at a time.
+/// Batches sent ahead of their responses, so many at a time.
 fn pipeline(client: &mut Client, rounds: usize, depth: usize) {
     let batch: bytes::Bytes = of(&["x".repeat(1_000)]).into();
     for _ in 0..rounds {
@@ -119,8 +119,8 @@ fn pipeline(client: &mut Client, rounds: usize, depth: usize) {
             client.post(&request, PRODUCE).expect("the server reads");
         }
         for _ in 0..depth {
-            let answer = client.collect::<ProduceRequest>(PRODUCE).expect("the server answers");
-            assert_eq!(only(answer).error_code, 0);
+            let response = client.collect::<ProduceRequest>(PRODUCE).expect("the server answers");
+            assert_eq!(only(response).error_code, 0);
         }
     }
 }
@@ -191,7 +191,7 @@ fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
     check_spliced("plain-file", 0);
 }
 
-/// The larger answer does not fit into a socket at once.
+/// The larger response does not fit into a socket at once.
 #[test]
 fn cached_ranges_are_spliced_however_many_come_in_a_row() {
     let launch = Launch::new("uring").set("uringlog.ring.writes=inline");
@@ -207,15 +207,15 @@ fn cached_ranges_are_spliced_however_many_come_in_a_row() {
         let splices = broker.count("ring_splices");
         let length = stored.len() / 10 * batches;
         let bytes_out = broker.count("bytes_out") + u64::try_from(length).expect("small");
-        let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
-        assert!(answer.records.expect("records") == stored[..length]);
+        let response = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
+        assert!(response.records.expect("records") == stored[..length]);
         wait::until("each byte is counted once", || broker.count("bytes_out") == bytes_out);
         assert!(splices < broker.count("ring_splices"));
     }
     assert_eq!(broker.count("ring_inline_sends"), 0);
 }
 
-/// `hops` are the entries of the ring that one answer takes at the least.
+/// `hops` are the entries of the ring that one response takes at the least.
 fn check_spliced(engine: &str, hops: u64) {
     let broker = Launch::new(engine).start();
     let mut client = broker.connect();
@@ -233,8 +233,8 @@ fn check_spliced(engine: &str, hops: u64) {
     let counts = || ["slices_spliced", "slices_copied", "ring_splices"].map(|it| broker.count(it));
     let before = counts();
     for _ in 0..10 {
-        let answer = client.fetch("topic", 0, 0, 2 << 20);
-        let records = answer.records.expect("records");
+        let response = client.fetch("topic", 0, 0, 2 << 20);
+        let records = response.records.expect("records");
         assert!(1 << 20 <= records.len());
         let values: Vec<_> = halves.iter().map(|half| batch::records(half).remove(0).1).collect();
         let stored: Vec<_> = batch::records(&records).into_iter().map(|(_, value)| value).collect();

@@ -69,10 +69,10 @@ impl Held {
 
 /// Neither fetch nor ListOffsets shows anything at or beyond `end`.
 fn assert_ends_at(client: &mut Client, end: i64) {
-    let answer = client.fetch("topic", 0, end, 1 << 20);
-    assert_eq!((answer.error_code, answer.high_watermark), (0, end));
-    assert_eq!(answer.last_stable_offset, end);
-    assert!(answer.records.is_none_or(|records| records.is_empty()), "a record shows");
+    let response = client.fetch("topic", 0, end, 1 << 20);
+    assert_eq!((response.error_code, response.high_watermark), (0, end));
+    assert_eq!(response.last_stable_offset, end);
+    assert!(response.records.is_none_or(|records| records.is_empty()), "a record shows");
     assert_eq!(client.list_offset("topic", 0, -1), (0, end), "latest");
     let all = client.fetch("topic", 0, 0, 1 << 20);
     let seen = batch::records(&all.records.expect("the first record"));
@@ -89,13 +89,13 @@ fn prove(engine: EngineChoice, acks: i16, has_journal: bool) {
     held.faults.hold_syncs();
     let sent_at = batch::now().0;
 
-    let (told, answers) = mpsc::channel();
+    let (told, responses) = mpsc::channel();
     let mut producer = held.connect();
     let producing = std::thread::spawn(move || {
         let request = produce_request("topic", 0, of(&["held"]).into(), acks);
         producer.post(&request, PRODUCE).expect("the server reads");
-        let answer = producer.collect::<ProduceRequest>(PRODUCE).expect("the server answers");
-        told.send(only(answer)).expect("the test waits");
+        let response = producer.collect::<ProduceRequest>(PRODUCE).expect("the server answers");
+        told.send(only(response)).expect("the test waits");
     });
     let mut waiting = held.connect();
     let patient = fetch_request("topic", 0, 1, 1 << 20).with_min_bytes(1).with_max_wait_ms(60_000);
@@ -107,12 +107,12 @@ fn prove(engine: EngineChoice, acks: i16, has_journal: bool) {
         assert_ends_at(&mut client, 1);
         let (_, later) = client.list_offset("topic", 0, sent_at + 1_000_000);
         assert_eq!(later, -1, "by time");
-        assert!(answers.try_recv().is_err(), "it is answered");
+        assert!(responses.try_recv().is_err(), "it is answered");
     }
 
     held.faults.release_syncs();
-    let answer = answers.recv_timeout(wait::PATIENCE).expect("it is answered now");
-    assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+    let response = responses.recv_timeout(wait::PATIENCE).expect("it is answered now");
+    assert_eq!((response.error_code, response.base_offset), (0, 1));
     producing.join().expect("it is over");
     assert_ends_at(&mut client, 2);
     let woken = waiting.collect::<FetchRequest>(FETCH).expect("the server answers");
@@ -169,8 +169,8 @@ fn after_a_failed_sync_the_partition_is_offline_and_the_record_never_shows() {
         assert_eq!(refused.error_code, 56, "KAFKA_STORAGE_ERROR: {refused:?}");
         let again = client.produce("topic", 0, of(&["lost"]));
         assert_eq!(again.error_code, 56, "it stays offline: {again:?}");
-        let answer = client.fetch("topic", 0, 1, 1 << 20);
-        assert!(answer.records.is_none_or(|records| records.is_empty()), "a record shows");
+        let response = client.fetch("topic", 0, 1, 1 << 20);
+        assert!(response.records.is_none_or(|records| records.is_empty()), "a record shows");
         assert_eq!(client.accepted("other", 0, of(&["fine"])), 0);
     }
 }

@@ -45,8 +45,8 @@ fn pipeline(broker: &Broker, partitions: i32, value_bytes: usize, requests: u64)
     std::thread::scope(|scope| {
         scope.spawn(|| (0..requests).for_each(|_| socket.write_all(&frame).expect("it reads")));
         for _ in 0..requests {
-            let answer = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
-            assert!(answer.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
+            let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
+            assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
         }
     });
     u64_of(batch.len() * request.topic_data[0].partition_data.len()) * requests
@@ -143,7 +143,7 @@ fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
             assert!(consume(client, "topic", partition, 0).is_empty());
         }
         pipeline(&broker, 2, 100_000, 70);
-        // More than the sockets hold, so the answers wait while their chunks are reused.
+        // More than the sockets hold, so the responses wait while their chunks are reused.
         let fetch = |partition| fetch_request("topic", partition, 0, 8 << 20);
         (0..)
             .zip(&mut stalled)
@@ -154,8 +154,8 @@ fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
         }
         wait::until("the cache is returned", || broker.gauge("write_cache_bytes") == 0);
         for client in &mut stalled {
-            let mut answer = client.collect::<FetchRequest>(FETCH).expect("an answer");
-            let found = records(&answer.responses[0].partitions.remove(0).records.expect("some"));
+            let mut response = client.collect::<FetchRequest>(FETCH).expect("an answer");
+            let found = records(&response.responses[0].partitions.remove(0).records.expect("some"));
             assert!(70 <= found.len() && found[..70].iter().all(|it| it.1.len() == 100_000));
         }
     }
@@ -276,8 +276,8 @@ fn an_answer_from_the_cache_outlives_its_topic() {
         client.delete("topic");
         is_over.store(true, Ordering::Relaxed);
     });
-    let mut answer = stalled.collect::<FetchRequest>(FETCH).expect("an answer");
-    let found = records(&answer.responses[0].partitions.remove(0).records.expect("some"));
+    let mut response = stalled.collect::<FetchRequest>(FETCH).expect("an answer");
+    let found = records(&response.responses[0].partitions.remove(0).records.expect("some"));
     assert_eq!(found.len(), 71);
 }
 

@@ -58,8 +58,8 @@ fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
         .with_resource_name(text(topic))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = client.call(&request, 1).responses.remove(0);
-    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let response = client.call(&request, 1).responses.remove(0);
+    assert_eq!(response.error_code, 0, "{response:?}");
 }
 
 /// Bytes of the segments in all folders of a topic, whatever suffix they have.
@@ -116,8 +116,8 @@ fn produce_until_refused(client: &mut Client, topic: &str) -> i64 {
 
 fn resumed_at(client: &mut Client, topic: &str) -> i64 {
     wait::for_some("writing resumes", || {
-        let answer = client.produce(topic, 0, of(&["again"]));
-        (answer.error_code == 0).then_some(answer.base_offset)
+        let response = client.produce(topic, 0, of(&["again"]));
+        (response.error_code == 0).then_some(response.base_offset)
     })
 }
 
@@ -310,8 +310,8 @@ fn partitions_that_could_not_be_made_or_opened_come_up_by_themselves() {
             .with_assignments(None)
             .with_count(2);
         let request = CreatePartitionsRequest::default().with_topics(vec![more]);
-        let answer = client.call(&request.with_timeout_ms(30_000), 2);
-        assert_eq!(answer.results[0].error_code, KAFKA_STORAGE_ERROR);
+        let response = client.call(&request.with_timeout_ms(30_000), 2);
+        assert_eq!(response.results[0].error_code, KAFKA_STORAGE_ERROR);
         for partition in 0..2 {
             let code = client.produce("topic", partition, of(&["refused"])).error_code;
             assert!([KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER].contains(&code), "{code}");

@@ -21,15 +21,15 @@ const SMALL_VALUE_BYTES: usize = 20_000;
 /// Produces until the first refusal; how many batches were acknowledged before.
 fn fill(client: &mut Client) -> i64 {
     for seed in 0..1_000 {
-        let answer = client.produce("topic", 0, batch::large(seed, VALUE_BYTES));
+        let response = client.produce("topic", 0, batch::large(seed, VALUE_BYTES));
         let offset = i64::try_from(seed).expect("small");
-        if answer.error_code != 0 {
-            assert_eq!(answer.error_code, KAFKA_STORAGE_ERROR, "{answer:?}");
-            let why = answer.error_message.expect("a reason");
+        if response.error_code != 0 {
+            assert_eq!(response.error_code, KAFKA_STORAGE_ERROR, "{response:?}");
+            let why = response.error_message.expect("a reason");
             assert!(why.contains("space"), "{why}");
             return offset;
         }
-        assert_eq!(answer.base_offset, offset);
+        assert_eq!(response.base_offset, offset);
     }
     panic!("the file system never filled up");
 }
@@ -67,8 +67,8 @@ fn a_full_file_system_refuses_writes_serves_reads_and_resumes_by_itself() {
         fs::remove_file(mount.outside("filler")).expect("it is there");
         let next = batch::large(u64::try_from(acknowledged).expect("positive"), VALUE_BYTES);
         let resumed = wait::for_some("writing resumes", || {
-            let answer = client.produce("topic", 0, next.clone());
-            (answer.error_code == 0).then_some(answer.base_offset)
+            let response = client.produce("topic", 0, next.clone());
+            (response.error_code == 0).then_some(response.base_offset)
         });
         assert_eq!(resumed, acknowledged, "{engine}: no offset is lost, none is given twice");
         assert_stored(&mut client, acknowledged + 1);
@@ -175,8 +175,8 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
         let set = config.arg(format!("127.0.0.1:{}", broker.ports()[0])).output().expect("it runs");
         assert!(set.status.success(), "{set:?}");
         let resumed = wait::for_some("writing resumes", || {
-            let answer = client.produce("topic", 0, batch::large(0, 4 * VALUE_BYTES));
-            (answer.error_code == 0).then_some(answer.base_offset)
+            let response = client.produce("topic", 0, batch::large(0, 4 * VALUE_BYTES));
+            (response.error_code == 0).then_some(response.base_offset)
         });
         assert_eq!(resumed, acknowledged, "{engine} {segment_bytes}");
     }

@@ -187,14 +187,14 @@ fn readers_of_what_retention_takes_get_their_records_or_out_of_range() {
             wait::until("all expires", || {
                 for _ in 0..20 {
                     left.retain(|offset| {
-                        let answer = client.fetch("topic", 0, *offset, 1 << 20);
-                        let records = batch::records(&answer.records.unwrap_or_default());
-                        let found = (answer.error_code, records.first().map(|it| it.0));
+                        let response = client.fetch("topic", 0, *offset, 1 << 20);
+                        let records = batch::records(&response.records.unwrap_or_default());
+                        let found = (response.error_code, records.first().map(|it| it.0));
                         assert!(
                             [(0, Some(*offset)), (OFFSET_OUT_OF_RANGE, None)].contains(&found),
                             "{found:?}"
                         );
-                        answer.error_code == 0
+                        response.error_code == 0
                     });
                 }
                 left.is_empty()
@@ -240,9 +240,10 @@ fn the_first_batch_comes_whole_whatever_the_limits_are() {
         for (own, all) in
             [(0, i32::MAX), (1, i32::MAX), (i32::MAX, 0), (61, 61), (i32::MAX, i32::MAX)]
         {
-            let answer = client
+            let response = client
                 .call(&fetch_request("topic", partition, offset, own).with_max_bytes(all), 12);
-            let records = answer.responses[0].partitions[0].records.as_deref().unwrap_or_default();
+            let records =
+                response.responses[0].partitions[0].records.as_deref().unwrap_or_default();
             assert_eq!(records.len(), large(1, bytes).len(), "{own} {all}");
         }
     }

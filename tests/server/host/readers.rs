@@ -1,4 +1,4 @@
-//! Readers that are slow, and readers that go away in the middle of an answer.
+//! Readers that are slow, and readers that go away in the middle of a response.
 
 use std::io::Read;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::support::client::{Client, FETCH, fetch_request};
 use crate::support::process::{Broker, Launch};
 use crate::support::{hosts, wait};
 
-/// Records of one large answer: more than the sockets' buffers hold.
+/// Records of one large response: more than the sockets' buffers hold.
 const RECORDS: u64 = 24;
 const RECORD_BYTES: usize = 1_000_000;
-const ANSWER_BYTES_MAX: i32 = 32 << 20;
+const RESPONSE_BYTES_MAX: i32 = 32 << 20;
 
 fn filled(launch: &Launch) -> Broker {
     let broker = launch.start();
@@ -31,12 +31,12 @@ fn filled(launch: &Launch) -> Broker {
 /// A client that has asked for everything and read nothing.
 fn asked(broker: &Broker) -> Client {
     let mut client = broker.connect();
-    let request: FetchRequest = fetch_request("large", 0, 0, ANSWER_BYTES_MAX);
+    let request: FetchRequest = fetch_request("large", 0, 0, RESPONSE_BYTES_MAX);
     client.post(&request, FETCH).expect("the server reads");
     client
 }
 
-/// Reads a little at a time, until the answer is there.
+/// Reads a little at a time, until the response is there.
 fn read_slowly(client: &Client, size: usize) -> Bytes {
     let mut bytes = Vec::with_capacity(size);
     let mut piece = vec![0; 64 << 10];
@@ -51,10 +51,10 @@ fn read_slowly(client: &Client, size: usize) -> Bytes {
     bytes.into()
 }
 
-fn assert_is_everything(mut answer: Bytes) {
-    ResponseHeader::decode(&mut answer, 1).expect("a header");
-    let answer = FetchResponse::decode(&mut answer, FETCH).expect("a whole answer");
-    let partition = &answer.responses[0].partitions[0];
+fn assert_is_everything(mut response: Bytes) {
+    ResponseHeader::decode(&mut response, 1).expect("a header");
+    let response = FetchResponse::decode(&mut response, FETCH).expect("a whole answer");
+    let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     let records = batch::records(partition.records.as_ref().expect("records"));
     assert_eq!(records.len(), usize::try_from(RECORDS).expect("small"));
@@ -72,10 +72,10 @@ fn slow_readers_hold_up_nobody_and_get_everything_in_the_end() {
         let mut live = broker.connect();
         for _ in 0..50 {
             let offset = live.accepted("small", 0, of(&["quick"]));
-            let answer = live.fetch("small", 0, offset, 1 << 20);
-            assert_eq!(batch::records(&answer.records.expect("records")).len(), 1);
-            let answer = live.fetch("large", 0, 0, 1 << 20);
-            assert_eq!(answer.error_code, 0);
+            let response = live.fetch("small", 0, offset, 1 << 20);
+            assert_eq!(batch::records(&response.records.expect("records")).len(), 1);
+            let response = live.fetch("large", 0, 0, 1 << 20);
+            assert_eq!(response.error_code, 0);
         }
         // None of them has read a byte, and the server has not got rid of any to go on.
         let open = broker.count("connections_opened") - broker.count("connections_closed");
@@ -93,7 +93,7 @@ fn slow_readers_hold_up_nobody_and_get_everything_in_the_end() {
     }
 }
 
-/// Clients that read the beginning of a large answer and go, without a word or with a reset.
+/// Clients that read the beginning of a large response and go, without a word or with a reset.
 fn vanish(broker: &Broker, clients: usize) {
     for number in 0..clients {
         let client = asked(broker);
@@ -123,8 +123,8 @@ fn clients_that_vanish_in_an_answer_leave_no_descriptor_and_disturb_nobody() {
         for _ in 0..5 {
             vanish(&broker, 30);
             live.accepted("small", 0, of(&["still there"]));
-            let answer = live.fetch("large", 0, 0, ANSWER_BYTES_MAX);
-            let records = batch::records(&answer.records.expect("records"));
+            let response = live.fetch("large", 0, 0, RESPONSE_BYTES_MAX);
+            let records = batch::records(&response.records.expect("records"));
             assert_eq!(records.len(), usize::try_from(RECORDS).expect("small"));
         }
         wait::until("they are forgotten", || connections(&broker) <= 1);
@@ -153,8 +153,8 @@ fn a_fetch_that_waits_is_woken_by_the_next_batch_and_forgotten_with_its_client()
         drop(leavers);
         broker.connect().accepted("small", 0, of(&["news"]));
         for client in &mut stayers {
-            let answer = client.collect::<FetchRequest>(FETCH).expect("the server answers");
-            let records = answer.responses[0].partitions[0].records.as_ref().expect("records");
+            let response = client.collect::<FetchRequest>(FETCH).expect("the server answers");
+            let records = response.responses[0].partitions[0].records.as_ref().expect("records");
             assert_eq!(batch::records(records), [(0, b"news".to_vec())], "{engine}");
         }
         drop(stayers);

@@ -33,7 +33,7 @@ fn advised_budget(output: &str) -> Option<u64> {
 
 /// The sentences under "problems" on the status page.
 fn problems(broker: &Broker) -> String {
-    let answer = broker.get("/status");
-    let body = answer.split_once("\r\n\r\n").expect("a head and a body").1;
+    let response = broker.get("/status");
+    let body = response.split_once("\r\n\r\n").expect("a head and a body").1;
     serde_json::from_str::<Value>(body).expect("it is JSON")["problems"].to_string()
 }

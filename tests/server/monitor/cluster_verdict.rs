@@ -39,7 +39,7 @@ impl Cluster {
         Cluster {
             brokers: (1..).zip(states).map(broker).collect(),
             partitions: (0..54).map(partition).collect(),
-            quorum: Quorum::Led(Progress::of(answer([0, -100, -400]))),
+            quorum: Quorum::Led(Progress::of(response([0, -100, -400]))),
         }
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 /// The voters have last fetched at these times after `NOW_MS`. The log grows by 2 offsets a second.
-fn answer(times_ms: [i64; 3]) -> DescribedQuorum {
+fn response(times_ms: [i64; 3]) -> DescribedQuorum {
     let voter = |(id, ms): (i32, i64)| QuorumReplica {
         id: BrokerId(id),
         directory: Some(DirectoryId([1; 16])),
@@ -106,22 +106,22 @@ fn a_voter_that_does_not_keep_up_makes_the_others_indispensable() {
         let headline = format!("Controller 103 {cause}; the quorum has 2 of 3 voters.");
         Cluster::with(progress).check(Health::Degraded, &headline, &[1, 2, 3, 103]);
     };
-    let mut dead = answer([0, 0, -60_000]);
+    let mut dead = response([0, 0, -60_000]);
     assert_eq!(Quorum::Led(Progress::of(dead.clone())).controllers(&[])[2].lag, Some(120));
     check(Progress::of(dead.clone()), "is down");
-    // The voter died before the first answer, and the leader has answered its last fetch since.
-    check(Progress::of(answer([0; 3])).followed_by(answer([4_000, 3_900, 450])), "is down");
+    // The voter died before the first response, and the leader has answered its last fetch since.
+    check(Progress::of(response([0; 3])).followed_by(response([4_000, 3_900, 450])), "is down");
     let mut behind = dead.clone();
     behind.voters[2].fetched_ms = Some(NOW_MS);
     check(Progress::of(behind), "lags");
     let directory = Some(DirectoryId([2; 16]));
-    dead.observers.push(QuorumReplica { directory, ..answer([0; 3]).voters[2] });
+    dead.observers.push(QuorumReplica { directory, ..response([0; 3]).voters[2] });
     check(Progress::of(dead), "has lost its directory");
 }
 
 #[test]
 fn without_a_quorum_no_node_is_safe_to_restart() {
-    let alone = Cluster::with(Progress::of(answer([0, -9_000, -9_000])));
+    let alone = Cluster::with(Progress::of(response([0, -9_000, -9_000])));
     let headline = "Controllers 102 and 103 are down; the quorum has 1 of 3 voters.";
     alone.check(Health::RefusingWrites, headline, &[]);
     let silent = Cluster { quorum: Quorum::Silent("timeout".to_owned()), ..Cluster::whole() };

@@ -26,8 +26,8 @@ fn lagging() -> Broker {
 }
 
 fn status(broker: &Broker, query: &str) -> Value {
-    let answer = broker.get(&format!("/status?{query}"));
-    serde_json::from_str(answer.split_once("\r\n\r\n").expect("a body").1).expect(&answer)
+    let response = broker.get(&format!("/status?{query}"));
+    serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(&response)
 }
 
 /// Whether it succeeded, and all that it printed.

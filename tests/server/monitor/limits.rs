@@ -17,9 +17,9 @@ use crate::support::{batch, wait};
 
 /// Those of `/status` that contain this.
 pub fn problems(broker: &Broker, part: &str) -> Vec<String> {
-    let answer = broker.get("/status");
-    let status: Value =
-        serde_json::from_str(answer.split_once("\r\n\r\n").expect("a body").1).expect("it is JSON");
+    let response = broker.get("/status");
+    let status: Value = serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1)
+        .expect("it is JSON");
     let all = status["problems"].as_array().expect("a list").iter().filter_map(Value::as_str);
     all.filter(|it| it.contains(part)).map(str::to_owned).collect()
 }

@@ -35,10 +35,10 @@ impl Scrape {
         Scrape::parse(&broker.get("/metrics"))
     }
 
-    fn parse(answer: &str) -> Scrape {
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    fn parse(response: &str) -> Scrape {
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         let mut series = BTreeMap::new();
-        for line in answer.lines().filter_map(|line| line.strip_prefix("uringlog_")) {
+        for line in response.lines().filter_map(|line| line.strip_prefix("uringlog_")) {
             let (name, value) = line.rsplit_once(' ').expect("a name and a value");
             assert_eq!(series.insert(name.replace('"', "'"), value.to_owned()), None, "{line}");
         }

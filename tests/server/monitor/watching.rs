@@ -66,8 +66,11 @@ fn top_obeys_its_keys_and_gives_the_terminal_back() {
 fn the_status_is_filtered_by_name_and_refuses_what_it_does_not_know() {
     let broker = locked_broker();
     let get = |path: &str| http_get(broker.http, path, "Authorization: Bearer s3cret\r\n");
-    let answer = get("/status?match=T%2D0");
-    assert!(answer.contains("\"partition\":0") && !answer.contains("\"partition\":1"), "{answer}");
+    let response = get("/status?match=T%2D0");
+    assert!(
+        response.contains("\"partition\":0") && !response.contains("\"partition\":1"),
+        "{response}"
+    );
     for query in ["limit=1001", "limit=-1", "sort=name", "x"] {
         assert!(get(&format!("/status?{query}")).starts_with("HTTP/1.1 400"), "{query}");
     }

@@ -90,8 +90,8 @@ fn a_request_that_breaks_the_rules_of_http_stores_nothing() {
         ([host, (coding, "compress, chunked")], 501),
         ([(coding, "gzip"), (coding, "chunked")], 501),
     ] {
-        let answer = call(port, "PUT", "/topics/t", &headers, b"1\r\na\r\n0\r\n\r\n");
-        assert_eq!(answer.status, status, "{headers:?}");
+        let response = call(port, "PUT", "/topics/t", &headers, b"1\r\na\r\n0\r\n\r\n");
+        assert_eq!(response.status, status, "{headers:?}");
     }
     assert_eq!(get(port, "/topics").text(), "[]\n");
 }
@@ -163,9 +163,13 @@ fn a_page_of_another_site_can_neither_write_nor_read() {
         (("Host", "localhost.example:8082"), "uringlog.rest.hosts"),
     ] {
         for (method, path) in [("POST", "/topics/t"), ("GET", "/topics/t/records")] {
-            let answer = call(port, method, path, &[header, ("Content-Type", "text/plain")], b"a");
-            assert_eq!((answer.status, answer.header("access-control-allow-origin")), (403, None));
-            assert!(answer.text().contains(setting), "{header:?}: {}", answer.text());
+            let response =
+                call(port, method, path, &[header, ("Content-Type", "text/plain")], b"a");
+            assert_eq!(
+                (response.status, response.header("access-control-allow-origin")),
+                (403, None)
+            );
+            assert!(response.text().contains(setting), "{header:?}: {}", response.text());
         }
     }
     assert_eq!(broker.connect().end("t", 0), 0);
@@ -197,18 +201,18 @@ fn a_listed_origin_gets_cors_and_any_origin_gets_it_without_credentials() {
         [(APP, APP, Some("true")), ("http://b.example", "*", None)]
     {
         let headers = [("Origin", origin), ("Sec-Fetch-Site", "cross-site")];
-        let answer = call(port, "GET", "/", &headers, b"");
-        assert_eq!((answer.status, answer.header("vary")), (200, Some("Origin")));
-        assert_eq!(answer.header("access-control-allow-origin"), Some(allowed));
-        assert_eq!(answer.header("access-control-allow-credentials"), credentials);
+        let response = call(port, "GET", "/", &headers, b"");
+        assert_eq!((response.status, response.header("vary")), (200, Some("Origin")));
+        assert_eq!(response.header("access-control-allow-origin"), Some(allowed));
+        assert_eq!(response.header("access-control-allow-credentials"), credentials);
     }
 }
 
 #[test]
 fn a_refusal_reaches_a_client_that_sends_first_and_one_that_asks_first() {
     let (_broker, port) = start(&[]);
-    let answer = post(port, "/nowhere", "text/plain", vec![b'x'; 20 << 20]);
-    assert_eq!((answer.status, answer.header("connection")), (404, Some("close")));
+    let response = post(port, "/nowhere", "text/plain", vec![b'x'; 20 << 20]);
+    assert_eq!((response.status, response.header("connection")), (404, Some("close")));
     let asking = [("Expect", "100-continue"), ("Content-Length", "1000")];
     assert_eq!(call(port, "POST", "/nowhere", &asking, b"").status, 404);
 }
@@ -261,8 +265,8 @@ fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_roo
     let launch = Launch::new("uring").wrapped(["env", "MALLOC_MMAP_THRESHOLD_=131072"]);
     let (broker, port) = rest::start(launch.set("uringlog.rest.in.flight.bytes.max=16000000"));
     let write = |path: &str, bytes: usize| {
-        let answer = post(port, path, "application/octet-stream", vec![b'x'; bytes]);
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        let response = post(port, path, "application/octet-stream", vec![b'x'; bytes]);
+        assert_eq!(response.status, 200, "{}", response.text());
     };
     write("/topics/t", 1);
     let open = |_| {
@@ -356,7 +360,7 @@ fn a_stop_ends_streams_and_answers_the_request_in_progress() {
     let events = call(port, "GET", FOLLOW, &[("Accept", "text/event-stream")], b"");
     assert!(events.status == 200 && events.text().starts_with("event: error"), "{events:?}");
     writer.send(b"a");
-    assert_eq!(writer.answer().status, 200);
+    assert_eq!(writer.response().status, 200);
     let (stopped, launch) = broker.stop();
     assert!(stopped.status.success(), "{}", stopped.output);
     assert_eq!(launch.start().connect().end("t", 0), 1);

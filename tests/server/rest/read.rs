@@ -14,7 +14,7 @@ use crate::security::{acls, quotas};
 use crate::support::batch::{self, of, transactional};
 use crate::support::client::Client;
 use crate::support::process::{Broker, Launch};
-use crate::support::rest::{self, Answer, Http, get};
+use crate::support::rest::{self, Http, RestResponse, get};
 use crate::support::wait;
 
 const EVENTS: (&str, &str) = ("Accept", "text/event-stream");
@@ -35,9 +35,9 @@ fn started(launch: Launch, partitions: i32) -> (Broker, u16, Client) {
     (broker, port, client)
 }
 
-fn lines(answer: &Answer) -> Vec<Value> {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.text().lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+fn lines(response: &RestResponse) -> Vec<Value> {
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.text().lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 
 fn value_of(record: &Value) -> String {
@@ -53,9 +53,13 @@ fn values(port: u16, query: &str) -> String {
 }
 
 #[track_caller]
-fn assert_refused(answer: &Answer, status: u16, code: u32, words: &str) {
-    assert_eq!((answer.status, &answer.json()["error_code"]), (status, &json!(code)), "{answer:?}");
-    assert!(answer.text().contains(words), "{}", answer.text());
+fn assert_refused(response: &RestResponse, status: u16, code: u32, words: &str) {
+    assert_eq!(
+        (response.status, &response.json()["error_code"]),
+        (status, &json!(code)),
+        "{response:?}"
+    );
+    assert!(response.text().contains(words), "{}", response.text());
 }
 
 /// A batch of records whose values are their times.
@@ -74,7 +78,7 @@ struct Event {
     data: Value,
 }
 
-/// An answer that is read line by line.
+/// A response that is read line by line.
 struct Stream {
     http: Http,
     lines: VecDeque<String>,
@@ -122,7 +126,7 @@ impl Stream {
         std::iter::repeat_with(|| self.event()).find(|it| it.name != "position").expect("endless")
     }
 
-    /// The next line is this error, and the answer lacks its end.
+    /// The next line is this error, and the response lacks its end.
     #[track_caller]
     fn assert_fails(mut self, code: u32) {
         assert_eq!(self.json()["error_code"], code);
@@ -130,7 +134,7 @@ impl Stream {
     }
 }
 
-fn resumed(port: u16, query: &str, id: &str) -> Answer {
+fn resumed(port: u16, query: &str, id: &str) -> RestResponse {
     let path = format!("/topics/t/records?{query}");
     rest::call(port, "GET", &path, &[EVENTS, ("Last-Event-ID", id)], b"")
 }
@@ -157,14 +161,14 @@ fn keys_values_and_headers_come_back_exactly() {
         {"name": "a", "value": null},
         {"name": {"base64": "/w=="}, "value": ""},
     ]);
-    let answer = get(port, "/topics/t/records");
-    assert_eq!(answer.header("content-type"), Some("application/x-ndjson"));
+    let response = get(port, "/topics/t/records");
+    assert_eq!(response.header("content-type"), Some("application/x-ndjson"));
     let expected = [
         record(0, json!(""), json!("ä\r\n\"\0"), headers),
         record(1, json!({"base64": "/wA="}), Value::Null, json!([])),
         record(2, Value::Null, json!({"base64": "gA=="}), json!([])),
     ];
-    assert_eq!(lines(&answer), expected);
+    assert_eq!(lines(&response), expected);
     assert_eq!(get(port, "/topics/t/records?format=raw").body, b"\xc3\xa4\r\n\"\0\n\n\x80\n");
     assert_eq!(get(port, "/topics/t/records?format=binary").body, b"\xc3\xa4\r\n\"\0\x80");
 }
@@ -417,7 +421,7 @@ fn curl_reads_one_partition_without_naming_a_type_and_a_span_may_have_a_minus() 
     assert_eq!(Vec::from_iter(records.iter().map(value_of)), ["new"]);
 }
 
-fn stateless(port: u16, accept: &str, path: &str) -> Answer {
+fn stateless(port: u16, accept: &str, path: &str) -> RestResponse {
     rest::call(port, "GET", &format!("/topics/t/partitions/{path}"), &[("Accept", accept)], b"")
 }
 
@@ -427,13 +431,13 @@ fn redpandas_read_gives_an_array_or_its_error_codes() {
     client.accepted("t", 0, of(&["not JSON", "1.50"]));
     client.accepted("t", 0, batch::keyed(b"\"k\"", b"{\"a\": [1]}"));
     let from = |offset: i64| format!("0/records?offset={offset}&timeout=1&max_bytes=100000");
-    let answer = stateless(port, JSON, &from(1));
-    assert_eq!(answer.header("content-type"), Some(JSON));
+    let response = stateless(port, JSON, &from(1));
+    assert_eq!(response.header("content-type"), Some(JSON));
     let expected = json!([
         {"topic": "t", "key": null, "value": 1.5, "partition": 0, "offset": 1},
         {"topic": "t", "key": "k", "value": {"a": [1]}, "partition": 0, "offset": 2},
     ]);
-    assert_eq!(answer.json(), expected);
+    assert_eq!(response.json(), expected);
     let one_batch = stateless(port, BINARY, "0/records?offset=1&timeout=1&max_bytes=1");
     let expected =
         json!([{"topic": "t", "key": null, "value": "MS41MA==", "partition": 0, "offset": 1}]);
@@ -453,5 +457,5 @@ fn redpandas_read_gives_an_array_or_its_error_codes() {
     let path = "/topics/t/partitions/0/records?offset=3&timeout=60000&max_bytes=100";
     poll.request("GET", path, &[("Accept", JSON)], b"");
     client.accepted("t", 0, of(&["true"]));
-    assert_eq!(poll.answer().json()[0]["value"], true);
+    assert_eq!(poll.response().json()[0]["value"], true);
 }

@@ -23,7 +23,7 @@ use uringlog::units::{ByteCount, usize_of};
 
 use crate::support::client::{Client, text};
 use crate::support::process::{Broker, Launch};
-use crate::support::rest::{self, Answer};
+use crate::support::rest::{self, RestResponse};
 
 const NDJSON: &str = "application/x-ndjson";
 const JSON: &str = "application/json";
@@ -60,11 +60,11 @@ impl Server {
         Server { kafka: broker.connect(), broker, port }
     }
 
-    fn post(&self, path: &str, kind: &str, body: impl AsRef<[u8]>) -> Answer {
+    fn post(&self, path: &str, kind: &str, body: impl AsRef<[u8]>) -> RestResponse {
         rest::post(self.port, path, kind, body)
     }
 
-    fn send(&self, path: &str, headers: Headers<'_>, body: &[u8]) -> Answer {
+    fn send(&self, path: &str, headers: Headers<'_>, body: &[u8]) -> RestResponse {
         rest::call(self.port, "POST", path, headers, body)
     }
 
@@ -106,7 +106,7 @@ impl Server {
 
     /// The values that a request adds to the only partition of topic `t`.
     #[track_caller]
-    fn stored_by(&mut self, request: impl FnOnce(&Server) -> Answer) -> Vec<String> {
+    fn stored_by(&mut self, request: impl FnOnce(&Server) -> RestResponse) -> Vec<String> {
         let end = self.kafka.end("t", 0);
         assert_ok(&request(self));
         self.records_from("t", 0, end).iter().map(value).collect()
@@ -122,14 +122,14 @@ fn value(record: &Record) -> String {
 }
 
 #[track_caller]
-fn assert_ok(answer: &Answer) {
-    assert_eq!(answer.status, 200, "{}", answer.text());
+fn assert_ok(response: &RestResponse) {
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 #[track_caller]
-fn assert_refused(answer: &Answer, status: u16, words: &[&str]) {
-    assert_eq!(answer.status, status, "{}", answer.text());
-    let body = answer.json();
+fn assert_refused(response: &RestResponse, status: u16, words: &[&str]) {
+    assert_eq!(response.status, status, "{}", response.text());
+    let body = response.json();
     let message = body["message"].as_str().expect("a message");
     assert!(words.iter().all(|it| message.contains(it)), "{words:?} in {message}");
 }
@@ -215,8 +215,8 @@ fn each_type_of_body_becomes_its_records() {
     let stored =
         server.stored_by(|to| to.post("/topics/t?skip_lines=1", latin, b"x;y\na;b\n\xfc;\x80\n"));
     assert_eq!(stored, [r#"{"a":"ü","b":"€"}"#]);
-    let answer = server.post("/topics/t", "text/csv", "a;b\n1;2\n").json();
-    assert!(answer["read_as"].as_str().is_some_and(|it| it.contains("semicolon")), "{answer}");
+    let response = server.post("/topics/t", "text/csv", "a;b\n1;2\n").json();
+    assert!(response["read_as"].as_str().is_some_and(|it| it.contains("semicolon")), "{response}");
 }
 
 #[test]
@@ -317,9 +317,9 @@ fn the_answer_warns_of_records_that_retention_is_about_to_delete() {
     let mut server = Server::start(&[]);
     server.kafka.create("kept", 1, &[("retention.ms", "-1")]);
     let warns = |path: &str| {
-        let answer = server.post(path, TEXT, "x");
-        assert_ok(&answer);
-        answer.json()["warning"].as_str().is_some_and(|it| it.contains("retention.ms=-1"))
+        let response = server.post(path, TEXT, "x");
+        assert_ok(&response);
+        response.json()["warning"].as_str().is_some_and(|it| it.contains("retention.ms=-1"))
     };
     let paths = ["/topics/t?time=2020-01-01", "/topics/t", "/topics/kept?time=2020-01-01"];
     assert_eq!(paths.map(warns), [true, false, false]);
@@ -333,9 +333,10 @@ fn keys_choose_the_partition_and_keep_their_order_across_batches() {
     let packed = [("max.message.bytes", "2000"), ("compression.type", "zstd")];
     for (topic, configs) in [("a", &limits[..1]), ("b", &limits[1..]), ("c", &packed[..])] {
         server.kafka.create(topic, 3, configs);
-        let answer = server.post(&format!("/topics/{topic}?key_field=id"), NDJSON, sent.join("\n"));
-        assert_ok(&answer);
-        assert_eq!(answer.json()["records"], 3000);
+        let response =
+            server.post(&format!("/topics/{topic}?key_field=id"), NDJSON, sent.join("\n"));
+        assert_ok(&response);
+        assert_eq!(response.json()["records"], 3000);
         for (index, partition) in (0..3).zip(0..) {
             let is_own =
                 |n: &usize| partition_of_key(format!("k{}", n % 50).as_bytes(), 3) == index;
@@ -349,7 +350,7 @@ fn keys_choose_the_partition_and_keep_their_order_across_batches() {
             }
             assert_eq!(stored, own);
             let entry = json!({ "partition": partition, "offset": 0, "records": own.len() });
-            assert_eq!(answer.json()["offsets"][index], entry);
+            assert_eq!(response.json()["offsets"][index], entry);
         }
     }
 }
@@ -398,8 +399,9 @@ fn a_record_that_the_topic_would_refuse_keeps_the_whole_body_out() {
         (r#"{"k":1,"t":"2120-01-01T00:00:00Z"}"#.to_owned(), 400, "timestamp.after.max.ms"),
     ];
     for (bad, status, word) in cases {
-        let answer = server.post("/topics/t?key_field=k&time_field=t", NDJSON, good.clone() + &bad);
-        assert_refused(&answer, status, &["line 41: ", word]);
+        let response =
+            server.post("/topics/t?key_field=k&time_field=t", NDJSON, good.clone() + &bad);
+        assert_refused(&response, status, &["line 41: ", word]);
     }
     assert_eq!([0, 1].map(|it| server.kafka.end("t", it)), [0, 0]);
     // The header of the batch has 61 bytes, and the record 10 beside its value.
@@ -440,14 +442,14 @@ fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
     let large = format!("small\n{}", "x".repeat(300));
     assert_refused(&server.post("/topics/mine", TEXT, &large), 413, &["line 2", "200 bytes"]);
     for (topic, word) in [("read", "lacks the right Write"), ("new", "may not create")] {
-        let answer = server.post(&format!("/topics/mine?dead_letter_topic={topic}"), TEXT, "x");
-        assert_refused(&answer, 403, &["dead_letter_topic", word]);
+        let response = server.post(&format!("/topics/mine?dead_letter_topic={topic}"), TEXT, "x");
+        assert_refused(&response, 403, &["dead_letter_topic", word]);
     }
     assert_ok(&server.post("/topics/mine", TEXT, "small"));
     assert_eq!(server.kafka.end("mine", 0), 1);
     for topic in ["read", "secret", "absent"] {
-        let answer = server.post(&format!("/topics/{topic}/partitions/7"), TEXT, &large);
-        assert_refused(&answer, 403, &["User:ANONYMOUS lacks the right Write"]);
+        let response = server.post(&format!("/topics/{topic}/partitions/7"), TEXT, &large);
+        assert_refused(&response, 403, &["User:ANONYMOUS lacks the right Write"]);
     }
     let denial = "is Denied operation = WRITE";
     crate::support::wait::until("it is logged", || server.broker.output().contains(denial));

@@ -1,4 +1,4 @@
-//! An orderly stop answers every request that it has taken, and no reset destroys the answers.
+//! An orderly stop answers every request that it has taken, and no reset destroys the responses.
 
 use std::io::{ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ fn stored(launch: &Launch) -> i64 {
 }
 
 /// A producer without idempotence, which would send again whatever is not acknowledged. Like Java's
-/// it writes whenever an answer has made room, and gives the connection up if that fails.
+/// it writes whenever a response has made room, and gives the connection up if that fails.
 fn produce_through_a_stop(mut broker: Broker, mut stream: impl Read + Write) {
     const IN_FLIGHT: usize = 40;
     const BEFORE_THE_STOP: i64 = 200;
@@ -57,8 +57,8 @@ fn produce_through_a_stop(mut broker: Broker, mut stream: impl Read + Write) {
         stream.write_all(&request).expect("the server reads");
     }
     let mut acknowledged = 0;
-    while let Some(answer) = acknowledgement(&mut stream).expect("the stream ends in order") {
-        assert_eq!(only(answer).error_code, 0);
+    while let Some(response) = acknowledgement(&mut stream).expect("the stream ends in order") {
+        assert_eq!(only(response).error_code, 0);
         acknowledged += 1;
         if acknowledged == BEFORE_THE_STOP {
             broker.signal(Signal::TERM);
@@ -137,8 +137,8 @@ fn producers_are_answered_after_the_time_that_clients_get() {
     let began = Instant::now();
     wait::until("the stall is over", || STALL <= began.elapsed());
     drop(fault);
-    let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
-    assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+    let response = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
+    assert_eq!((response.error_code, response.base_offset), (0, 1));
     drop(producer);
     let (output, launch) = ended(broker);
     assert!(output.contains("all data is safe"), "{output}");
@@ -267,14 +267,14 @@ fn a_body_that_comes_too_late_is_refused_and_not_stored() {
     assert_eq!(writer.head().status, 100);
     writer.send(b"a\n");
     broker.signal(Signal::TERM);
-    let refusal = writer.answer();
+    let refusal = writer.response();
     assert!(refusal.status == 503 && refusal.text().contains("nothing was stored"), "{refusal:?}");
     writer.send(b"b\n");
     drop(writer);
     assert_eq!(stored(&ended(broker).1), 0);
 }
 
-/// The client sends its requests ahead of their answers, so there is unread input at the stop.
+/// The client sends its requests ahead of their responses, so there is unread input at the stop.
 #[test]
 fn every_http_write_that_is_stored_is_answered() {
     const IN_FLIGHT: usize = 100;
@@ -285,8 +285,8 @@ fn every_http_write_that_is_stored_is_answered() {
     let body = [b'x'; 4_000];
     (0..IN_FLIGHT).for_each(|_| writer.request("POST", "/topics/topic", &headers, &body));
     let mut acknowledged = 0;
-    while writer.has_answer().expect("the connection is not reset") {
-        acknowledged += i64::from(writer.answer().status == 200);
+    while writer.has_response().expect("the connection is not reset") {
+        acknowledged += i64::from(writer.response().status == 200);
         if acknowledged == 5 {
             broker.signal(Signal::TERM);
         }

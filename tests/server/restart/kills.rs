@@ -51,10 +51,10 @@ impl Producer {
                 self.next += RECORDS_PER_BATCH;
                 self.send(client, self.next - RECORDS_PER_BATCH)?;
             }
-            let answer = only(client.collect::<ProduceRequest>(PRODUCE)?);
+            let response = only(client.collect::<ProduceRequest>(PRODUCE)?);
             let first = self.under_way.pop_front().expect("something is under way");
-            assert_eq!(answer.error_code, 0, "{answer:?}");
-            assert_eq!(answer.base_offset, i64::from(first), "offsets follow the sequence");
+            assert_eq!(response.error_code, 0, "{response:?}");
+            assert_eq!(response.base_offset, i64::from(first), "offsets follow the sequence");
             self.acknowledged = first + RECORDS_PER_BATCH;
         }
         Ok(())
@@ -186,9 +186,9 @@ fn a_stop_under_load_acknowledges_nothing_that_it_doesnt_keep() {
             loop {
                 let request = produce_request("topic", 0, batch.clone().into(), -1);
                 match loaded.try_call(&request, PRODUCE).map(only) {
-                    Ok(answer) if answer.error_code == 0 => {
+                    Ok(response) if response.error_code == 0 => {
                         // The receiver counts until the load ends.
-                        let _ = told.send(answer.base_offset);
+                        let _ = told.send(response.base_offset);
                     }
                     _ => break,
                 }

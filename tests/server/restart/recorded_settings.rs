@@ -30,8 +30,8 @@ fn with(launch: &Launch, settings: &[&str]) -> Launch {
 }
 
 fn warnings(broker: &Broker) -> String {
-    let answer = broker.get("/status");
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+    let response = broker.get("/status");
+    let (_, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status: Value = serde_json::from_str(body).expect("JSON");
     let warnings = status["warnings"].as_array().into_iter().flatten();
     warnings.filter_map(Value::as_str).collect()

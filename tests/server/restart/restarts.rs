@@ -276,8 +276,8 @@ pub fn delete_records(client: &mut Client, topic: &str, index: i32, to: i64) {
     let topic = DeleteRecordsTopic::default()
         .with_name(text(topic).into())
         .with_partitions(vec![partition]);
-    let answer = client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
-    assert_eq!(answer.topics[0].partitions[0].low_watermark, to);
+    let response = client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
+    assert_eq!(response.topics[0].partitions[0].low_watermark, to);
 }
 
 const PARTITIONS: i32 = 200;
@@ -337,8 +337,8 @@ fn during_recovery_all_are_answered_and_batches_keep_their_order() {
         }
     }
     for offset in 2..21 {
-        let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
-        assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+        let response = only(producer.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+        assert_eq!((response.error_code, response.base_offset), (0, offset));
     }
     assert_eq!(server.wait_until_ready(|| false).map(|it| it.len()), Some(201));
     server.stop().expect("a clean stop");

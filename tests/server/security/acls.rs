@@ -92,6 +92,6 @@ fn of_guest() -> DeleteAclsFilter {
 
 /// The error, and how many went.
 fn delete(admin: &mut Client, filter: DeleteAclsFilter) -> (i16, usize) {
-    let answer = admin.call(&DeleteAclsRequest::default().with_filters(vec![filter]), 3);
-    (answer.filter_results[0].error_code, answer.filter_results[0].matching_acls.len())
+    let response = admin.call(&DeleteAclsRequest::default().with_filters(vec![filter]), 3);
+    (response.filter_results[0].error_code, response.filter_results[0].matching_acls.len())
 }

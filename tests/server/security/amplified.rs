@@ -1,4 +1,4 @@
-//! Requests of a few bytes whose answers, or what it takes to make them, could be many.
+//! Requests of a few bytes whose responses, or what it takes to make them, could be many.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -223,10 +223,10 @@ fn a_million_topics_are_looked_for_and_none_of_them_is_made() {
             .with_allow_auto_topic_creation(true)
     };
     let count = sized(100_000, 1_000_000);
-    let answer = client.call(&topics(count), 9);
-    assert_eq!(u32::try_from(answer.topics.len()), Ok(count));
+    let response = client.call(&topics(count), 9);
+    assert_eq!(u32::try_from(response.topics.len()), Ok(count));
     let is_unknown = |code| code == UNKNOWN_TOPIC_OR_PARTITION;
-    assert!(answer.topics.iter().all(|topic| is_unknown(topic.error_code)));
+    assert!(response.topics.iter().all(|topic| is_unknown(topic.error_code)));
     let refusal = format!("{count} topics are not made: ");
     assert!(broker.output().contains(&refusal), "{}", broker.output());
     let peak = broker.memory_kib("VmHWM");
@@ -254,8 +254,8 @@ fn a_request_makes_ten_thousand_partitions_at_most() {
     let broker = Launch::new("uring").start();
     let mut client = broker.connect();
     let mut codes = |topics: &[(&str, i32)], is_trial: bool| {
-        let answer = client.call(&to_create(topics, is_trial), 5);
-        let codes = answer.topics.into_iter().map(|it| (it.name.to_string(), it.error_code));
+        let response = client.call(&to_create(topics, is_trial), 5);
+        let codes = response.topics.into_iter().map(|it| (it.name.to_string(), it.error_code));
         codes.collect::<Vec<_>>()
     };
     let told = |codes: &[(&str, i16)]| {
@@ -270,9 +270,9 @@ fn a_request_makes_ten_thousand_partitions_at_most() {
         assert_eq!(refused, told(&each));
     }
     // None of those that are named twice counts, nor one with a number that is none.
-    let answer = codes(&[("a", 9_000), ("a", 9_000), ("b", -7), ("c", 1_001)], true);
+    let response = codes(&[("a", 9_000), ("a", 9_000), ("b", -7), ("c", 1_001)], true);
     let twice = ("a", INVALID_REQUEST);
-    assert_eq!(answer, told(&[twice, ("b", INVALID_PARTITIONS), ("c", 0)]));
+    assert_eq!(response, told(&[twice, ("b", INVALID_PARTITIONS), ("c", 0)]));
 }
 
 /// What is only looked at is held against the limit of partitions as what is made.
@@ -282,7 +282,7 @@ fn topics_that_could_not_all_be_made_are_not_all_valid() {
     let launch = Launch::new("uring").set("uringlog.partitions.max=400");
     let (_broker, mut client) = started(&launch);
     let topics = [("more-0", 100), ("more-1", 100), ("more-2", 100)];
-    let answer = client.call(&to_create(&topics, true), 5);
-    let codes: Vec<i16> = answer.topics.iter().map(|it| it.error_code).collect();
+    let response = client.call(&to_create(&topics, true), 5);
+    let codes: Vec<i16> = response.topics.iter().map(|it| it.error_code).collect();
     assert_eq!(codes, [0, 0, INVALID_PARTITIONS]);
 }

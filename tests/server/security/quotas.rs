@@ -31,9 +31,9 @@ pub fn alter(client: &mut Client, client_id: Option<&str>, key: &str, rate: Opti
 
 /// Kinds, names, keys and values of all quotas.
 fn described(client: &mut Client) -> Vec<(Option<String>, String, f64)> {
-    let answer = client.call(&DescribeClientQuotasRequest::default(), 1);
-    assert_eq!(answer.error_code, 0);
-    let entries = answer.entries.expect("no error");
+    let response = client.call(&DescribeClientQuotasRequest::default(), 1);
+    assert_eq!(response.error_code, 0);
+    let entries = response.entries.expect("no error");
     let each = entries.iter().flat_map(|entry| {
         let name = entry.entity[0].entity_name.as_ref().map(|name| name.to_string());
         entry.values.iter().map(move |it| (name.clone(), it.key.to_string(), it.value))
@@ -95,9 +95,9 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
         // more take half a second.
         let request = produce_request("topic", 0, batch::large(1, 20_800).into(), -1);
         let sent = Instant::now();
-        let answer = client.call(&request, PRODUCE);
-        assert!((300..5_000).contains(&answer.throttle_time_ms), "{}", answer.throttle_time_ms);
-        assert_is_not_read(&mut client, sent, answer.throttle_time_ms);
+        let response = client.call(&request, PRODUCE);
+        assert!((300..5_000).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
+        assert_is_not_read(&mut client, sent, response.throttle_time_ms);
         assert_eq!(client.end("topic", 0), 1, "the batch itself was taken");
         assert_eq!(alter(&mut client, Some("tests"), "producer_byte_rate", None), 0);
         wait::until("nothing limits it any more", || {
@@ -118,7 +118,7 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
         }
         assert_eq!(alter(&mut client, None, "consumer_byte_rate", Some(2_000.0)), 0);
         let began = Instant::now();
-        // What the rate can give at once bounds an answer: one batch of the three, then the next.
+        // What the rate can give at once bounds a response: one batch of the three, then the next.
         let first = client.call(&fetch_request("topic", 0, 0, 1 << 20), FETCH);
         assert_eq!(first.throttle_time_ms, 0);
         let records = first.responses[0].partitions[0].records.clone().expect("records");
@@ -131,8 +131,8 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
     assert_eq!(second.responses.len(), 0, "nothing is read for it");
     assert_is_not_read(&mut client, sent, second.throttle_time_ms);
     let rest = wait::for_some("the second batch", || {
-        let answer = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
-        answer.responses.first()?.partitions[0].records.clone()
+        let response = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
+        response.responses.first()?.partitions[0].records.clone()
     });
     assert!(!batch::records(&rest).is_empty());
 }

@@ -152,9 +152,9 @@ pub fn consume(client: &mut Client, topic: &str, partition: i32, from: i64) -> V
     let mut found: Vec<(i64, Vec<u8>)> = Vec::new();
     let mut next = from;
     loop {
-        let answer = client.fetch(topic, partition, next, 8 << 20);
-        assert_eq!(answer.error_code, 0, "{topic}-{partition} at {next}");
-        let bytes: Bytes = answer.records.unwrap_or_default();
+        let response = client.fetch(topic, partition, next, 8 << 20);
+        assert_eq!(response.error_code, 0, "{topic}-{partition} at {next}");
+        let bytes: Bytes = response.records.unwrap_or_default();
         let more: Vec<_> =
             records(&bytes).into_iter().filter(|(offset, _)| next <= *offset).collect();
         let Some((last, _)) = more.last() else { return found };

@@ -39,8 +39,8 @@ pub struct Client {
 pub enum Outcome {
     /// The server closed it without another byte.
     Closed,
-    /// An answer came: what stands behind the size.
-    Answer(Bytes),
+    /// A response came: what stands behind the size.
+    Response(Bytes),
 }
 
 pub fn text(text: &str) -> StrBytes {
@@ -157,7 +157,7 @@ impl Client {
         // The server may close before it has read everything.
         let _ = self.send(bytes);
         match self.receive() {
-            Ok(answer) => Outcome::Answer(answer),
+            Ok(response) => Outcome::Answer(response),
             Err(error) => {
                 let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
                 assert!(closed.contains(&error.kind()), "neither answered nor closed: {error}");
@@ -166,24 +166,24 @@ impl Client {
         }
     }
 
-    /// Sends a request without waiting for its answer.
+    /// Sends a request without waiting for its response.
     pub fn post<R: Request>(&mut self, request: &R, version: i16) -> io::Result<()> {
         self.correlation_id += 1;
         let bytes = encode(request, version, self.correlation_id);
         self.send(&bytes)
     }
 
-    /// The answer to the oldest request that was posted with this version.
+    /// The response to the oldest request that was posted with this version.
     pub fn collect<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
         let mut bytes = self.receive()?;
         let header = <R::Response as HeaderVersion>::header_version(version);
         ResponseHeader::decode(&mut bytes, header).expect("a header");
-        let answer = R::Response::decode(&mut bytes, version).expect("an answer of that version");
+        let response = R::Response::decode(&mut bytes, version).expect("an answer of that version");
         assert!(bytes.is_empty(), "{} bytes too many in the answer", bytes.len());
-        Ok(answer)
+        Ok(response)
     }
 
-    /// One request, one answer.
+    /// One request, one response.
     pub fn try_call<R: Request>(&mut self, request: &R, version: i16) -> io::Result<R::Response> {
         self.post(request, version)?;
         self.collect::<R>(version)
@@ -202,12 +202,12 @@ impl Client {
 
     /// The port of the leader of each partition of a topic.
     pub fn leaders(&mut self, topic: &str) -> Vec<u16> {
-        let answer = self.try_metadata(Some(topic)).expect("the server answers");
+        let response = self.try_metadata(Some(topic)).expect("the server answers");
         let port = |leader| {
-            let broker = answer.brokers.iter().find(|broker| broker.node_id == leader);
+            let broker = response.brokers.iter().find(|broker| broker.node_id == leader);
             u16::try_from(broker.expect("a leader is a broker").port).expect("a port")
         };
-        let mut partitions = answer.topics[0].partitions.clone();
+        let mut partitions = response.topics[0].partitions.clone();
         partitions.sort_by_key(|partition| partition.partition_index);
         partitions.iter().map(|partition| port(partition.leader_id)).collect()
     }
@@ -215,9 +215,9 @@ impl Client {
     /// Which of so many shards has each partition of a topic.
     pub fn shards(&mut self, topic: &str, shards: usize) -> Vec<usize> {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-        let answer = self.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 12);
-        let id = TopicId(answer.topics[0].topic_id.into_bytes());
-        let numbers = (0..).map(PartitionId).take(answer.topics[0].partitions.len());
+        let response = self.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 12);
+        let id = TopicId(response.topics[0].topic_id.into_bytes());
+        let numbers = (0..).map(PartitionId).take(response.topics[0].partitions.len());
         numbers.map(|number| shard_of(id, number, shards)).collect()
     }
 
@@ -249,7 +249,7 @@ impl Client {
         assert_eq!(self.call(&request, 5).responses[0].error_code, 0, "{topic} is deleted");
     }
 
-    /// The answer for one batch to one partition.
+    /// The response for one batch to one partition.
     pub fn produce(
         &mut self,
         topic: &str,
@@ -262,9 +262,9 @@ impl Client {
 
     /// Base offset of a batch that has to be accepted.
     pub fn accepted(&mut self, topic: &str, partition: i32, batch: impl Into<Bytes>) -> i64 {
-        let answer = self.produce(topic, partition, batch);
-        assert_eq!(answer.error_code, 0, "{topic}-{partition}: {answer:?}");
-        answer.base_offset
+        let response = self.produce(topic, partition, batch);
+        assert_eq!(response.error_code, 0, "{topic}-{partition}: {response:?}");
+        response.base_offset
     }
 
     /// What one partition gives from an offset on.
@@ -276,9 +276,9 @@ impl Client {
         bytes_max: i32,
     ) -> PartitionData {
         let request = fetch_request(topic, partition, offset, bytes_max);
-        let mut answer = self.call(&request, FETCH);
-        assert_eq!(answer.error_code, 0);
-        answer.responses.remove(0).partitions.remove(0)
+        let mut response = self.call(&request, FETCH);
+        assert_eq!(response.error_code, 0);
+        response.responses.remove(0).partitions.remove(0)
     }
 
     /// Error code and offset for a timestamp (-1: the end, -2: the start, -3: of the largest).
@@ -289,8 +289,8 @@ impl Client {
         let topic =
             ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted]);
         let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-        let answer = self.call(&request, 7);
-        let found = &answer.topics[0].partitions[0];
+        let response = self.call(&request, 7);
+        let found = &response.topics[0].partitions[0];
         (found.error_code, found.offset)
     }
 
@@ -306,18 +306,18 @@ impl Client {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000);
-        let answer = self.call(&request, 2);
-        assert_eq!(answer.error_code, 0, "a producer id");
-        (answer.producer_id.0, answer.producer_epoch)
+        let response = self.call(&request, 2);
+        assert_eq!(response.error_code, 0, "a producer id");
+        (response.producer_id.0, response.producer_epoch)
     }
 }
 
-/// The answer for the only partition.
-pub fn only(mut answer: ProduceResponse) -> PartitionProduceResponse {
-    answer.responses.remove(0).partition_responses.remove(0)
+/// The response for the only partition.
+pub fn only(mut response: ProduceResponse) -> PartitionProduceResponse {
+    response.responses.remove(0).partition_responses.remove(0)
 }
 
-/// The next answer to a Produce; `None` at the regular end of the stream.
+/// The next response to a Produce; `None` at the regular end of the stream.
 pub fn acknowledgement(stream: &mut impl Read) -> io::Result<Option<ProduceResponse>> {
     let mut size = [0; 4];
     if stream.read(&mut size[..1])? == 0 {

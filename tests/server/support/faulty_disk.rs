@@ -11,7 +11,7 @@ pub const MARK: &str = "[marked]";
 
 pub struct FaultyDisk {
     holder: Child,
-    answers: Lines<BufReader<ChildStdout>>,
+    responses: Lines<BufReader<ChildStdout>>,
     below: SharedDirectory,
     at: SharedDirectory,
     /// Where an ext4 is mounted whose device is a file of this file system.
@@ -31,9 +31,9 @@ impl FaultyDisk {
         command.args(["--mount", "python3", "-S", script]).args([below.path(), at.path()]);
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.expect("unshare (util-linux) is needed");
-        let answers = BufReader::new(holder.stdout.take().expect("it is piped")).lines();
-        let mut disk = FaultyDisk { holder, answers, below, at, ext4: None };
-        if disk.answers.next().is_none() {
+        let responses = BufReader::new(holder.stdout.take().expect("it is piped")).lines();
+        let mut disk = FaultyDisk { holder, responses, below, at, ext4: None };
+        if disk.responses.next().is_none() {
             // Not by `eprintln!`, which the test runner swallows.
             writeln!(std::io::stderr(), "skipped: it needs root and /dev/fuse").expect("stderr");
             return None;
@@ -111,7 +111,7 @@ impl FaultyDisk {
     fn say(&mut self, line: &str) -> u64 {
         let input = self.holder.stdin.as_mut().expect("it is piped");
         input.write_all(format!("{line}\n").as_bytes()).expect("it listens");
-        self.answers.next().expect("it answers").expect("text").parse().expect("a count")
+        self.responses.next().expect("it answers").expect("text").parse().expect("a count")
     }
 }
 
@@ -131,7 +131,8 @@ impl Drop for Fault<'_> {
 impl Drop for FaultyDisk {
     fn drop(&mut self) {
         if self.ext4.is_some() {
-            // Otherwise the holder's exit would unmount it, and wait for the holder's own answers.
+            // Otherwise the holder's exit would unmount it, and wait for the holder's own
+            // responses.
             drop(self.shell("umount --lazy \"$0\"").output());
         }
         self.holder.kill().expect("it is ours");

@@ -130,11 +130,11 @@ impl Load {
     pub fn try_produce(&mut self, client: &mut Client, partition: i32) -> i16 {
         let ledger = &mut self.partitions[usize::try_from(partition).expect("it is there")];
         let value = ledger.send(self.value_bytes);
-        let answer = client.produce(self.topic, partition, batch::of(&[&value]));
-        if answer.error_code == 0 {
-            ledger.acknowledge(answer.base_offset, value);
+        let response = client.produce(self.topic, partition, batch::of(&[&value]));
+        if response.error_code == 0 {
+            ledger.acknowledge(response.base_offset, value);
         }
-        answer.error_code
+        response.error_code
     }
 
     /// Produces this many records to each partition, one after the other.
@@ -208,13 +208,13 @@ impl Producer<'_> {
                 under_way.push_back(value);
                 client.post(&produce_request(self.topic, self.partition, batch, -1), PRODUCE)?;
             }
-            let answer = only(client.collect::<ProduceRequest>(PRODUCE)?);
+            let response = only(client.collect::<ProduceRequest>(PRODUCE)?);
             let value = under_way.pop_front().expect("something is under way");
-            if answer.error_code == 0 {
-                self.ledger.acknowledge(answer.base_offset, value);
+            if response.error_code == 0 {
+                self.ledger.acknowledge(response.base_offset, value);
                 self.count.fetch_add(1, Ordering::Relaxed);
             } else {
-                assert_eq!(answer.error_code, NOT_LEADER_OR_FOLLOWER, "{answer:?}");
+                assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER, "{response:?}");
             }
         }
     }

@@ -133,7 +133,7 @@ impl Launch {
     pub fn try_start(&self) -> Result<Broker, Stopped> {
         for _ in 0..START_TRIES {
             let mut broker = self.spawn(free_ports(self.shards + 1));
-            if broker.answers() {
+            if broker.responds() {
                 return Ok(broker);
             }
             let (status, output) = broker.end();
@@ -252,7 +252,7 @@ pub struct Stopped {
 
 impl Broker {
     /// Waits until it answers; `false` when it ended instead.
-    fn answers(&mut self) -> bool {
+    fn responds(&mut self) -> bool {
         wait::for_some("the server answers", || {
             if self.child.try_wait().expect("it is ours").is_some() {
                 return Some(false);
@@ -385,23 +385,24 @@ impl Broker {
     /// asked again.
     pub fn get(&self, path: &str) -> String {
         wait::for_some("the HTTP port answers", || {
-            let answer = http_get(self.http, path, "");
+            let response = http_get(self.http, path, "");
             let is_down = |it: &str| it.starts_with("uringlog_shard_up") && it.ends_with(" 0");
-            (answer.starts_with("HTTP/1.1 200") && !answer.lines().any(is_down)).then_some(answer)
+            (response.starts_with("HTTP/1.1 200") && !response.lines().any(is_down))
+                .then_some(response)
         })
     }
 }
 
-/// Head and body of the answer; each of `headers` ends in CRLF.
+/// Head and body of the response; each of `headers` ends in CRLF.
 pub fn http_get(port: u16, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("--http");
     stream.set_read_timeout(Some(wait::PATIENCE)).expect("not zero");
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    response
 }
 
 impl Drop for Broker {

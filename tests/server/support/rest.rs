@@ -24,30 +24,36 @@ pub fn port_of(broker: &Broker) -> u16 {
 }
 
 /// One request on a connection of its own.
-pub fn call(port: u16, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+pub fn call(
+    port: u16,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> RestResponse {
     Http::open(port).call(method, path, headers, body)
 }
 
 /// A GET without further headers.
-pub fn get(port: u16, path: &str) -> Answer {
+pub fn get(port: u16, path: &str) -> RestResponse {
     call(port, "GET", path, &[], b"")
 }
 
 /// A POST of this `Content-Type`.
-pub fn post(port: u16, path: &str, kind: &str, body: impl AsRef<[u8]>) -> Answer {
+pub fn post(port: u16, path: &str, kind: &str, body: impl AsRef<[u8]>) -> RestResponse {
     call(port, "POST", path, &[("Content-Type", kind)], body.as_ref())
 }
 
 /// A response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct RestResponse {
     pub status: u16,
     /// With names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl RestResponse {
     /// The first header of this name.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.as_str())
@@ -76,16 +82,16 @@ impl Http {
         Http(BufReader::new(stream))
     }
 
-    /// Sends a request and reads all of its answer.
+    /// Sends a request and reads all of its response.
     pub fn call(
         &mut self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Answer {
+    ) -> RestResponse {
         self.request(method, path, headers, body);
-        if method == "HEAD" { self.head() } else { self.answer() }
+        if method == "HEAD" { self.head() } else { self.response() }
     }
 
     /// Sends a request. `Host` and `Content-Length` are added unless the headers say otherwise.
@@ -107,27 +113,27 @@ impl Http {
         self.0.get_mut().write_all(bytes).expect("the server takes the request");
     }
 
-    /// Waits for the next answer; `false` at the regular end of the connection.
-    pub fn has_answer(&mut self) -> std::io::Result<bool> {
+    /// Waits for the next response; `false` at the regular end of the connection.
+    pub fn has_response(&mut self) -> std::io::Result<bool> {
         self.0.fill_buf().map(|bytes| !bytes.is_empty())
     }
 
-    /// The next answer with its whole body.
-    pub fn answer(&mut self) -> Answer {
-        let mut answer = self.head();
-        if let Some(length) = answer.header("content-length") {
-            answer.body = vec![0; length.parse().expect("a number")];
-            self.0.read_exact(&mut answer.body).expect("the whole body");
-        } else if answer.header("transfer-encoding").is_some() {
+    /// The next response with its whole body.
+    pub fn response(&mut self) -> RestResponse {
+        let mut response = self.head();
+        if let Some(length) = response.header("content-length") {
+            response.body = vec![0; length.parse().expect("a number")];
+            self.0.read_exact(&mut response.body).expect("the whole body");
+        } else if response.header("transfer-encoding").is_some() {
             while let Some(chunk) = self.chunk() {
-                answer.body.extend(chunk);
+                response.body.extend(chunk);
             }
         }
-        answer
+        response
     }
 
-    /// The status and headers of the next answer.
-    pub fn head(&mut self) -> Answer {
+    /// The status and headers of the next response.
+    pub fn head(&mut self) -> RestResponse {
         let line = self.line();
         let status = line.split(' ').nth(1).and_then(|it| it.parse().ok());
         let status = status.unwrap_or_else(|| panic!("no status line: {line:?}"));
@@ -136,7 +142,7 @@ impl Http {
             let (name, value) = line.split_once(':')?;
             Some((name.to_ascii_lowercase(), value.trim().to_owned()))
         };
-        Answer { status, headers: std::iter::from_fn(header).collect(), body: Vec::new() }
+        RestResponse { status, headers: std::iter::from_fn(header).collect(), body: Vec::new() }
     }
 
     /// The next chunk of a stream; `None` at its regular end.

@@ -30,7 +30,7 @@ use uringlog::units::ProducerId;
 use uringlog::wire::control;
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::frame::{self, FRAME_BYTES_MAX, RequestHeader};
-use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame};
+use uringlog::wire::produce::{PartitionResponse, ProduceFrame, ProduceResponse};
 use uringlog::wire::text::InvalidIds;
 use uringlog::wire::versions::api;
 
@@ -73,14 +73,14 @@ async fn serve_one(mut stream: TcpStream, script: Script) {
         let mut bytes = BytesMut::zeroed(size);
         stream.read_exact(&mut bytes).await.expect("whole frames");
         let (header, body) = frame::split(bytes).expect("a header");
-        let answer = match header.api_key {
+        let response = match header.api_key {
             api::API_VERSIONS => {
                 Some(control::encode(&header, control::api_versions()).expect("fits"))
             }
             _ => script(&header, body),
         };
-        let Some(answer) = answer else { return };
-        if stream.write_all(&answer).await.is_err() {
+        let Some(response) = response else { return };
+        if stream.write_all(&response).await.is_err() {
             return;
         }
     }
@@ -98,25 +98,26 @@ fn metadata(header: &RequestHeader, ports: &[i32], leader: i32) -> Bytes {
     let topic = MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_static_str("t"))))
         .with_partitions(vec![partition]);
-    let answer =
+    let response =
         MetadataResponse::default().with_brokers(brokers.collect()).with_topics(vec![topic]);
-    control::encode(header, answer).expect("fits")
+    control::encode(header, response).expect("fits")
 }
 
 fn produced(header: &RequestHeader, body: BytesMut, error: ErrorCode, offset: i64) -> Bytes {
     let frame = ProduceFrame::walk(body, header.version, InvalidIds::Replace)
         .expect("the client's requests are right");
     let index = frame.partitions[0].index;
-    let answer = PartitionAnswer { base_offset: offset, ..PartitionAnswer::refused(index, error) };
-    let answer = ProduceAnswer {
+    let response =
+        PartitionResponse { base_offset: offset, ..PartitionResponse::refused(index, error) };
+    let response = ProduceResponse {
         version: header.version,
         correlation_id: header.correlation_id,
         topics: &frame.topics,
-        partitions: &[answer],
+        partitions: &[response],
         nodes: &[],
         throttle_ms: 0,
     };
-    answer.encode().expect("small").freeze()
+    response.encode().expect("small").freeze()
 }
 
 fn options(timeout: Duration) -> ClientOptions {
@@ -204,7 +205,7 @@ fn time_runs_out_with_the_last_reason_and_permanent_errors_at_once() {
                 _ => Some(produced(header, body, *current.borrow(), -1)),
             }),
         );
-        // On a busy machine a short time may run out before the first answer.
+        // On a busy machine a short time may run out before the first response.
         let mut timeout = Duration::from_millis(100);
         while !times_out_with_the_reason(port, timeout).await {
             timeout *= 2;
@@ -247,10 +248,10 @@ async fn send_one(connection: &Connection) -> Result<Bytes, ClientError> {
     Ok(connection.send(request).await?.body().await?.freeze())
 }
 
-/// Sends one request whose answer is `answer` and returns why the connection is lost.
-async fn lost_by(answer: &'static [u8]) -> String {
+/// Sends one request whose response is `response` and returns why the connection is lost.
+async fn lost_by(response: &'static [u8]) -> String {
     let (listener, port) = listen().await;
-    serve(listener, Rc::new(move |_, _| Some(Bytes::from_static(answer))));
+    serve(listener, Rc::new(move |_, _| Some(Bytes::from_static(response))));
     let connection = open(port).await;
     let error = send_one(&connection).await.expect_err("no answer to this request");
     assert!(matches!(error, ClientError::Lost { .. }), "{error}");
@@ -281,8 +282,8 @@ fn a_broker_that_closes_an_idle_connection_is_noticed() {
             let mut request = [0; 64];
             let size = stream.read(&mut request).await.expect("ApiVersions");
             let (header, _) = frame::split(BytesMut::from(&request[4..size])).expect("a header");
-            let answer = control::encode(&header, control::api_versions()).expect("fits");
-            stream.write_all(&answer).await.expect("the client reads");
+            let response = control::encode(&header, control::api_versions()).expect("fits");
+            stream.write_all(&response).await.expect("the client reads");
         });
         let connection =
             Connection::open(&address, &ConnectionOptions::default()).await.expect("it listens");
@@ -313,15 +314,15 @@ fn requests_leave_without_waiting_for_answers() {
             }),
         );
         let connection = open(port).await;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for _ in 0..REQUESTS {
             let request = encode_produce(&connection, ("t", 0), batch(), (Acks::All, 1_000));
             let request = request.expect("small");
             let version = request.header.version;
-            answers.push((version, connection.send(request).await.expect("sent")));
+            responses.push((version, connection.send(request).await.expect("sent")));
         }
-        for (expected, (version, answer)) in (0_i64..).zip(answers) {
-            let body = answer.body().await.expect("answered");
+        for (expected, (version, response)) in (0_i64..).zip(responses) {
+            let body = response.body().await.expect("answered");
             let produced = decode_produced(&connection, version, body).expect("well-formed");
             assert_eq!(produced.base_offset, expected);
         }
@@ -355,7 +356,7 @@ impl Kept {
     }
 }
 
-/// Batches are refused for a while, and an answer is lost with its connection; still every line is
+/// Batches are refused for a while, and a response is lost with its connection; still every line is
 /// stored once and in its place.
 #[test]
 fn the_produce_command_keeps_order_and_stores_nothing_twice() {
@@ -373,9 +374,9 @@ fn the_produce_command_keeps_order_and_stores_nothing_twice() {
             Rc::new(move |header, body| match header.api_key {
                 api::METADATA => Some(metadata(header, &[port], port)),
                 api::INIT_PRODUCER_ID => {
-                    let answer =
+                    let response =
                         InitProducerIdResponse::default().with_producer_id(TheirProducerId(77));
-                    Some(control::encode(header, answer).expect("fits"))
+                    Some(control::encode(header, response).expect("fits"))
                 }
                 _ => {
                     let frame =

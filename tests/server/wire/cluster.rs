@@ -103,7 +103,7 @@ struct Node {
     port: u16,
     is_paused: Cell<bool>,
     is_of_other_cluster: Cell<bool>,
-    /// Bytes of records in its answers to Fetch.
+    /// Bytes of records in its responses to Fetch.
     records: Cell<usize>,
     connections: Cell<u32>,
 }
@@ -144,7 +144,7 @@ impl Node {
         while let Ok(size) = stream.read_u32().await {
             let mut request = vec![0; size as usize];
             stream.read_exact(&mut request).await.expect("a whole request");
-            let body = self.answer(request.as_slice().get_i16());
+            let body = self.respond(request.as_slice().get_i16());
             let size = (4 + body.len() as u32).to_be_bytes();
             let frame = [&size[..], &request[4..8], &body[..]].concat();
             if !self.is_paused.get() && stream.write_all(&frame).await.is_err() {
@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// What follows the correlation id.
-    fn answer(&self, key: i16) -> Vec<u8> {
+    fn respond(&self, key: i16) -> Vec<u8> {
         let (epoch, active) = self.active.get();
         let flexible = |body: BytesMut| [&[0][..], &body[..]].concat();
         match ApiKey::try_from(key).expect("an API of Kafka") {
@@ -172,16 +172,16 @@ impl Node {
             }
             ApiKey::Fetch => flexible(encoded(&naming(epoch, active, self.records.get()), 18)),
             _ => {
-                let answer = kafka::AllocateProducerIdsResponse::default()
+                let response = kafka::AllocateProducerIdsResponse::default()
                     .with_error_code(if active == self.port { 0 } else { 41 })
                     .with_producer_id_start(i64::from(self.port).into())
                     .with_producer_id_len(1);
-                flexible(encoded(&answer, 0))
+                flexible(encoded(&response, 0))
             }
         }
     }
 
-    async fn assert_answers(&self, client: &mut ControllerClient) {
+    async fn assert_responses(&self, client: &mut ControllerClient) {
         let block = client.call(&ALLOCATE, PATIENCE).await.expect("one is active");
         assert_eq!(block.map(|it| it.start), Ok(self.port.into()));
     }
@@ -222,7 +222,7 @@ fn a_controller_of_another_cluster_gets_no_request() {
         let addresses = vec![foreign.address.clone(), own.address.clone()];
         let controllers = Controllers::new(addresses, Security::default(), BrokerId(4), PATIENCE);
         controllers.note_cluster_id("ours");
-        own.assert_answers(&mut ControllerClient::new(Arc::new(controllers))).await;
+        own.assert_responses(&mut ControllerClient::new(Arc::new(controllers))).await;
     });
 }
 
@@ -234,9 +234,9 @@ fn the_active_controller_is_found_through_a_standby_and_after_a_failover() {
         let second = Node::start().await;
         standby.active.set((1, first.port));
         let mut client = client(&[&standby], PATIENCE);
-        first.assert_answers(&mut client).await;
+        first.assert_responses(&mut client).await;
         first.active.set((2, second.port));
-        second.assert_answers(&mut client).await;
+        second.assert_responses(&mut client).await;
     });
 }
 
@@ -246,12 +246,12 @@ fn calls_with_short_limits_get_past_a_paused_controller_and_close_its_connection
         let first = Node::start().await;
         let second = Node::start().await;
         let mut client = client(&[&first, &second], 10 * PATIENCE);
-        first.assert_answers(&mut client).await;
+        first.assert_responses(&mut client).await;
         first.is_paused.set(true);
         second.active.set((2, second.port));
         let error = client.call(&ALLOCATE, Duration::from_millis(20)).await.expect_err("paused");
         assert_eq!((error.fault, error.is_permanent()), (ControllerFault::Unreachable, false));
-        second.assert_answers(&mut client).await;
+        second.assert_responses(&mut client).await;
         while 0 < first.connections.get() {
             tokio::task::yield_now().await;
         }
@@ -282,8 +282,8 @@ fn answers_share_a_buffer_unless_one_is_kept() {
         let peer = Peer::open(&node.address, &options, &Security::default()).await.expect("open");
         let fetch = async |length: usize| {
             node.records.set(length);
-            let answer = peer.call(&ReplicaFetch::WHO_IS_ACTIVE, PATIENCE).await;
-            let records = answer.expect("it answers").partitions.remove(0).records;
+            let response = peer.call(&ReplicaFetch::WHO_IS_ACTIVE, PATIENCE).await;
+            let records = response.expect("it answers").partitions.remove(0).records;
             assert!(records.iter().copied().eq((0..length).map(|it| (it % 251) as u8)));
             records
         };

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     offset_for_leader_epoch_response,
 };
 use kafka_protocol::protocol::StrBytes;
-use uringlog::wire::control::{self, Answer};
+use uringlog::wire::control::{self, ControlResponse};
 use uringlog::wire::frame::{self, FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES};
 use uringlog::wire::versions;
 
@@ -41,7 +41,7 @@ fn requests_are_read_in_every_version() {
 }
 
 /// Encodes `full` in every version and decodes it again.
-fn check<A: Answer>(full: impl Fn(i16) -> A, look: impl Fn(i16, A)) {
+fn check<A: ControlResponse>(full: impl Fn(i16) -> A, look: impl Fn(i16, A)) {
     let range = versions::find(A::API).expect("advertised");
     for version in range.served_min..=range.max {
         let frame = control::encode(&header(A::API, version), full(version))
@@ -50,7 +50,7 @@ fn check<A: Answer>(full: impl Fn(i16) -> A, look: impl Fn(i16, A)) {
         let size = frame::frame_size(prefix, FRAME_BYTES_MAX).expect("within the limits");
         assert_eq!(size + SIZE_BYTES, frame.len(), "{} {version}", range.name);
         assert_eq!(frame[SIZE_BYTES..8], [0, 0, 0, 77]);
-        let body = if range.answer_header_has_tags(version) {
+        let body = if range.response_header_has_tags(version) {
             assert_eq!(frame[8], 0);
             frame.slice(9..)
         } else {
@@ -60,27 +60,27 @@ fn check<A: Answer>(full: impl Fn(i16) -> A, look: impl Fn(i16, A)) {
     }
 }
 
-fn decode<A: Answer>(version: i16, body: Bytes) -> A {
+fn decode<A: ControlResponse>(version: i16, body: Bytes) -> A {
     let theirs = if A::API == versions::api::LIST_OFFSETS { version.min(10) } else { version };
     let mut rest = body.clone();
-    let answer = A::decode(&mut rest, theirs).expect("readable");
+    let response = A::decode(&mut rest, theirs).expect("readable");
     assert!(rest.is_empty(), "nothing is left over");
-    answer
+    response
 }
 
 /// What the client reads goes through a schema as well; it has to fit what the crate writes.
-fn check_guarded<A: Answer>(full: impl Fn(i16) -> A) {
+fn check_guarded<A: ControlResponse>(full: impl Fn(i16) -> A) {
     let range = versions::find(A::API).expect("advertised");
     for version in range.served_min..=range.max {
         let frame = control::encode(&header(A::API, version), full(version)).expect("fits");
-        let start = if range.answer_header_has_tags(version) { 9 } else { 8 };
+        let start = if range.response_header_has_tags(version) { 9 } else { 8 };
         for cut in start..frame.len() {
             let body = BytesMut::from(&frame[start..cut]);
-            control::decode_answer::<A>(version, body)
+            control::decode_response::<A>(version, body)
                 .err()
                 .unwrap_or_else(|| panic!("{} {version} cut at {cut}", range.name));
         }
-        control::decode_answer::<A>(version, BytesMut::from(&frame[start..])).expect("whole");
+        control::decode_response::<A>(version, BytesMut::from(&frame[start..])).expect("whole");
     }
 }
 
@@ -112,11 +112,11 @@ fn metadata(version: i16) -> MetadataResponse {
 
 #[test]
 fn metadata_fits_every_version() {
-    check(metadata, |version, answer| {
-        assert_eq!(answer.topics[0].partitions[0].leader_id, BrokerId(1));
-        assert_eq!(answer.topics[0].topic_id.is_nil(), version < 10);
+    check(metadata, |version, response| {
+        assert_eq!(response.topics[0].partitions[0].leader_id, BrokerId(1));
+        assert_eq!(response.topics[0].topic_id.is_nil(), version < 10);
         let operations = if version >= 8 { 3 } else { i32::MIN };
-        assert_eq!(answer.topics[0].topic_authorized_operations, operations);
+        assert_eq!(response.topics[0].topic_authorized_operations, operations);
     });
     check_guarded(metadata);
 }
@@ -134,12 +134,12 @@ fn api_versions(_: i16) -> ApiVersionsResponse {
 
 #[test]
 fn apiversions_drops_features_that_old_versions_cannot_say() {
-    check(api_versions, |version, answer| {
+    check(api_versions, |version, response| {
         let expected = [0, 0, 0, 1, 2][usize::try_from(version).expect("small")];
-        assert_eq!(answer.supported_features.len(), expected);
-        let produce = &answer.api_keys[0];
+        assert_eq!(response.supported_features.len(), expected);
+        let produce = &response.api_keys[0];
         assert_eq!((produce.api_key, produce.min_version, produce.max_version), (0, 0, 13));
-        assert_eq!(answer.api_keys.len(), versions::ADVERTISED.len());
+        assert_eq!(response.api_keys.len(), versions::ADVERTISED.len());
     });
     check_guarded(api_versions);
 }
@@ -157,8 +157,8 @@ fn list_offsets(_: i16) -> ListOffsetsResponse {
 
 #[test]
 fn listoffsets_fits_every_version_11_included() {
-    check(list_offsets, |version, answer| {
-        let partition = &answer.topics[0].partitions[0];
+    check(list_offsets, |version, response| {
+        let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.offset, partition.timestamp), (42, 43));
         assert_eq!(partition.leader_epoch, if version >= 4 { 4 } else { -1 });
     });
@@ -177,10 +177,10 @@ fn findcoordinator_moves_the_only_coordinator() {
             .with_error_message(Some(text("there are no groups yet")));
         FindCoordinatorResponse::default().with_coordinators(vec![coordinator])
     };
-    check(full, |version, answer| {
-        let port = if version >= 4 { answer.coordinators[0].port } else { answer.port };
+    check(full, |version, response| {
+        let port = if version >= 4 { response.coordinators[0].port } else { response.port };
         assert_eq!(port, 9092);
-        assert_eq!(answer.error_code, if version >= 4 { 0 } else { 15 });
+        assert_eq!(response.error_code, if version >= 4 { 0 } else { 15 });
     });
 }
 
@@ -225,18 +225,18 @@ fn describe_configs(_: i16) -> DescribeConfigsResponse {
 
 #[test]
 fn topic_administration_fits_every_version() {
-    check(create_topics, |version, answer| {
-        let topic = &answer.topics[0];
+    check(create_topics, |version, response| {
+        let topic = &response.topics[0];
         assert_eq!(topic.topic_id.is_nil(), version < 7);
         assert_eq!(topic.num_partitions, if version >= 5 { 3 } else { -1 });
     });
     check_guarded(create_topics);
-    check(delete_topics, |version, answer| {
-        assert_eq!(answer.responses[0].error_message.is_some(), version >= 5);
+    check(delete_topics, |version, response| {
+        assert_eq!(response.responses[0].error_message.is_some(), version >= 5);
     });
     check_guarded(delete_topics);
-    check(describe_configs, |_, answer| {
-        assert_eq!(answer.results[0].configs[0].synonyms.len(), 1);
+    check(describe_configs, |_, response| {
+        assert_eq!(response.results[0].configs[0].synonyms.len(), 1);
     });
     check_guarded(describe_configs);
 }
@@ -250,8 +250,8 @@ fn the_rest_fits_every_version() {
             .with_is_fenced(true);
         DescribeClusterResponse::default().with_endpoint_type(2).with_brokers(vec![broker])
     };
-    check(cluster, |version, answer| {
-        assert_eq!(answer.endpoint_type, if version >= 1 { 2 } else { 1 });
+    check(cluster, |version, response| {
+        assert_eq!(response.endpoint_type, if version >= 1 { 2 } else { 1 });
     });
     let epochs = |_| {
         let end = offset_for_leader_epoch_response::EpochEndOffset::default().with_end_offset(9);
@@ -260,9 +260,9 @@ fn the_rest_fits_every_version() {
             .with_partitions(vec![end]);
         OffsetForLeaderEpochResponse::default().with_topics(vec![topic])
     };
-    check(epochs, |_, answer| assert_eq!(answer.topics[0].partitions[0].end_offset, 9));
+    check(epochs, |_, response| assert_eq!(response.topics[0].partitions[0].end_offset, 9));
     let producer = |_| InitProducerIdResponse::default().with_producer_id(ProducerId(5));
-    check(producer, |_, answer| assert_eq!(answer.producer_id, ProducerId(5)));
+    check(producer, |_, response| assert_eq!(response.producer_id, ProducerId(5)));
 }
 
 #[test]
@@ -275,19 +275,19 @@ fn transactions_fit_every_version() {
                     .with_partition_error_code(120);
             let topic = add_partitions_to_txn_response::AddPartitionsToTxnTopicResult::default()
                 .with_results_by_partition(vec![result]);
-            let answer = AddPartitionsToTxnResponse::default();
+            let response = AddPartitionsToTxnResponse::default();
             if version < 4 {
-                return answer.with_results_by_topic_v3_and_below(vec![topic]);
+                return response.with_results_by_topic_v3_and_below(vec![topic]);
             }
             let of_transaction =
                 add_partitions_to_txn_response::AddPartitionsToTxnResult::default()
                     .with_topic_results(vec![topic]);
-            answer.with_results_by_transaction(vec![of_transaction])
+            response.with_results_by_transaction(vec![of_transaction])
         },
-        |version, mut answer| {
+        |version, mut response| {
             let mut topics = match version {
-                ..4 => answer.results_by_topic_v3_and_below,
-                4.. => answer.results_by_transaction.remove(0).topic_results,
+                ..4 => response.results_by_topic_v3_and_below,
+                4.. => response.results_by_transaction.remove(0).topic_results,
             };
             let result = topics.remove(0).results_by_partition.remove(0);
             assert_eq!((result.partition_index, result.partition_error_code), (3, 120));
@@ -298,10 +298,10 @@ fn transactions_fit_every_version() {
             let producer = EndTxnResponse::default().with_producer_id(ProducerId(5));
             producer.with_producer_epoch(6).with_error_code(51)
         },
-        |version, answer| {
+        |version, response| {
             let expected = if version < 5 { (-1, -1) } else { (5, 6) };
-            assert_eq!((answer.producer_id.0, answer.producer_epoch), expected);
-            assert_eq!(answer.error_code, 51);
+            assert_eq!((response.producer_id.0, response.producer_epoch), expected);
+            assert_eq!(response.error_code, 51);
         },
     );
     check(
@@ -310,6 +310,6 @@ fn transactions_fit_every_version() {
                 .with_producer_id(ProducerId(5));
             ListTransactionsResponse::default().with_transaction_states(vec![state])
         },
-        |_, answer| assert_eq!(answer.transaction_states[0].producer_id.0, 5),
+        |_, response| assert_eq!(response.transaction_states[0].producer_id.0, 5),
     );
 }

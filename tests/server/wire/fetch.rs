@@ -17,7 +17,8 @@ use proptest::prelude::*;
 use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, TopicId, usize_of};
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::fetch::{
-    AbortedTransaction, EpochEnd, FetchAnswer, FetchRequest, Part, PartitionAnswer, Records,
+    AbortedTransaction, EpochEnd, FetchRequest, FetchResponse as OurFetchResponse, Part,
+    PartitionResponse, Records,
 };
 use uringlog::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 
@@ -197,7 +198,7 @@ fn assert_same(theirs: &TheirRequest, ours: &FetchRequest, version: i16) {
 }
 
 /// A partition with the bytes that belong into it, and whether they are a slice of a file.
-type Filled = (PartitionAnswer, Vec<u8>, bool);
+type Filled = (PartitionResponse, Vec<u8>, bool);
 
 fn filled() -> impl Strategy<Value = Filled> {
     let length = prop_oneof![0_usize..4, 125_usize..130, 16_380_usize..16_386];
@@ -213,7 +214,7 @@ fn filled() -> impl Strategy<Value = Filled> {
                 (_, false) => Records::Bytes(Bytes::from(bytes.clone())),
             };
             let aborted = aborted.map(|list| list.into_iter().map(aborted_transaction).collect());
-            let answer = PartitionAnswer {
+            let response = PartitionResponse {
                 index,
                 error,
                 high_watermark: offsets[0],
@@ -230,7 +231,7 @@ fn filled() -> impl Strategy<Value = Filled> {
                 }),
                 records,
             };
-            (answer, bytes, is_slice)
+            (response, bytes, is_slice)
         },
     )
 }
@@ -239,8 +240,8 @@ fn aborted_transaction((producer_id, first_offset): (i64, i64)) -> AbortedTransa
     AbortedTransaction { producer_id, first_offset }
 }
 
-fn their_partition((answer, bytes, _): &Filled, version: i16) -> PartitionData {
-    let aborted = answer.aborted.as_ref().map(|list| {
+fn their_partition((response, bytes, _): &Filled, version: i16) -> PartitionData {
+    let aborted = response.aborted.as_ref().map(|list| {
         let theirs = |one: &AbortedTransaction| {
             TheirAborted::default()
                 .with_producer_id(TheirProducerId(one.producer_id))
@@ -249,21 +250,21 @@ fn their_partition((answer, bytes, _): &Filled, version: i16) -> PartitionData {
         list.iter().map(theirs).collect()
     });
     let mut theirs = PartitionData::default()
-        .with_partition_index(answer.index)
-        .with_error_code(answer.error.to_wire())
-        .with_high_watermark(answer.high_watermark)
-        .with_last_stable_offset(answer.last_stable)
-        .with_log_start_offset(answer.log_start)
+        .with_partition_index(response.index)
+        .with_error_code(response.error.to_wire())
+        .with_high_watermark(response.high_watermark)
+        .with_last_stable_offset(response.last_stable)
+        .with_log_start_offset(response.log_start)
         .with_aborted_transactions(aborted)
         .with_records(Some(Bytes::from(bytes.clone())));
     if version >= 11 {
-        theirs.preferred_read_replica = TheirBrokerId(answer.preferred_replica);
+        theirs.preferred_read_replica = TheirBrokerId(response.preferred_replica);
     }
-    if let Some(end) = answer.diverging.filter(|_| version >= 12) {
+    if let Some(end) = response.diverging.filter(|_| version >= 12) {
         theirs.diverging_epoch =
             EpochEndOffset::default().with_epoch(end.epoch.0).with_end_offset(end.end_offset);
     }
-    if let Some(leader) = answer.leader.filter(|_| version >= 12) {
+    if let Some(leader) = response.leader.filter(|_| version >= 12) {
         theirs.current_leader = LeaderIdAndEpoch::default()
             .with_leader_id(TheirBrokerId(leader.id.0))
             .with_leader_epoch(leader.epoch.0);
@@ -340,7 +341,7 @@ proptest! {
                 port: *port,
             })
             .collect();
-        let answer = FetchAnswer {
+        let response = OurFetchResponse {
             version,
             correlation_id,
             throttle_ms,
@@ -350,7 +351,7 @@ proptest! {
             partitions: &partitions,
             nodes: &endpoints,
         };
-        let parts = answer.encode().expect("small");
+        let parts = response.encode().expect("small");
         let their_nodes = nodes.iter().filter(|_| version >= 16).map(|(id, host, port)| {
             TheirEndpoint::default()
                 .with_node_id(TheirBrokerId(*id))

@@ -13,7 +13,9 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
 use uringlog::units::{BrokerId, LeaderEpoch, TopicId};
 use uringlog::wire::error::ErrorCode;
-use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, RecordError};
+use uringlog::wire::produce::{
+    PartitionResponse, ProduceFrame, ProduceResponse as OurProduceResponse, RecordError,
+};
 use uringlog::wire::text::InvalidIds;
 use uringlog::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 
@@ -111,7 +113,7 @@ proptest! {
         correlation_id: i32,
         throttle_ms: i32,
         topics in prop::collection::vec(
-            (text(), any::<[u8; 16]>(), prop::collection::vec(answer(), 0..4)),
+            (text(), any::<[u8; 16]>(), prop::collection::vec(response(), 0..4)),
             0..4,
         ),
         nodes in prop::collection::vec((any::<i32>(), text(), any::<u16>()), 0..3),
@@ -119,7 +121,7 @@ proptest! {
         let groups: Vec<TopicGroup> = topics.iter().map(|topic| group(topic, version)).collect();
         let partitions: Vec<_> = topics.iter().flat_map(|topic| topic.2.clone()).collect();
         let endpoints: Vec<_> = nodes.iter().map(endpoint).collect();
-        let ours = ProduceAnswer {
+        let ours = OurProduceResponse {
             version,
             correlation_id,
             topics: &groups,
@@ -136,13 +138,13 @@ proptest! {
     }
 }
 
-fn answer() -> impl Strategy<Value = PartitionAnswer> {
+fn response() -> impl Strategy<Value = PartitionResponse> {
     let message = || prop::option::of(text());
     let errors = prop::collection::vec((any::<i32>(), message()), 0..3);
     let leader = prop::option::of((0_i32..9, 0_i32..9));
     let code = prop::sample::select(ErrorCode::ALL);
     (any::<i32>(), code, any::<[i64; 3]>(), errors, message(), leader).prop_map(
-        |(index, error, numbers, errors, message, leader)| PartitionAnswer {
+        |(index, error, numbers, errors, message, leader)| PartitionResponse {
             index,
             error,
             base_offset: numbers[0],
@@ -159,7 +161,7 @@ fn answer() -> impl Strategy<Value = PartitionAnswer> {
     )
 }
 
-type Topic = (String, [u8; 16], Vec<PartitionAnswer>);
+type Topic = (String, [u8; 16], Vec<PartitionResponse>);
 
 fn group(topic: &Topic, version: i16) -> TopicGroup {
     let key = match version {
@@ -187,7 +189,7 @@ fn their_nodes(nodes: &[(i32, String, u16)], version: i16) -> Vec<TheirEndpoint>
 }
 
 fn their_topic(topic: &Topic, version: i16) -> TopicProduceResponse {
-    let partitions = topic.2.iter().map(|answer| their_partition(answer, version)).collect();
+    let partitions = topic.2.iter().map(|response| their_partition(response, version)).collect();
     let theirs = TopicProduceResponse::default().with_partition_responses(partitions);
     match version {
         13 => theirs.with_topic_id(uuid::Uuid::from_bytes(topic.1)),
@@ -195,17 +197,17 @@ fn their_topic(topic: &Topic, version: i16) -> TopicProduceResponse {
     }
 }
 
-fn their_partition(answer: &PartitionAnswer, version: i16) -> PartitionProduceResponse {
+fn their_partition(response: &PartitionResponse, version: i16) -> PartitionProduceResponse {
     let text = |text: &Option<String>| text.as_deref().map(their_text);
     let mut theirs = PartitionProduceResponse::default()
-        .with_index(answer.index)
-        .with_error_code(answer.error.to_wire())
-        .with_base_offset(answer.base_offset)
-        .with_log_append_time_ms(answer.log_append_time)
-        .with_log_start_offset(answer.log_start);
+        .with_index(response.index)
+        .with_error_code(response.error.to_wire())
+        .with_base_offset(response.base_offset)
+        .with_log_append_time_ms(response.log_append_time)
+        .with_log_start_offset(response.log_start);
     if version >= 8 {
-        theirs.error_message = text(&answer.message);
-        theirs.record_errors = answer
+        theirs.error_message = text(&response.message);
+        theirs.record_errors = response
             .record_errors
             .iter()
             .map(|error| {
@@ -215,7 +217,7 @@ fn their_partition(answer: &PartitionAnswer, version: i16) -> PartitionProduceRe
             })
             .collect();
     }
-    if let Some(leader) = answer.leader.filter(|_| version >= 10) {
+    if let Some(leader) = response.leader.filter(|_| version >= 10) {
         theirs.current_leader = LeaderIdAndEpoch::default()
             .with_leader_id(TheirBrokerId(leader.id.0))
             .with_leader_epoch(leader.epoch.0);
@@ -223,8 +225,8 @@ fn their_partition(answer: &PartitionAnswer, version: i16) -> PartitionProduceRe
     theirs
 }
 
-/// A request with one batch costs one allocation (the frame's buffer becomes shared) and its answer
-/// one; the buffer itself is the receiver's.
+/// A request with one batch costs one allocation (the frame's buffer becomes shared) and its
+/// response one; the buffer itself is the receiver's.
 #[test]
 fn a_request_and_its_answer_cost_two_allocations() {
     let partition = PartitionProduceData::default().with_records(Some(Bytes::from(vec![7; 9_000])));
@@ -240,8 +242,8 @@ fn a_request_and_its_answer_cost_two_allocations() {
         });
         assert_eq!(walk.count, 1, "version {version}");
         assert!(walk.peak < 100, "version {version}: {walk:?}");
-        let partitions = [PartitionAnswer::refused(0, ErrorCode::None)];
-        let answer = ProduceAnswer {
+        let partitions = [PartitionResponse::refused(0, ErrorCode::None)];
+        let response = OurProduceResponse {
             version,
             correlation_id: 1,
             topics: &frame.topics,
@@ -249,7 +251,7 @@ fn a_request_and_its_answer_cost_two_allocations() {
             nodes: &[],
             throttle_ms: 0,
         };
-        let (bytes, encode) = measure(|| answer.encode().expect("small"));
+        let (bytes, encode) = measure(|| response.encode().expect("small"));
         assert_eq!(encode.count, 1, "version {version}");
         let body = &bytes[if version >= 9 { 9 } else { 8 }..];
         ProduceResponse::decode(&mut Bytes::copy_from_slice(body), version).expect("readable");

@@ -38,7 +38,7 @@ pub fn unknown_tags() -> impl Strategy<Value = BTreeMap<i32, Bytes>> {
     prop::collection::btree_map(50_i32..20_000, value, 0..3)
 }
 
-/// The crate's answer as a frame, size prefix included.
+/// The crate's response as a frame, size prefix included.
 pub fn framed<M: Encodable>(message: &M, version: i16, id: i32, tags: bool) -> Bytes {
     let mut body = BytesMut::new();
     message.encode(&mut body, version).expect("the message fits the version");

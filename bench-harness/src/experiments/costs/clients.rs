@@ -132,7 +132,7 @@ pub fn paced_beside<T>(
                 let _ = begin.send(());
                 // The requests that were due during the work are the ones that may wait longest.
                 let is_over = worked.try_recv() == Err(TryRecvError::Disconnected)
-                    && *due.get_or_insert(tally.scheduled_count()) <= tally.answers();
+                    && *due.get_or_insert(tally.scheduled_count()) <= tally.responses();
                 if is_over { Err(ExperimentError::Interrupted) } else { context.check() }
             };
             block_on(drive(plan, &mut watch)).map(|it| it.tally)
@@ -214,11 +214,13 @@ impl Http {
         Ok(Http(BufReader::new(stream)))
     }
 
-    /// Sends NDJSON to `METHOD /PATH`; returns the answer's body if its status is 200.
+    /// Sends NDJSON to `METHOD /PATH`; returns the response's body if its status is 200.
     pub fn ask(&mut self, route: &str, body: &[u8]) -> Result<String, ExperimentError> {
         match self.exchange(route, body).doing("ask over HTTP")? {
-            (status, answer) if status.starts_with("HTTP/1.1 200") => Ok(answer),
-            (status, answer) => Err(ExperimentError::Wrong(format!("{route}: {status}: {answer}"))),
+            (status, response) if status.starts_with("HTTP/1.1 200") => Ok(response),
+            (status, response) => {
+                Err(ExperimentError::Wrong(format!("{route}: {status}: {response}")))
+            }
         }
     }
 
@@ -232,8 +234,8 @@ impl Http {
         let lines = (&mut self.0).lines().take_while(|it| !it.as_ref().is_ok_and(String::is_empty));
         let lines = lines.collect::<io::Result<Vec<String>>>()?;
         let length = lines.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
-        let mut answer = String::new();
-        (&mut self.0).take(length.unwrap_or(0)).read_to_string(&mut answer)?;
-        Ok((lines.into_iter().next().unwrap_or_default(), answer))
+        let mut response = String::new();
+        (&mut self.0).take(length.unwrap_or(0)).read_to_string(&mut response)?;
+        Ok((lines.into_iter().next().unwrap_or_default(), response))
     }
 }

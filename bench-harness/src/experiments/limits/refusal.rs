@@ -19,18 +19,18 @@ pub fn run(
 ) -> Result<(), ExperimentError> {
     let asked = context.parameters.number("refused_segment_bytes");
     let values = [asked, SEGMENT_BYTES_MIN - 1, SEGMENT_BYTES_MIN];
-    let answers = block_on(async {
+    let responses = block_on(async {
         let client = server.client().await?;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for value in values {
-            answers.push(answer(&client, value).await?);
+            responses.push(response(&client, value).await?);
         }
-        Ok(answers)
+        Ok(responses)
     })?;
     let mut table = Table::new("What the server says to segment.bytes", &["value", "answer"]);
-    for (value, answer) in values.iter().zip(&answers) {
-        let answer = answer.clone().unwrap_or_else(|| "accepted".to_owned());
-        table.row(vec![value.to_string(), answer]);
+    for (value, response) in values.iter().zip(&responses) {
+        let response = response.clone().unwrap_or_else(|| "accepted".to_owned());
+        table.row(vec![value.to_string(), response]);
     }
     recorder.table(table);
     let words = |value: u64| {
@@ -39,10 +39,10 @@ pub fn run(
              {SEGMENT_BYTES_MIN}"
         )
     };
-    let said = |number: usize| answers[number].clone().unwrap_or_default();
+    let said = |number: usize| responses[number].clone().unwrap_or_default();
     recorder.expect("refusal", said(0), words(asked), KAFKA);
     recorder.expect("refusal_below_the_minimum", said(1), words(values[1]), KAFKA);
-    recorder.expect("the_minimum_is_accepted", answers[2].is_none(), true, KAFKA);
+    recorder.expect("the_minimum_is_accepted", responses[2].is_none(), true, KAFKA);
     if let Some(least) = least_named(&said(0)) {
         recorder.figure("segment_bytes_min", least, unit::BYTES);
     }
@@ -50,7 +50,7 @@ pub fn run(
 }
 
 /// The broker's words when it refuses; `None` when it doesn't.
-async fn answer(client: &Client, value: u64) -> Result<Option<String>, ExperimentError> {
+async fn response(client: &Client, value: u64) -> Result<Option<String>, ExperimentError> {
     let topic = NewTopic {
         name: format!("segments-of-{value}"),
         partitions: 1,

@@ -1,4 +1,4 @@
-//! Carries a load out: connections, the schedule, and the wait for the last answers.
+//! Carries a load out: connections, the schedule, and the wait for the last responses.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -171,7 +171,7 @@ pub type Watch<'a> = &'a mut dyn FnMut(Duration, &mut Tally) -> Result<(), Exper
 /// How often it is.
 const WATCH_EVERY: Duration = Duration::from_millis(50);
 
-/// Longest wait for answers after the last request.
+/// Longest wait for responses after the last request.
 pub const DRAIN: Duration = Duration::from_secs(10);
 
 /// How long a new topic may take to be there.
@@ -284,7 +284,7 @@ impl Run {
         self.plan.warm_up <= due
     }
 
-    /// A request's answer has come, or its batch has.
+    /// A request's response has come, or its batch has.
     pub fn answered(&self, due: Duration, bytes: usize) {
         self.places.add_permits(1);
         let now = self.start.elapsed();
@@ -361,7 +361,7 @@ async fn closed(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, request
 }
 
 async fn drain(run: &Run) {
-    // Keyed producers are offered to servers that may fall far behind, and need every answer.
+    // Keyed producers are offered to servers that may fall far behind, and need every response.
     let until = Instant::now() + DRAIN * if run.plan.reach == Reach::Keyed { 12 } else { 1 };
     while 0 < run.tally.borrow().open() && Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(1)).await;

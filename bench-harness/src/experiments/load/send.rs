@@ -1,4 +1,4 @@
-//! One connection's requests, sent when they are due, and their answers.
+//! One connection's requests, sent when they are due, and their responses.
 
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -57,21 +57,27 @@ pub async fn serve(
         };
         match sent {
             Ok((answering, version, bytes)) => {
-                tokio::task::spawn_local(take_answer(run.clone(), answering, version, bytes, due));
+                tokio::task::spawn_local(take_response(
+                    run.clone(),
+                    answering,
+                    version,
+                    bytes,
+                    due,
+                ));
             }
             Err(error) => run.failed(&error.to_string()),
         }
     }
 }
 
-async fn take_answer(
+async fn take_response(
     run: Rc<Run>,
     answering: Answering,
     version: i16,
     bytes: usize,
     due: Duration,
 ) {
-    match answer(&run, answering, version, bytes).await {
+    match respond(&run, answering, version, bytes).await {
         // An end-to-end latency ends at the consumer.
         Ok(_) if run.plan.kind == Kind::EndToEnd => run.acknowledged(due),
         Ok(bytes) => run.answered(due, bytes),
@@ -80,7 +86,7 @@ async fn take_answer(
 }
 
 /// The bytes of records that the request moved.
-async fn answer(
+async fn respond(
     run: &Run,
     answering: Answering,
     version: i16,

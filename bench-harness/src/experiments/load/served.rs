@@ -26,7 +26,7 @@ pub struct Observed {
     pub samples: Vec<(Duration, Usage)>,
     /// When requests began to count, with the bytes answered before.
     begin: Option<(Usage, u64)>,
-    /// When the last answer was there.
+    /// When the last response was there.
     end: Option<Usage>,
 }
 
@@ -35,7 +35,7 @@ pub struct Observed {
 pub struct Cost {
     /// The CPU time of all the server's threads, kernel workers included.
     pub cpu: Duration,
-    /// From when requests began to count to the last answer.
+    /// From when requests began to count to the last response.
     pub wall: Duration,
     /// The bytes of records that were moved during `wall`.
     pub bytes: u64,

@@ -19,7 +19,7 @@ const BUSY_MAX: f64 = 0.95;
 
 /// Counts of a run as it goes on.
 pub struct Tally {
-    /// From the time that the schedule names to the answer, or until a consumer has the batch.
+    /// From the time that the schedule names to the response, or until a consumer has the batch.
     pub latencies: Latency,
     /// From the same time to the acknowledgement, where latencies end at a consumer.
     pub acknowledged: Latency,
@@ -46,7 +46,7 @@ pub struct Measured {
     pub cpu: Duration,
     /// How long the schedule was.
     pub wall: Duration,
-    /// When the last answer was there, or nobody waited for it any longer.
+    /// When the last response was there, or nobody waited for it any longer.
     pub after: Duration,
     pub tally: Tally,
     /// What ended it early.
@@ -91,7 +91,7 @@ impl Tally {
         }
     }
 
-    /// An answer, with so many bytes, came in the time that counts.
+    /// A response, with so many bytes, came in the time that counts.
     pub fn arrived(&mut self, bytes: u64) {
         self.arrived = (self.arrived.0 + 1, self.arrived.1 + bytes);
     }
@@ -113,7 +113,7 @@ impl Tally {
     }
 
     /// How often requests ended, well or badly.
-    pub fn answers(&self) -> u64 {
+    pub fn responses(&self) -> u64 {
         self.answered + self.failed
     }
 
@@ -181,11 +181,11 @@ impl Measured {
         (BUSY_MAX < busy).then(|| format!("its thread was busy {:.0} %", 100.0 * busy))
     }
 
-    /// Answered requests a second, of those that count until the last answer; in a closed loop, of
-    /// those that came in the time that counts.
+    /// Answered requests a second, of those that count until the last response; in a closed loop,
+    /// of those that came in the time that counts.
     pub fn answered_rate(&self) -> f64 {
         match self.arrived() {
-            Some((answers, _)) => f64_of(answers) / self.plan.counted.as_secs_f64(),
+            Some((responses, _)) => f64_of(responses) / self.plan.counted.as_secs_f64(),
             None => f64_of(self.tally.latencies.total().len()) / self.counted_seconds(),
         }
     }
@@ -198,14 +198,14 @@ impl Measured {
         }
     }
 
-    /// The answers and bytes that came in the counted time, if a closed loop ran to its end.
+    /// The responses and bytes that came in the counted time, if a closed loop ran to its end.
     fn arrived(&self) -> Option<(u64, u64)> {
         let is_closed = matches!(self.plan.pace, Pace::Closed { .. });
         let is_whole = self.plan.warm_up + self.plan.counted <= self.after;
         (is_closed && is_whole && 0 < self.tally.arrived.0).then_some(self.tally.arrived)
     }
 
-    /// With answers that came late the time is longer than planned: a backlog is no throughput.
+    /// With responses that came late the time is longer than planned: a backlog is no throughput.
     fn counted_seconds(&self) -> f64 {
         self.after.saturating_sub(self.plan.warm_up).max(Duration::from_millis(1)).as_secs_f64()
     }

@@ -2,7 +2,7 @@
 //! does the server take for it?
 //!
 //! The load is open-loop (`bench-harness load`): requests have a schedule that doesn't wait for
-//! answers, and latency counts from the time that the schedule names. The maximum is found first,
+//! responses, and latency counts from the time that the schedule names. The maximum is found first,
 //! closed-loop: with as many requests under way as the connections allow, the next is sent as soon
 //! as one is answered. Then shares of it are offered, `percents`, and fixed `rates`, at which
 //! engines and rounds can be compared. The same load drives uringlog's server with both engines,

@@ -44,7 +44,7 @@ const LOADS: &[&str] = &["all", "produce", "round-trip", "fetch"];
 const RECORD_BYTES: u64 = 1000;
 const CONNECTIONS: i32 = 4;
 /// The bytes in flight on a connection. More would only lengthen the wait for a turn's last
-/// answers.
+/// responses.
 const IN_FLIGHT_BYTES: u64 = 2 << 20;
 const IN_FLIGHT_MAX: u64 = 64;
 

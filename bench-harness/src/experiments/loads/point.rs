@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `LOAD_latency_p50` ... `_max` | from the intended send time; `LOAD` with underscores |
 //! | `produce_to_consume_acknowledged_p50` ... | the same to the acknowledgement |
-//! | `offered_rate`, `answered_rate` | requests/s by the schedule, and until the last answer |
+//! | `offered_rate`, `answered_rate` | requests/s by the schedule, and until the last response |
 //! | `throughput` | bytes/s of records that were answered |
 //! | `scheduled_requests` | warm-up included; checked to be what the rate says |
 //! | `unanswered_requests` | 10 s after the last one was due |
@@ -105,7 +105,7 @@ impl<'a> Points<'a> {
                 "Partial: {load} at {label} broke off after {after:.1} s, with {} requests \
                  answered and {} not: {failure}. Points before it are whole; those after it are \
                  missing.",
-                tally.answers() - tally.failed_count(),
+                tally.responses() - tally.failed_count(),
                 tally.open() + tally.failed_count(),
             ));
             return Err(failure);

@@ -11,7 +11,7 @@
 //! | `machine_cpu_per_gb` | at full speed: the machine's busy time less the generator's |
 //! | `memory` | resident when the load ends |
 //! | `generator_busy` | at full speed: the share of its core that the load generator needed |
-//! | `produce_p99` and so on | at a fixed rate: from when a request was due to its answer |
+//! | `produce_p99` and so on | at a fixed rate: from when a request was due to its response |
 //! | `generator_late_p99` | at a fixed rate: how late one request in a hundred was sent |
 //! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
 
@@ -196,7 +196,7 @@ impl Turn {
             cpu.saturating_sub(self.compiler_cpu).as_secs_f64() * 1e9 / f64_of(count.max(1))
         };
         let bytes = tally.bytes_ever();
-        let batches = tally.answers() * u64_of(plan.request_batches);
+        let batches = tally.responses() * u64_of(plan.request_batches);
         recorder.figure("throughput", self.measured.bytes_rate(), unit::BYTES_PER_SECOND);
         recorder.figure("cpu_per_gb", ns_per(self.cpu, bytes), unit::CPU_SECONDS_PER_GB);
         recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);

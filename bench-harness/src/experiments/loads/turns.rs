@@ -13,7 +13,7 @@
 //!
 //! | figure | holds |
 //! |---|---|
-//! | `throughput` | bytes/s of records, until a turn's last answer; see [`typical`] |
+//! | `throughput` | bytes/s of records, until a turn's last response; see [`typical`] |
 //! | `throughput_with_stalls` | the same as the geometric mean of all turns |
 //! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes of all turns |
 //! | `generator_busy` | share of its core that the load generator needed, in the mean |

@@ -26,7 +26,7 @@ const DEFINITION: &str = "the offset's definition";
 const FETCH_BYTES: i32 = 1 << 20;
 
 /// What the server said.
-struct Answers {
+struct Responses {
     log_start: i64,
     high_watermark: i64,
     earliest: u64,
@@ -42,22 +42,22 @@ pub fn run(
     recorder: &mut Recorder,
 ) -> Result<(), ExperimentError> {
     let server = Server::start(context, "server", &[])?;
-    let answers = server::block_on(answers(context, &server, workload))?;
+    let responses = server::block_on(responses(context, &server, workload))?;
     let checkpoint = server.data.join(CHECKPOINT);
     server.stop()?;
     let recovery_point = recovery_point(&checkpoint)?;
-    let Answers { earliest, latest, committed, position, .. } = answers;
+    let Responses { earliest, latest, committed, position, .. } = responses;
     recorder.expect("latest_offset", latest, workload.records, DEFINITION);
-    recorder.expect("high_watermark", answers.high_watermark, workload.records, DEFINITION);
+    recorder.expect("high_watermark", responses.high_watermark, workload.records, DEFINITION);
     recorder.expect("position", position, workload.consumed, DEFINITION);
     recorder.expect("committed_offset", committed, workload.committed(), DEFINITION);
     recorder.expect("recovery_point_after_stop", recovery_point, workload.records, DEFINITION);
     let mut table = Table::new("What a server says of offsets", &["offset", "asked by", "value"]);
     let stop = "its file, after a clean stop";
     for (figure, name, by, value) in [
-        ("log_start_offset", "log start", "Fetch", Value::from(answers.log_start)),
+        ("log_start_offset", "log start", "Fetch", Value::from(responses.log_start)),
         ("earliest_offset", "earliest", "ListOffsets", earliest.into()),
-        ("high_watermark", "high watermark", "Fetch", answers.high_watermark.into()),
+        ("high_watermark", "high watermark", "Fetch", responses.high_watermark.into()),
         ("latest_offset", "latest", "ListOffsets", latest.into()),
         ("committed_offset", "committed", "OffsetFetch", committed.into()),
         ("position", "position", "the consumer", position.into()),
@@ -70,11 +70,11 @@ pub fn run(
     Ok(())
 }
 
-async fn answers(
+async fn responses(
     context: &Context,
     server: &Server,
     workload: &Workload,
-) -> Result<Answers, ExperimentError> {
+) -> Result<Responses, ExperimentError> {
     let sink = Sink::wire(server, TOPIC, 1, &[]).await?;
     let value = batches::bytes(usize_of(workload.record_size), context.seed);
     for count in workload.batches(workload.records) {
@@ -98,7 +98,7 @@ async fn answers(
         position = position.max(end.min(workload.consumed));
         if position == workload.consumed {
             let committed = committed(&client, workload.committed()).await?;
-            return Ok(Answers {
+            return Ok(Responses {
                 committed,
                 log_start: fetched.log_start,
                 high_watermark: fetched.high_watermark,

@@ -292,12 +292,12 @@ pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
 /// Records that are readable from the beginning to the end of a partition.
 pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, ExperimentError> {
     use uringlog::format::batch::BatchHeader;
-    const ANSWER_BYTES: u32 = 1 << 20;
+    const RESPONSE_BYTES: u32 = 1 << 20;
     let mut offset = 0;
     let mut records = 0;
     let end = sink.end(partition).await?;
     while offset < end {
-        let bytes = sink.read(partition, offset, ANSWER_BYTES).await?;
+        let bytes = sink.read(partition, offset, RESPONSE_BYTES).await?;
         let mut rest = &bytes[..];
         let before = offset;
         while let Ok(header) = BatchHeader::decode(rest) {

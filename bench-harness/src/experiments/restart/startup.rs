@@ -184,7 +184,7 @@ pub(super) fn load(
     })
 }
 
-/// From when a request's latency counts: a wait for earlier answers does, the timer's delay not.
+/// From when a request's latency counts: a wait for earlier responses does, the timer's delay not.
 async fn start_at(due: Option<Instant>) -> Instant {
     match due {
         Some(due) if due <= Instant::now() => return due,
@@ -226,8 +226,8 @@ pub(super) fn timed_start(
         is_over.store(true, Ordering::Relaxed);
         let server = server?;
         let first_ack = producer.join().expect("it doesn't panic")? - began;
-        let (connect, answer) = bystander.join().expect("it doesn't panic");
-        Ok((server, [first_ack, ready, connect, answer]))
+        let (connect, response) = bystander.join().expect("it doesn't panic");
+        Ok((server, [first_ack, ready, connect, response]))
     })
 }
 
@@ -252,23 +252,23 @@ async fn first_ack(
     Err(ExperimentError::Wrong("the server acknowledges nothing after its start".to_owned()))
 }
 
-/// For a connection or its refusal, and for an answer to ApiVersions.
+/// For a connection or its refusal, and for a response to ApiVersions.
 fn longest_waits(address: &str, is_over: &AtomicBool) -> (Duration, Duration) {
     let mut connect = Duration::ZERO;
-    let mut answer = Duration::ZERO;
+    let mut response = Duration::ZERO;
     let mut stream = None;
     while !is_over.load(Ordering::Relaxed) {
         let began = Instant::now();
         if stream.is_some() {
             stream.take_if(|stream| ask_versions(stream).is_err());
-            answer = answer.max(began.elapsed());
+            response = response.max(began.elapsed());
         } else {
             stream = TcpStream::connect(address).ok();
             connect = connect.max(began.elapsed());
         }
         std::thread::sleep(AGAIN_AFTER);
     }
-    (connect, answer)
+    (connect, response)
 }
 
 fn ask_versions(stream: &mut TcpStream) -> io::Result<u64> {

@@ -195,7 +195,7 @@ pub fn whole(recorder: &mut Recorder, observed: &Observed) {
         recorder.note(&format!(
             "Partial: the soak broke off after {after:.1} s, with {} batches consumed and {} not: \
              {failure}. Its slices up to then are whole.",
-            tally.answers() - tally.failed_count(),
+            tally.responses() - tally.failed_count(),
             tally.open() + tally.failed_count(),
         ));
         return;

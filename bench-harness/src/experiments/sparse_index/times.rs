@@ -96,7 +96,7 @@ fn at(first: Timestamp, ms: u64) -> Timestamp {
 /// Reads at random offsets and lookups of random times; `reader` is the process that has the log.
 ///
 /// # Errors
-/// A wrong answer, and whatever is refused.
+/// A wrong response, and whatever is refused.
 pub async fn latencies(
     context: &Context,
     sink: &Sink,
@@ -181,7 +181,9 @@ impl Lookup {
                 Some(batch) if batch.max_timestamp < target.0 => {}
                 Some(batch) => break batch,
                 None => {
-                    return Err(ExperimentError::Wrong(format!("no batch at {wanted} ms or later")));
+                    return Err(ExperimentError::Wrong(format!(
+                        "no batch at {wanted} ms or later"
+                    )));
                 }
             }
         };

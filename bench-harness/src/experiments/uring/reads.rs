@@ -33,7 +33,7 @@ const DEVICE_BYTES: Unit = Unit { name: "bytes", better: Better::None };
 #[derive(Clone, Copy)]
 struct Point {
     sweep: &'static str,
-    answer_bytes: u64,
+    response_bytes: u64,
     connections: u64,
     is_cold: bool,
 }
@@ -55,7 +55,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     let progress = context.progress(u64_of(points.len() * WAYS.len()), "reads in every way");
     for point in points {
         recorder.vary("sweep", point.sweep);
-        recorder.vary("answer_bytes", point.answer_bytes);
+        recorder.vary("answer_bytes", point.response_bytes);
         recorder.vary("connections", point.connections);
         recorder.vary("cache", point.cache());
         let mut outcomes = Vec::new();
@@ -64,8 +64,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
             outcomes.push(measure_way(context, &file, point, way, recorder)?);
             progress.advance(1);
         }
-        let Point { answer_bytes, connections, .. } = point;
-        let label = format!("{connections} x {answer_bytes} B, {}", point.cache());
+        let Point { response_bytes, connections, .. } = point;
+        let label = format!("{connections} x {response_bytes} B, {}", point.cache());
         ratios.point(recorder, &label, &outcomes);
     }
     ratios.finish(recorder);
@@ -75,23 +75,23 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
 
 fn points(context: &Context) -> Result<Vec<Point>, ExperimentError> {
     let parameters = &context.parameters;
-    let answer_bytes = parameters.number("middle_answer_bytes");
+    let response_bytes = parameters.number("middle_answer_bytes");
     let connections = parameters.number("middle_connections");
     let mut points = Vec::new();
     for is_cold in [false, true] {
-        let middle = Point { sweep: "answer_bytes", answer_bytes, connections, is_cold };
-        for answer_bytes in parameters.numbers("answer_bytes") {
-            points.push(Point { answer_bytes, ..middle });
+        let middle = Point { sweep: "answer_bytes", response_bytes, connections, is_cold };
+        for response_bytes in parameters.numbers("answer_bytes") {
+            points.push(Point { response_bytes, ..middle });
         }
         for connections in parameters.numbers("connections") {
             points.push(Point { sweep: "connections", connections, ..middle });
         }
     }
-    match points.iter().find(|it| !it.answer_bytes.is_multiple_of(8)) {
+    match points.iter().find(|it| !it.response_bytes.is_multiple_of(8)) {
         None => Ok(points),
         Some(it) => Err(ExperimentError::Usage(format!(
             "--set answer_bytes, middle_answer_bytes: answers are multiples of 8 bytes, not {}",
-            it.answer_bytes
+            it.response_bytes
         ))),
     }
 }
@@ -117,7 +117,7 @@ fn measure_way(
     let many = Many {
         mode,
         connections: u32::try_from(point.connections).expect("at most 1,024"),
-        answer_bytes: point.answer_bytes,
+        response_bytes: point.response_bytes,
         file_bytes: context.parameters.number("read_bytes"),
         is_once: point.is_cold,
         time: point_time(context),

@@ -20,7 +20,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
 use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{
-    Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
+    Request, TopicPartition, TransactionVersion, TransactionalId, TxnResponse,
 };
 use crate::wire::error::ErrorCode;
 
@@ -28,7 +28,7 @@ use crate::wire::error::ErrorCode;
 const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     request: AddOffsetsToTxnRequest,
     version: i16,
@@ -53,8 +53,8 @@ async fn add(broker: &Rc<BrokerShard>, request: &AddOffsetsToTxnRequest) -> Resu
         version: TransactionVersion::Zero,
     };
     match transactions::ask(broker, &id, asked).await? {
-        Answer::Added => Ok(()),
-        Answer::Refused(refused) => Err(of_transaction(&refused)),
+        TxnResponse::Added => Ok(()),
+        TxnResponse::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
 }

@@ -26,7 +26,7 @@ use crate::broker::metadata::errors::of_transaction;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
 use crate::coordinator::transactions::{
-    Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
+    Request, TopicPartition, TransactionVersion, TransactionalId, TxnResponse,
 };
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
@@ -39,7 +39,7 @@ pub(super) const MANY_FROM: i16 = 4;
 const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: AddPartitionsToTxnRequest,
@@ -143,9 +143,9 @@ async fn ask(
         Request::AddPartitions { id: id.clone(), producer, partitions, version }
     };
     match transactions::ask(broker, &id, request).await? {
-        Answer::Added => Ok(partitions),
-        Answer::Verified(verified) => Ok(verified),
-        Answer::Refused(refused) => Err(of_transaction(&refused)),
+        TxnResponse::Added => Ok(partitions),
+        TxnResponse::Verified(verified) => Ok(verified),
+        TxnResponse::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
 }

@@ -21,23 +21,23 @@ use crate::wire::frame::RequestHeader;
 ///
 /// # Errors
 /// As [`control::encode`].
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     header: &RequestHeader,
     request: Admin,
 ) -> Result<Bytes, WireError> {
     let version = header.version;
-    /// An answer that takes the shard and these.
+    /// A response that takes the shard and these.
     macro_rules! by {
         ($api:ident, $($argument:expr),+) => {
-            control::encode(header, $api::answer(broker, $($argument),+).await)
+            control::encode(header, $api::respond(broker, $($argument),+).await)
         };
     }
     match request {
         Admin::DescribeLogDirs(request) => {
-            let answer = describe_log_dirs::answer(broker, request).await;
-            admin::encode_log_dirs(header, answer, describe_log_dirs::is_cordoned(broker))
+            let response = describe_log_dirs::respond(broker, request).await;
+            admin::encode_log_dirs(header, response, describe_log_dirs::is_cordoned(broker))
         }
         Admin::DeleteRecords(request) => by!(delete_records, caller, request),
         Admin::AlterConfigs(request) => by!(alter_configs, caller, request),
@@ -66,24 +66,24 @@ pub async fn answer(
         Admin::DescribeDelegationToken(_) => {
             control::encode(header, tokens::describe(caller.connection))
         }
-        Admin::SaslHandshake(_) => control::encode(header, sasl_handshake::answer()),
-        Admin::SaslAuthenticate(_) => control::encode(header, sasl_authenticate::answer()),
+        Admin::SaslHandshake(_) => control::encode(header, sasl_handshake::respond()),
+        Admin::SaslAuthenticate(_) => control::encode(header, sasl_authenticate::respond()),
         Admin::DescribeAcls(request) => {
-            control::encode(header, describe_acls::answer(broker, caller, request))
+            control::encode(header, describe_acls::respond(broker, caller, request))
         }
         Admin::CreateAcls(request) => by!(create_acls, caller, request),
         Admin::DeleteAcls(request) => by!(delete_acls, caller, request),
         Admin::ListConfigResources(request) => {
-            control::encode(header, list_config_resources::answer(broker, request, version).await)
+            control::encode(header, list_config_resources::respond(broker, request, version).await)
         }
         Admin::ListPartitionReassignments(_) => {
-            control::encode(header, list_partition_reassignments::answer())
+            control::encode(header, list_partition_reassignments::respond())
         }
         Admin::UpdateFeatures(request) => {
-            control::encode(header, update_features::answer(broker, request, version).await)
+            control::encode(header, update_features::respond(broker, request, version).await)
         }
         Admin::UnregisterBroker(request) => {
-            control::encode(header, unregister_broker::answer(&broker.shared, &request))
+            control::encode(header, unregister_broker::respond(&broker.shared, &request))
         }
     }
 }

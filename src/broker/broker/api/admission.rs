@@ -27,10 +27,10 @@ type Denial<'a> = Option<(&'a dyn Deny, ErrorCode)>;
 /// Anybody may ask.
 const OPEN: Denial<'_> = None;
 
-/// The API checks each entry of the request, or of its answer.
+/// The API checks each entry of the request, or of its response.
 const BY_ENTRY: Denial<'_> = None;
 
-/// The answer to a request that its sender may not make.
+/// The response to a request that its sender may not make.
 pub async fn refusal(
     broker: &BrokerShard,
     caller: Caller<'_>,

@@ -10,7 +10,7 @@ use kafka_protocol::messages::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntityData as EntityAsked, EntryData, OpData,
 };
 use kafka_protocol::messages::alter_client_quotas_response::{
-    AlterClientQuotasResponse, EntityData, EntryData as EntryAnswer,
+    AlterClientQuotasResponse, EntityData, EntryData as EntryResponse,
 };
 
 use crate::broker::api::text;
@@ -28,7 +28,7 @@ use crate::wire::error::ErrorCode;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
@@ -56,10 +56,10 @@ pub async fn answer(
                 .with_entity_type(part.entity_type.clone())
                 .with_entity_name(part.entity_name.clone())
         });
-        let answer = EntryAnswer::default().with_entity(parts.collect());
+        let response = EntryResponse::default().with_entity(parts.collect());
         match outcome {
-            Ok(()) => answer.with_error_message(None),
-            Err(refusal) => answer
+            Ok(()) => response.with_error_message(None),
+            Err(refusal) => response
                 .with_error_code(refusal.code.to_wire())
                 .with_error_message(Some(text(&refusal.message))),
         }

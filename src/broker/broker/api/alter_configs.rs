@@ -2,8 +2,8 @@
 //! clients send it; newer ones IncrementalAlterConfigs.
 //!
 //! - Changes go through the controller into the metadata log and take effect on every shard before
-//!   the answer leaves.
-//! - In a cluster they are forwarded, and take effect a moment after the answer. As in Kafka only
+//!   the response leaves.
+//! - In a cluster they are forwarded, and take effect a moment after the response. As in Kafka only
 //!   the configs of brokers are validated here, and loggers stay this process's.
 //! - A resource that the request names twice is refused both times.
 
@@ -35,7 +35,7 @@ use crate::wire::cluster::AlteredResource;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: AlterConfigsRequest,

@@ -17,7 +17,7 @@ use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {

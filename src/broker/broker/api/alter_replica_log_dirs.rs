@@ -13,7 +13,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {

@@ -29,7 +29,7 @@ use crate::wire::error::ErrorCode;
 const BYTES_MAX: usize = scram::USER_BYTES_MAX;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: AlterUserScramCredentialsRequest,

@@ -37,7 +37,7 @@ const SUPPORTED: [(&str, i16, i16); 4] = [
 ];
 
 /// Answers a request.
-pub fn answer(
+pub fn respond(
     broker: &BrokerShard,
     request: &ApiVersionsRequest,
     version: i16,
@@ -49,7 +49,7 @@ pub fn answer(
         return ApiVersionsResponse::default().with_error_code(error);
     }
     let image = broker.image();
-    let mut answer = control::api_versions();
+    let mut response = control::api_versions();
     let mut known = &SUPPORTED[..];
     let mut epoch = image.version;
     if let Some(cluster) = &broker.shared.cluster {
@@ -57,7 +57,7 @@ pub fn answer(
         known = &features::SUPPORTED[..];
         epoch = image.version.saturating_sub(1);
         if let Some(apis) = cluster.controllers.apis() {
-            forwarded::narrow(&mut answer.api_keys, &apis);
+            forwarded::narrow(&mut response.api_keys, &apis);
         }
     }
     let supported = known.iter().copied().map(|(name, min, max)| {
@@ -73,7 +73,7 @@ pub fn answer(
             .with_min_version_level(level)
             .with_max_version_level(level)
     });
-    answer
+    response
         .with_supported_features(supported.collect())
         .with_finalized_features_epoch(i64::try_from(epoch).unwrap_or(i64::MAX))
         .with_finalized_features(finalized.collect())

@@ -18,7 +18,7 @@ use crate::wire::topics::TopicKey;
 use crate::wire::versions;
 
 /// The sender of one request. Every question is decided by the image that its shard shows at that
-/// moment; without an authorizer the answer is yes, for one comparison.
+/// moment; without an authorizer the response is yes, for one comparison.
 #[derive(Clone, Copy)]
 pub struct Caller<'a> {
     broker: &'a BrokerShard,
@@ -88,7 +88,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Asks for a right whose lack only shortens the answer.
+    /// Asks for a right whose lack only shortens the response.
     pub fn may(self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, Purpose::Probe)
     }
@@ -118,7 +118,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The authorized operations of an answer.
+    /// The authorized operations of a response.
     pub fn operations(self, is_asked: bool, resource: Resource<'_>) -> i32 {
         if !is_asked {
             return NO_AUTHORIZED_OPERATIONS;

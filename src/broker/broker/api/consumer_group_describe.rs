@@ -17,8 +17,8 @@ use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::{self, DescribedConsumer, DescribedConsumerGroup};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::response::{self, DescribedConsumer, DescribedConsumerGroup};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
@@ -28,7 +28,7 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ConsumerGroupDescribeRequest,
@@ -43,20 +43,22 @@ pub async fn answer(
             return described.with_error_code(code.to_wire());
         }
         match ask_named(broker, &name, Request::ConsumerDescribe(name.clone())).await {
-            Ok(Answer::ConsumerDescribe(Some(found))) if !is_visible(broker, caller, &found) => {
+            Ok(GroupResponse::ConsumerDescribe(Some(found)))
+                if !is_visible(broker, caller, &found) =>
+            {
                 let message = "The group has topics that the client may not describe.";
                 described
                     .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
                     .with_error_message(Some(text(message)))
             }
-            Ok(Answer::ConsumerDescribe(Some(found))) => {
+            Ok(GroupResponse::ConsumerDescribe(Some(found))) => {
                 describe(described, found, &broker.image())
                     .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
             }
-            Ok(Answer::ConsumerDescribe(None)) => {
+            Ok(GroupResponse::ConsumerDescribe(None)) => {
                 let is_there = ask_named(broker, &name, Request::Describe(name.clone())).await;
                 let message = match is_there {
-                    Ok(Answer::Describe(Some(_))) => {
+                    Ok(GroupResponse::Describe(Some(_))) => {
                         format!("Group {name} is not a consumer group.")
                     }
                     _ => format!("Group {name} not found."),
@@ -113,7 +115,7 @@ fn member(member: DescribedConsumer, image: &Image) -> Member {
 }
 
 /// Topics that are gone are left out.
-fn assignment(topics: answer::TopicPartitions, image: &Image) -> Assignment {
+fn assignment(topics: response::TopicPartitions, image: &Image) -> Assignment {
     let topics = topics.into_iter().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(id)?;
         let listed = TopicPartitions::default()

@@ -12,16 +12,16 @@ use uuid::Uuid;
 use crate::broker::api::groups::{ask, code, kept};
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
-use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::coordinator::group::response::Beat;
+use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::units::TopicId;
 
 /// First version whose members bring their ids.
 const IDS_FROM: i16 = 1;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: ConsumerGroupHeartbeatRequest,
     version: i16,
@@ -31,8 +31,8 @@ pub async fn answer(
     let beat = beat(request, version, client);
     let group = beat.group.clone();
     match ask(broker, &group, Request::ConsumerHeartbeat(beat)).await {
-        Ok(Answer::ConsumerHeartbeat(Ok(beat))) => describe(beat),
-        Ok(Answer::ConsumerHeartbeat(Err(error))) => {
+        Ok(GroupResponse::ConsumerHeartbeat(Ok(beat))) => describe(beat),
+        Ok(GroupResponse::ConsumerHeartbeat(Err(error))) => {
             if let GroupError::InvalidRegularExpression(why) = error {
                 let pattern = pattern.as_deref().unwrap_or_default();
                 broker

@@ -1,7 +1,7 @@
 //! CreateAcls (30), versions 1 to 3.
 //!
 //! - The valid ACLs of a request are one batch: an ALLOW never counts without the DENY beside it.
-//!   They are in force on every shard before the answer leaves.
+//!   They are in force on every shard before the response leaves.
 //! - One that exists is a success. Whether operation and resource fit is the tool's to check.
 //! - Beyond a limit none is created (error 44). Without an authorizer: error 54 for each.
 
@@ -31,7 +31,7 @@ const CHANGES_TEXT_BYTES_MAX: usize = 7 << 20;
 const TEXT_BYTES_MAX: usize = 32_767;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreateAclsRequest,

@@ -1,6 +1,6 @@
 //! CreatePartitions (37), versions 0 to 3: topics get more partitions.
 //!
-//! - The answer leaves when every shard has made its new partitions.
+//! - The response leaves when every shard has made its new partitions.
 //! - An assignment names this broker for each new partition; anything else is error 39.
 //! - The topics of coordinators stay as they are (error 37): which of their partitions has what a
 //!   group has committed follows from how many there are. Kafka makes more, and looks for the
@@ -32,7 +32,7 @@ use crate::units::{PartitionId, u64_of};
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreatePartitionsRequest,

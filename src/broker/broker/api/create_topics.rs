@@ -1,12 +1,12 @@
 //! CreateTopics (19), versions 2 to 7.
 //!
-//! - The answer leaves when every shard has made its partitions. A topic that some shard can't make
-//!   is taken back and answered with error 56.
+//! - The response leaves when every shard has made its partitions. A topic that some shard can't
+//!   make is taken back and answered with error 56.
 //! - Only one replica: a factor above 1 is error 38 with the reason.
 //! - A request for more than 10,000 partitions is refused as a whole (error 44), and so is each of
 //!   its topics.
 //! - A name that a request has more than once is answered once, with error 42.
-//! - From version 5 on the answer tells the topic's configs, from 7 on its id.
+//! - From version 5 on the response tells the topic's configs, from 7 on its id.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,7 @@ use crate::wire::error::ErrorCode;
 const REPLICATION_FACTOR: i16 = 1;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreateTopicsRequest,
@@ -69,8 +69,8 @@ pub async fn answer(
     let checked: Vec<Result<NewTopic, Refusal>> = request.topics.iter().map(check).collect();
     let made = if request.validate_only { validated(checked) } else { make(broker, checked).await };
     let mut told = HashSet::new();
-    let answers = request.topics.iter().zip(made);
-    let once = answers.filter(|(wanted, _)| told.insert(wanted.name.as_str()));
+    let responses = request.topics.iter().zip(made);
+    let once = responses.filter(|(wanted, _)| told.insert(wanted.name.as_str()));
     let results = once.map(|(wanted, made)| {
         let result = CreatableTopicResult::default().with_name(wanted.name.clone());
         match made {

@@ -1,7 +1,7 @@
 //! DeleteAcls (31), versions 1 to 3.
 //!
 //! - Each filter is answered with the ACLs that it matched. All go in one batch, and are gone on
-//!   every shard before the answer leaves.
+//!   every shard before the response leaves.
 //! - Beyond a limit none goes (error 42). Without an authorizer: error 54 for each filter.
 
 use std::collections::BTreeSet;
@@ -26,14 +26,14 @@ use crate::wire::error::ErrorCode;
 /// ACLs that the filters of a request look at; the controller's shard serves nobody meanwhile.
 const LOOKS_MAX: usize = 2_000_000;
 
-/// Bytes that an answer takes in memory, where many filters list the same ACLs.
+/// Bytes that a response takes in memory, where many filters list the same ACLs.
 const LISTED_BYTES_MAX: usize = 64 << 20;
 
 /// What each filter matched.
 type Matches = Vec<Result<Vec<Entry>, Refusal>>;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteAclsRequest,

@@ -11,12 +11,12 @@ use crate::broker::api::share_groups;
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::share::ShareRequest;
-use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteGroupsRequest,
@@ -24,16 +24,16 @@ pub async fn answer(
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let name = group.0.to_string();
-        let answer = async {
+        let response = async {
             caller.check(Operation::Delete, Resource::Group(&name))?;
             ask(broker, &name, Request::Delete(name.clone())).await
         };
-        let error = match answer.await {
-            Ok(Answer::Delete(Err(GroupError::OtherKindOfGroup))) => {
+        let error = match response.await {
+            Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {
                 let deleted = share_groups::ask(broker, &name, ShareRequest::Delete).await;
                 deleted.err().map_or(ErrorCode::None, |it| it.code).to_wire()
             }
-            Ok(Answer::Delete(outcome)) => wire(outcome),
+            Ok(GroupResponse::Delete(outcome)) => wire(outcome),
             Ok(_) => unreachable!("a deletion is answered as one"),
             Err(code) => code.to_wire(),
         };

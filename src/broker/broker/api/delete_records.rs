@@ -4,7 +4,8 @@
 //! - A topic that is only compacted is error 44, an internal one 17.
 //! - Whole segments before the new start go with the next look of retention; what is left of the
 //!   start is kept in `log-start-offset-checkpoint`.
-//! - The answer waits for that file. Kafka's doesn't: it has other replicas to remember the start.
+//! - The response waits for that file. Kafka's doesn't: it has other replicas to remember the
+//!   start.
 //! - In a cluster it also waits until every follower that is online starts there, and has the least
 //!   of all starts. After the request's timeout it is error 7, and the records stay deleted.
 
@@ -46,7 +47,7 @@ struct Advanced {
 }
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteRecordsRequest,

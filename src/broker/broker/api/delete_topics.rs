@@ -1,6 +1,6 @@
 //! DeleteTopics (20), versions 1 to 6: by name, and by name or id from version 6 on.
 //!
-//! The answer leaves when the topic is gone from the metadata log and its directories have their
+//! The response leaves when the topic is gone from the metadata log and its directories have their
 //! `-delete` names; the files follow after `file.delete.delay.ms`.
 
 use std::collections::HashMap;
@@ -28,7 +28,7 @@ use crate::wire::error::ErrorCode;
 const STATES_FROM: i16 = 6;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteTopicsRequest,

@@ -40,12 +40,12 @@ fn message(code: i16) -> Option<StrBytes> {
     Some(StrBytes::from_static_str(words(code)))
 }
 
-/// Answers that have one error and repeat nothing of the request.
+/// Responses that have one error and repeat nothing of the request.
 macro_rules! with_one_error {
-    ($code:ident; $($request:ident => $answer:expr,)*) => {
+    ($code:ident; $($request:ident => $response:expr,)*) => {
         $(impl Deny for $request {
             fn deny(&self, header: &RequestHeader, $code: i16) -> Frame {
-                encode(header, $answer.with_error_code($code))
+                encode(header, $response.with_error_code($code))
             }
         })*
     };
@@ -176,9 +176,9 @@ impl Deny for TxnOffsetCommitRequest {
 impl Deny for AddPartitionsToTxnRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use add_partitions_to_txn_response::*;
-        let answer = AddPartitionsToTxnResponse::default();
+        let response = AddPartitionsToTxnResponse::default();
         if MANY_FROM <= header.version {
-            return encode(header, answer.with_error_code(code));
+            return encode(header, response.with_error_code(code));
         }
         let topics = self.v3_and_below_topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| {
@@ -190,7 +190,7 @@ impl Deny for AddPartitionsToTxnRequest {
                 .with_name(topic.name.clone())
                 .with_results_by_partition(partitions.collect())
         });
-        encode(header, answer.with_results_by_topic_v3_and_below(topics.collect()))
+        encode(header, response.with_results_by_topic_v3_and_below(topics.collect()))
     }
 }
 
@@ -247,8 +247,8 @@ impl Deny for ElectLeadersRequest {
                 .with_topic(topic.topic.clone())
                 .with_partition_result(partitions.collect())
         });
-        let answer = ElectLeadersResponse::default().with_error_code(code);
-        encode(header, answer.with_replica_election_results(topics.collect()))
+        let response = ElectLeadersResponse::default().with_error_code(code);
+        encode(header, response.with_replica_election_results(topics.collect()))
     }
 }
 
@@ -266,9 +266,9 @@ impl Deny for AlterPartitionReassignmentsRequest {
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
         });
-        let answer =
+        let response =
             AlterPartitionReassignmentsResponse::default().with_responses(topics.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message(code)))
+        encode(header, response.with_error_code(code).with_error_message(message(code)))
     }
 }
 
@@ -284,8 +284,8 @@ impl Deny for ListPartitionReassignmentsRequest {
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
         });
-        let answer = ListPartitionReassignmentsResponse::default().with_topics(topics.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message(code)))
+        let response = ListPartitionReassignmentsResponse::default().with_topics(topics.collect());
+        encode(header, response.with_error_code(code).with_error_message(message(code)))
     }
 }
 
@@ -315,9 +315,9 @@ impl Deny for DescribeUserScramCredentialsRequest {
                 .with_error_code(code)
                 .with_error_message(message(code))
         });
-        let answer =
+        let response =
             DescribeUserScramCredentialsResponse::default().with_results(results.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message(code)))
+        encode(header, response.with_error_code(code).with_error_message(message(code)))
     }
 }
 

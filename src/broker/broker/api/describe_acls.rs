@@ -18,7 +18,7 @@ use crate::wire::error::ErrorCode;
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a request.
-pub fn answer(
+pub fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeAclsRequest,

@@ -25,7 +25,7 @@ const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {

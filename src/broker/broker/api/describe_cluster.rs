@@ -18,7 +18,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Answers a request.
-pub fn answer(
+pub fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &DescribeClusterRequest,

@@ -34,12 +34,12 @@ use crate::units::u64_of;
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};
 
-/// Configs that one answer may have in all: those of all topics that there may be. They take up to
-/// 400 bytes each, until they are encoded. A request may name more resources than there are, since
-/// groups that nobody knows have configs, too.
+/// Configs that one response may have in all: those of all topics that there may be. They take up
+/// to 400 bytes each, until they are encoded. A request may name more resources than there are,
+/// since groups that nobody knows have configs, too.
 pub const DESCRIBED_CONFIGS_MAX: usize = 1_000_000;
 
-/// With a memory budget, an answer has at most this many configs for each array element that a
+/// With a memory budget, a response has at most this many configs for each array element that a
 /// request may have.
 const CONFIGS_PER_ELEMENT: usize = 4;
 
@@ -47,7 +47,7 @@ const CONFIGS_PER_ELEMENT: usize = 4;
 ///
 /// # Errors
 /// [`WireError::TooMany`] beyond [`DESCRIBED_CONFIGS_MAX`].
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeConfigsRequest,
@@ -187,7 +187,7 @@ fn is_own_with_key(broker: &BrokerShard, resource: &DescribeConfigsResource, key
         && keys.any(|named| named.as_str() == key)
 }
 
-/// The answer to another broker's retention survey, which needs only the right of a broker.
+/// The response to another broker's retention survey, which needs only the right of a broker.
 fn for_survey(
     broker: &BrokerShard,
     caller: Caller<'_>,

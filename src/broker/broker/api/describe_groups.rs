@@ -16,8 +16,8 @@ use crate::broker::api::groups::{all_of, ask_named};
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::respond;
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
@@ -28,7 +28,7 @@ const NOT_FOUND_FROM: i16 = 6;
 const DEAD: &str = "Dead";
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeGroupsRequest,
@@ -44,9 +44,9 @@ pub async fn answer(
             return described.with_error_code(code.to_wire());
         }
         match ask_named(broker, &name, Request::Describe(name.clone())).await {
-            Ok(Answer::Describe(Some(found))) => describe(described, found)
+            Ok(GroupResponse::Describe(Some(found))) => describe(described, found)
                 .with_authorized_operations(caller.operations(asked, Resource::Group(&name))),
-            Ok(Answer::Describe(None)) => {
+            Ok(GroupResponse::Describe(None)) => {
                 let asked = asked && version < NOT_FOUND_FROM;
                 missing(described, &name, version)
                     .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
@@ -69,7 +69,7 @@ fn missing(described: DescribedGroup, name: &str, version: i16) -> DescribedGrou
         .with_error_message(Some(text(&format!("Group {name} not found."))))
 }
 
-fn describe(described: DescribedGroup, group: answer::DescribedGroup) -> DescribedGroup {
+fn describe(described: DescribedGroup, group: response::DescribedGroup) -> DescribedGroup {
     let members = group.members.into_iter().map(|member| {
         DescribedGroupMember::default()
             .with_member_id(text(&member.id))

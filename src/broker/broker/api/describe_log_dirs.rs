@@ -26,7 +26,7 @@ use crate::wire::error::ErrorCode;
 type PartitionFilter = Option<HashMap<StrBytes, HashSet<i32>>>;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {

@@ -19,7 +19,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     mut request: DescribeProducersRequest,
@@ -43,17 +43,17 @@ pub async fn answer(
     let topics = request.topics.into_iter().map(|wanted| {
         let message = TopicName::new(&wanted.name).err().map(|error| text(&error.to_string()));
         let partitions = wanted.partition_indexes.iter().zip(&mut found).map(|(number, found)| {
-            let answer = PartitionResponse::default()
+            let response = PartitionResponse::default()
                 .with_partition_index(*number)
                 .with_error_message(message.clone());
             match found {
                 Ok(producers) => {
-                    answer.with_active_producers(producers.iter().map(state).collect())
+                    response.with_active_producers(producers.iter().map(state).collect())
                 }
-                Err(code @ ErrorCode::TopicAuthorizationFailed) => answer
+                Err(code @ ErrorCode::TopicAuthorizationFailed) => response
                     .with_error_code(code.to_wire())
                     .with_error_message(Some(text("Topic authorization failed."))),
-                Err(code) => answer.with_error_code(code.to_wire()),
+                Err(code) => response.with_error_code(code.to_wire()),
             }
         });
         TopicResponse::default().with_partitions(partitions.collect()).with_name(wanted.name)

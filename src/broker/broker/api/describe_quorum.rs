@@ -19,7 +19,7 @@ use crate::wire::error::ErrorCode;
 const LEADER_EPOCH: i32 = 1;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     connection: &ConnectionInfo,
     request: DescribeQuorumRequest,
@@ -41,9 +41,9 @@ pub async fn answer(
         TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
     });
     let topics = topics.collect();
-    let answer =
+    let response =
         DescribeQuorumResponse::default().with_error_message(Some(text(""))).with_topics(topics);
-    if all_ours { answer.with_nodes(voters(broker, connection)) } else { answer }
+    if all_ours { response.with_nodes(voters(broker, connection)) } else { response }
 }
 
 fn refuse(data: PartitionData) -> PartitionData {

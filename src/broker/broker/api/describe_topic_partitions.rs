@@ -1,7 +1,7 @@
 //! DescribeTopicPartitions (75), version 0: topics by name, so many partitions at a time.
 //!
 //! - No topics means all of them. They come in the order of their names, from the cursor on; the
-//!   answer's cursor says where to go on.
+//!   response's cursor says where to go on.
 //! - At most `PARTITIONS_MAX` partitions a page, whatever the client wants
 //!   (`max.request.partition.size.limit`).
 
@@ -25,11 +25,11 @@ use crate::format::names::TopicName;
 use crate::units::{BrokerId, PartitionId, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 
-/// Most partitions of one answer.
+/// Most partitions of one response.
 const PARTITIONS_MAX: i32 = 2_000;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeTopicPartitionsRequest,
@@ -91,7 +91,7 @@ fn refuse(wanted: &BTreeSet<String>, code: ErrorCode) -> Vec<DescribeTopicPartit
 /// A topic with the partitions of it that come in this page; `None` when there is no such topic.
 type PagedTopic = Option<(std::sync::Arc<Topic>, std::ops::Range<u32>)>;
 
-/// What one answer tells.
+/// What one response tells.
 #[derive(PartialEq, Debug)]
 struct Page {
     topics: Vec<(String, PagedTopic)>,
@@ -137,14 +137,14 @@ fn describe(
     name: &str,
     found: Option<&(std::sync::Arc<Topic>, std::ops::Range<u32>)>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let answer = DescribeTopicPartitionsResponseTopic::default()
+    let response = DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(kafka_protocol::messages::TopicName(text(name))));
     let Some((topic, range)) = found else {
         let error = match TopicName::new(name) {
             Ok(_) => ErrorCode::UnknownTopicOrPartition,
             Err(_) => ErrorCode::InvalidTopicException,
         };
-        return answer.with_error_code(error.to_wire());
+        return response.with_error_code(error.to_wire());
     };
     let mut partitions = Vec::with_capacity(usize_of(u64_of(range.len())));
     for number in range.clone() {
@@ -162,7 +162,7 @@ fn describe(
                 .with_last_known_elr(Some(broker_ids(replicas.last_known_eligible))),
         );
     }
-    answer
+    response
         .with_topic_id(Uuid::from_bytes(topic.id.0))
         .with_is_internal(topic.name.is_internal())
         .with_partitions(partitions)

@@ -13,12 +13,12 @@ use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::of_transaction;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
-use crate::coordinator::transactions::{Answer, Request, Transaction};
+use crate::coordinator::transactions::{Request, Transaction, TxnResponse};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeTransactionsRequest,
@@ -47,8 +47,8 @@ async fn describe(
         return Err(ErrorCode::InvalidRequest);
     }
     match transactions::ask(broker, id, Request::Describe(id.into())).await? {
-        Answer::Described(transaction) => Ok(transaction),
-        Answer::Refused(refused) => Err(of_transaction(&refused)),
+        TxnResponse::Described(transaction) => Ok(transaction),
+        TxnResponse::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
 }

@@ -16,7 +16,7 @@ use crate::wire::error::ErrorCode;
 const TYPES: [i8; 2] = [0, 1];
 
 /// Answers a request.
-pub async fn answer(broker: &BrokerShard, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub async fn respond(broker: &BrokerShard, request: ElectLeadersRequest) -> ElectLeadersResponse {
     broker.served().await;
     if !TYPES.contains(&request.election_type) {
         let error = ErrorCode::InvalidRequest.to_wire();

@@ -1,8 +1,8 @@
 //! EndTxn (26), versions 0 to 5: commit or abort.
 //!
-//! - The answer leaves when the decision is durable; the markers follow.
-//! - Version 5 speaks transaction version 2: every end raises the producer's epoch, and the answer
-//!   says what the producer is from here on.
+//! - The response leaves when the decision is durable; the markers follow.
+//! - Version 5 speaks transaction version 2: every end raises the producer's epoch, and the
+//!   response says what the producer is from here on.
 //! - PRODUCER_FENCED from version 2 on, INVALID_PRODUCER_EPOCH before.
 
 use kafka_protocol::messages::end_txn_request::EndTxnRequest;
@@ -12,7 +12,7 @@ use crate::broker::api::transactions::{fenced_as, log_refusal, producer, refusal
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
-use crate::coordinator::transactions::{Answer, End, Producer, Request, TransactionVersion};
+use crate::coordinator::transactions::{End, Producer, Request, TransactionVersion, TxnResponse};
 
 /// First version that speaks transaction version 2.
 const RAISES_FROM: i16 = 5;
@@ -21,7 +21,7 @@ const RAISES_FROM: i16 = 5;
 const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
-pub async fn answer(broker: &BrokerShard, request: EndTxnRequest, version: i16) -> EndTxnResponse {
+pub async fn respond(broker: &BrokerShard, request: EndTxnRequest, version: i16) -> EndTxnResponse {
     broker.served().await;
     match end(broker, &request, version).await {
         Ok(Producer { id, epoch }) => {
@@ -53,8 +53,8 @@ async fn end(
     };
     let asked = |fresh| Request::End { request: end.clone(), fresh };
     match transactions::ask_with_producer_id(broker, id, asked).await? {
-        Answer::Producer(producer) => Ok(producer),
-        Answer::Refused(refused) => Err(refusal(&refused)),
+        TxnResponse::Producer(producer) => Ok(producer),
+        TxnResponse::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
 }

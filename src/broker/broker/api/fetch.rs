@@ -1,11 +1,11 @@
 //! Fetch (1), versions 4 to 18.
 //!
 //! - Sessions (KIP-227): a request that goes on with one covers all of its partitions, and the
-//!   answer names those that have something new.
-//! - A client that is over its byte rate gets an empty answer with a throttle time.
+//!   response names those that have something new.
+//! - A client that is over its byte rate gets an empty response with a throttle time.
 //! - Partitions are read in the request's order, each within its own limit and what is left of the
 //!   request's; the first one with anything to read gives at least one whole batch.
-//! - The answer leaves when there are `min_bytes`, any partition has an error or is read in an
+//! - The response leaves when there are `min_bytes`, any partition has an error or is read in an
 //!   older segment, `max_wait` is over, or the server stops. In between the request sleeps on the
 //!   ends of its partitions; those that move are read again.
 //! - A `quiet` partition is only compared with its log, and a `parked` one not even that.
@@ -60,7 +60,7 @@ use crate::broker::clients::sessions::{Context, Subscribing};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::internals::EngineInternals;
-use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::net::{ConnectionInfo, Response, ResponsePart};
 use crate::shard::Feed;
 use crate::wire::fetch::{FetchRequest, Records};
 use crate::wire::frame::RequestHeader;
@@ -79,18 +79,18 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// that asks without a wait would otherwise never get an older record at its first try.
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
-type Readings = PartReadings<AnswerPart>;
+type Readings = PartReadings<ResponsePart>;
 
 /// A part that is being read, or waited for and then read.
 type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: Rc<BrokerShard>,
     header: RequestHeader,
     connection: ConnectionInfo,
     mut request: FetchRequest,
-) -> Answer {
+) -> Response {
     let caller = Caller::new(&broker, &connection, header.api_key);
     let follower = Follower::of(&broker, caller, &request);
     let asker = Asker { broker: &broker, header: &header, connection: &connection, follower };
@@ -148,7 +148,7 @@ struct Fetch<'a> {
 }
 
 impl<'a> Fetch<'a> {
-    /// Reads the request's partitions, and waits until the answer is due. Returns `None` if a
+    /// Reads the request's partitions, and waits until the response is due. Returns `None` if a
     /// parked partition has changed before that.
     async fn read_until_due(&mut self, request: &FetchRequest) -> Option<(Round<'a>, Room<'a>)> {
         let broker = self.asker.broker;
@@ -179,8 +179,8 @@ impl<'a> Fetch<'a> {
         Some((round, room))
     }
 
-    /// Returns whether the time was over before the answer was due, or `None` if a parked partition
-    /// has changed first.
+    /// Returns whether the time was over before the response was due, or `None` if a parked
+    /// partition has changed first.
     async fn wait(&self, round: &mut Round<'a>, unconfirmed: &[(usize, i64)]) -> Option<bool> {
         let parked_changed = async {
             match &self.feed {
@@ -191,7 +191,7 @@ impl<'a> Fetch<'a> {
         let stopping = &self.asker.broker.stopping;
         let waiting = stopping.unless_closing(round.is_late(self.deadline, unconfirmed));
         tokio::select! {
-            // One answer then has all that one write of the journal has brought.
+            // One response then has all that one write of the journal has brought.
             biased;
             () = parked_changed => None,
             is_late = waiting => Some(is_late != Some(false)),
@@ -284,7 +284,7 @@ impl<'a> Round<'a> {
         is_downloading && news.iter().all(|(_, reading)| reading.length().0 == 0)
     }
 
-    /// Reads all parts. `is_last`: the answer leaves whatever they find.
+    /// Reads all parts. `is_last`: the response leaves whatever they find.
     async fn read(&mut self, is_last: bool) {
         let visits = self.parts.iter().map(|part| Some(self.visit(part.clone(), None, is_last)));
         let mut visits: Vec<_> = visits.collect();
@@ -293,7 +293,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Waits until the answer is due, or the time is over. It is also due when the high watermark
+    /// Waits until the response is due, or the time is over. It is also due when the high watermark
     /// of an `unconfirmed` partition has moved, which is looked at less and less often.
     async fn is_late(&mut self, deadline: Instant, unconfirmed: &[(usize, i64)]) -> bool {
         let mut delay = HIGH_WATERMARK_DELAY;
@@ -314,7 +314,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Sleeps on all parts until the answer is due; only one that has moved is read again.
+    /// Sleeps on all parts until the response is due; only one that has moved is read again.
     async fn wait(&mut self) {
         let mut visits: Vec<_> = self.parts.iter().map(|_| None).collect();
         while !self.is_due() {
@@ -393,9 +393,9 @@ impl<'a> Round<'a> {
                 if can_cut && let Some(shorter) = self.read_again(*place, limits).await {
                     *reading = shorter;
                 } else {
-                    reading.answer.records = Records::Empty;
+                    reading.response.records = Records::Empty;
                     reading.records = None;
-                    reading.answer.aborted.iter_mut().for_each(Vec::clear);
+                    reading.response.aborted.iter_mut().for_each(Vec::clear);
                 }
             }
             limits.take(reading.length());
@@ -404,7 +404,7 @@ impl<'a> Round<'a> {
     }
 
     /// `None` if a truncation has made the partition quiet.
-    async fn read_again(&self, place: usize, limits: Limits) -> Option<Reading<AnswerPart>> {
+    async fn read_again(&self, place: usize, limits: Limits) -> Option<Reading<ResponsePart>> {
         let alone = self.parts.iter().find_map(|part| {
             let wanted = part.at(place)?;
             let reader = part.reader.clone();

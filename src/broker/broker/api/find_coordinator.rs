@@ -1,13 +1,13 @@
 //! FindCoordinator (10), versions 0 to 6.
 //!
 //! - A key belongs to a partition of an internal topic, whose leader coordinates it. The topic is
-//!   made when somebody first asks. In a cluster the answer is COORDINATOR_NOT_AVAILABLE until it
+//!   made when somebody first asks. In a cluster the response is COORDINATOR_NOT_AVAILABLE until it
 //!   has leaders, as Kafka's is; a standalone broker names itself at once.
 //! - A key may be empty, as in Kafka.
 //! - Keys of share partitions are looked up from version 6 on, and only for brokers.
 //!   Any other kind is INVALID_REQUEST.
 //!
-//! From version 4 on a request has many keys, each with an answer of its own.
+//! From version 4 on a request has many keys, each with a response of its own.
 
 use std::rc::Rc;
 
@@ -41,7 +41,7 @@ const SHARE: i8 = 2;
 const SHARE_FROM: i16 = 6;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     request: FindCoordinatorRequest,

@@ -1,5 +1,5 @@
 //! The APIs that a cluster's controller answers. Their requests are checked for size, and for what
-//! they add to this broker. The controller authorizes them, and its answer is relayed as it is.
+//! they add to this broker. The controller authorizes them, and its response is relayed as it is.
 //!
 //! AlterConfigs and IncrementalAlterConfigs are split by their own modules.
 
@@ -15,7 +15,7 @@ use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::cluster::{capacity, tiering_hint};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
-use crate::net::{Answer, ConnectionInfo};
+use crate::net::{ConnectionInfo, Response};
 use crate::security::principal::ANONYMOUS;
 use crate::units::{ByteCount, u64_of};
 use crate::wire::admin::AdminRequest as Admin;
@@ -49,16 +49,16 @@ const TOKENS: [i16; 3] =
 
 const SPLIT: [i16; 2] = [api::ALTER_CONFIGS, api::INCREMENTAL_ALTER_CONFIGS];
 
-/// The APIs that count towards `controller_mutation_rate`, each with the first version whose answer
-/// begins with a throttle time.
+/// The APIs that count towards `controller_mutation_rate`, each with the first version whose
+/// response begins with a throttle time.
 const MUTATIONS: [(i16, i16); 3] =
     [(api::CREATE_TOPICS, 2), (api::DELETE_TOPICS, 1), (api::CREATE_PARTITIONS, 0)];
 
 /// APIs that a standalone broker lacks, with their highest version: AddRaftVoter, RemoveRaftVoter
-/// and UnregisterController. All are flexible, and their answers alike.
+/// and UnregisterController. All are flexible, and their responses alike.
 const OF_QUORUM: [(i16, i16); 3] = [(80, 1), (81, 0), (api::UNREGISTER_CONTROLLER, 0)];
 
-/// Whether a member of a cluster hands this frame to [`answer`].
+/// Whether a member of a cluster hands this frame to [`respond`].
 pub fn is_forwarded(frame: &[u8], connection: &ConnectionInfo) -> bool {
     let Some((key, version)) = frame::peek(frame) else { return false };
     let is_of_tokens = || TOKENS.contains(&key) && &*connection.principal() != ANONYMOUS;
@@ -84,14 +84,14 @@ pub fn narrow(advertised: &mut Vec<ApiVersion>, controller: &[(i16, i16, i16)]) 
 }
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: Rc<BrokerShard>,
     connection: ConnectionInfo,
     frame: BytesMut,
-) -> Answer {
+) -> Response {
     match relay(&broker, &connection, frame).await {
-        Ok(frame) => Answer::bytes(frame),
-        Err(error) => Answer::Close(format!("forwarded request: {error}")),
+        Ok(frame) => Response::bytes(frame),
+        Err(error) => Response::Close(format!("forwarded request: {error}")),
     }
 }
 
@@ -112,16 +112,17 @@ async fn relay(
         _ => None,
     };
     let code = match forwarding::forward(broker, &Requester::of(connection), &frame).await {
-        Ok(answer) if answer.starts_with(&id) => {
+        Ok(response) if response.starts_with(&id) => {
             if let Some(deletion) = deletion {
-                deletion.log_answer(&answer);
+                deletion.log_response(&response);
             }
-            let creation = Some(&answer[..]).filter(|_| header.api_key == api::CREATE_TOPICS);
+            let creation = Some(&response[..]).filter(|_| header.api_key == api::CREATE_TOPICS);
             let amended = creation.and_then(|it| tiering_hint::amend_creation(it, header.version));
-            let answer = amended.as_deref().unwrap_or(&answer);
-            throttle::mute(connection, throttle_ms(&header, &answer[id.len()..]).unwrap_or(0));
-            let mut writer = Writer::answer(header.correlation_id, false, answer.len() + id.len());
-            writer.raw(&answer[id.len()..]);
+            let response = amended.as_deref().unwrap_or(&response);
+            throttle::mute(connection, throttle_ms(&header, &response[id.len()..]).unwrap_or(0));
+            let mut writer =
+                Writer::response(header.correlation_id, false, response.len() + id.len());
+            writer.raw(&response[id.len()..]);
             return Ok(writer.finish(ByteCount(0))?.freeze());
         }
         Ok(_) => ErrorCode::UnknownServerError,
@@ -140,12 +141,12 @@ async fn relay(
     refuse(frame, code.to_wire())
 }
 
-/// Reads the throttle time from an answer without its correlation id. The controller refuses no
+/// Reads the throttle time from a response without its correlation id. The controller refuses no
 /// request of an old version, and cannot mute the client's connection, so the broker has to.
-fn throttle_ms(header: &RequestHeader, answer: &[u8]) -> Option<u64> {
+fn throttle_ms(header: &RequestHeader, response: &[u8]) -> Option<u64> {
     MUTATIONS.iter().find(|(key, since)| *key == header.api_key && *since <= header.version)?;
-    let has_tags = versions::find(header.api_key)?.answer_header_has_tags(header.version);
-    let mut reader = Reader::new(BytesMut::from(answer), has_tags);
+    let has_tags = versions::find(header.api_key)?.response_header_has_tags(header.version);
+    let mut reader = Reader::new(BytesMut::from(response), has_tags);
     reader.skip_tags("header tags").ok()?;
     u64::try_from(reader.i32("throttle time").ok()?).ok()
 }
@@ -183,12 +184,12 @@ fn check_capacity(
     request.map_or(Ok(()), |request| capacity::check(broker, &request))
 }
 
-/// The answer that has this error wherever there is a place for it.
+/// The response that has this error wherever there is a place for it.
 fn refuse(frame: BytesMut, code: i16) -> Result<Bytes, WireError> {
     const THROTTLE_MS: i32 = 0;
     let (header, body) = frame::split(frame)?;
     if is_of_quorum(header.api_key) {
-        let mut writer = Writer::answer(header.correlation_id, true, 0);
+        let mut writer = Writer::response(header.correlation_id, true, 0);
         writer.i32(THROTTLE_MS);
         writer.i16(code);
         writer.text(None);

@@ -14,7 +14,7 @@ use crate::wire::control::{self, Request};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame;
 
-/// A request on its way. The controller may carry it out although no answer comes, so dropping
+/// A request on its way. The controller may carry it out although no response comes, so dropping
 /// this logs the topics whose outcome is unknown.
 pub(super) struct ForwardedDeletion {
     author: Author,
@@ -44,11 +44,11 @@ impl ForwardedDeletion {
         })
     }
 
-    /// Logs the topics that the controller has deleted. `answer` begins with its header.
-    pub fn log_answer(mut self, answer: &Bytes) {
-        let Some(response) = decode(answer.clone(), self.version) else { return };
+    /// Logs the topics that the controller has deleted. `response` begins with its header.
+    pub fn log_response(mut self, response: &Bytes) {
+        let Some(raw_response) = decode(response.clone(), self.version) else { return };
         let mut has_timed_out = false;
-        for result in &response.responses {
+        for result in &raw_response.responses {
             if result.error_code == ErrorCode::RequestTimedOut.to_wire() {
                 has_timed_out = true;
                 continue;
@@ -74,7 +74,7 @@ impl Drop for ForwardedDeletion {
     }
 }
 
-fn decode(mut answer: Bytes, version: i16) -> Option<DeleteTopicsResponse> {
-    ResponseHeader::decode(&mut answer, DeleteTopicsResponse::header_version(version)).ok()?;
-    control::decode_answer(version, BytesMut::from(&answer[..])).ok()
+fn decode(mut response: Bytes, version: i16) -> Option<DeleteTopicsResponse> {
+    ResponseHeader::decode(&mut response, DeleteTopicsResponse::header_version(version)).ok()?;
+    control::decode_response(version, BytesMut::from(&response[..])).ok()
 }

@@ -11,7 +11,7 @@ use crate::broker::authorization::audit::java_address;
 use crate::broker::coordinator_routing::GROUPS;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Client, Identity};
-use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::net::ConnectionInfo;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -19,13 +19,13 @@ use crate::wire::error::ErrorCode;
 /// Groups of one request that are asked for at a time.
 const GROUPS_AT_ONCE_MAX: usize = 512;
 
-/// The answers for the groups of a request, in their order. One after the other, each would cost a
-/// round trip to its shard, and wait for a sync whenever its coordinator has just taken a commit.
-pub(super) async fn all_of<F: Future>(answers: impl Iterator<Item = F>) -> Vec<F::Output> {
+/// The responses for the groups of a request, in their order. One after the other, each would cost
+/// a round trip to its shard, and wait for a sync whenever its coordinator has just taken a commit.
+pub(super) async fn all_of<F: Future>(responses: impl Iterator<Item = F>) -> Vec<F::Output> {
     let outputs = &RefCell::new(Vec::new());
-    let mut tasks = answers.enumerate().map(|(at, answer)| {
+    let mut tasks = responses.enumerate().map(|(at, response)| {
         outputs.borrow_mut().push(None);
-        answer.map(move |output| outputs.borrow_mut()[at] = Some(output)).boxed_local()
+        response.map(move |output| outputs.borrow_mut()[at] = Some(output)).boxed_local()
     });
     run_buffered(&mut tasks).await;
     outputs.take().into_iter().map(|it| it.expect("every task has ended")).collect()
@@ -45,7 +45,7 @@ pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
     request: Request,
-) -> Result<Answer, ErrorCode> {
+) -> Result<GroupResponse, ErrorCode> {
     broker.served().await;
     GROUPS.ask(broker, group, request).await
 }
@@ -58,7 +58,7 @@ pub(super) async fn ask_named(
     broker: &BrokerShard,
     group: &str,
     request: Request,
-) -> Result<Answer, ErrorCode> {
+) -> Result<GroupResponse, ErrorCode> {
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
@@ -73,9 +73,9 @@ pub(super) async fn ask_and_await_members(
     broker: &BrokerShard,
     group: &str,
     request: Request,
-) -> Result<Answer, ErrorCode> {
-    let answer = broker.stopping.unless_closing(ask_named(broker, group, request)).await;
-    answer.unwrap_or(Err(ErrorCode::NotCoordinator))
+) -> Result<GroupResponse, ErrorCode> {
+    let response = broker.stopping.unless_closing(ask_named(broker, group, request)).await;
+    response.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 
 /// The code of what a group coordinator refuses.

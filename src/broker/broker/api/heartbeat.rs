@@ -9,17 +9,17 @@ use kafka_protocol::messages::heartbeat_response::HeartbeatResponse;
 
 use crate::broker::api::groups::{ask_named, identity, wire};
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(broker: &BrokerShard, request: HeartbeatRequest) -> HeartbeatResponse {
+pub async fn respond(broker: &BrokerShard, request: HeartbeatRequest) -> HeartbeatResponse {
     let group = request.group_id.0.to_string();
     let member = &request.member_id;
     let instance = request.group_instance_id;
     let identity = identity(&group, member, instance, request.generation_id);
     let error = match ask_named(broker, &group, Request::Heartbeat(identity)).await {
-        Ok(Answer::Heartbeat(outcome)) => wire(outcome),
+        Ok(GroupResponse::Heartbeat(outcome)) => wire(outcome),
         Ok(_) => unreachable!("a heartbeat is answered as one"),
         Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None.to_wire(),
         Err(code) => code.to_wire(),

@@ -23,7 +23,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: IncrementalAlterConfigsRequest,

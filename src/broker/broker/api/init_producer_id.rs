@@ -16,7 +16,7 @@ use crate::broker::api::transactions::{fenced_as, log_refusal, refusal};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
-use crate::coordinator::transactions::{Answer, Init, Producer, Request};
+use crate::coordinator::transactions::{Init, Producer, Request, TxnResponse};
 use crate::units::{ProducerEpoch, ProducerId};
 use crate::wire::error::ErrorCode;
 
@@ -24,7 +24,7 @@ use crate::wire::error::ErrorCode;
 const FENCED_FROM: i16 = 4;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: InitProducerIdRequest,
     version: i16,
@@ -55,8 +55,8 @@ async fn given(broker: &BrokerShard, request: &InitProducerIdRequest) -> Result<
         Init { id: id.as_str().into(), timeout_ms: request.transaction_timeout_ms, expected };
     let asked = |fresh| Request::Init { request: init.clone(), fresh };
     match transactions::ask_with_producer_id(broker, id.as_str(), asked).await? {
-        Answer::Producer(producer) => Ok(producer),
-        Answer::Refused(refused) => Err(refusal(&refused)),
+        TxnResponse::Producer(producer) => Ok(producer),
+        TxnResponse::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
 }

@@ -1,6 +1,6 @@
 //! JoinGroup (11), versions 0 to 9.
 //!
-//! - The answer waits until all members have joined, or the time to do so is over.
+//! - The response waits until all members have joined, or the time to do so is over.
 //! - From version 4 on a member without an id gets one, with MEMBER_ID_REQUIRED, and joins again
 //!   with it; static members (version 5 on) don't.
 //! - In version 0 the session timeout is the rebalance timeout, too.
@@ -12,9 +12,9 @@ use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroup
 use crate::broker::api::groups::{ask_and_await_members, code, kept, own};
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::Joined;
 use crate::coordinator::group::request::{Client, Join};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::response::Joined;
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::wire::error::ErrorCode;
 
 /// First version whose members need an id before they join.
@@ -23,7 +23,7 @@ const IDS_FROM: i16 = 4;
 const SKIP_FROM: i16 = 9;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: JoinGroupRequest,
     version: i16,
@@ -33,7 +33,7 @@ pub async fn answer(
     let join = join(request, version, client);
     let group = join.group.clone();
     match ask_and_await_members(broker, &group, Request::Join(join)).await {
-        Ok(Answer::Join(joined)) => describe(joined),
+        Ok(GroupResponse::Join(joined)) => describe(joined),
         Ok(_) => unreachable!("a join is answered as one"),
         Err(code) => refused(code).with_member_id(member),
     }

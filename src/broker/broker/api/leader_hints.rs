@@ -6,7 +6,7 @@ use crate::broker::state::BrokerShard;
 use crate::net::ConnectionInfo;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId};
 use crate::wire::error::ErrorCode;
-use crate::wire::share_fetch::ShareAnswer;
+use crate::wire::share_fetch::ShareResponse;
 use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 use crate::wire::{fetch, produce};
 
@@ -25,21 +25,21 @@ impl Hints {
         Hints(broker.shared.cluster.as_ref().map(|_| connection.policy().number))
     }
 
-    /// Names leaders in the answers, and gives their addresses.
+    /// Names leaders in the responses, and gives their addresses.
     pub fn for_produce(
         self,
         broker: &BrokerShard,
         topics: &[TopicGroup],
-        answers: &mut [produce::PartitionAnswer],
+        responses: &mut [produce::PartitionResponse],
     ) -> Vec<NodeEndpoint> {
-        let answers = answers.iter_mut().map(|it| {
+        let responses = responses.iter_mut().map(|it| {
             (it.error == ErrorCode::NotLeaderOrFollower).then_some((
                 it.index,
                 it.error,
                 &mut it.leader,
             ))
         });
-        self.add(broker, topics, answers)
+        self.add(broker, topics, responses)
     }
 
     /// Names the current leaders in a Fetch response of this version, and returns their endpoints.
@@ -48,9 +48,9 @@ impl Hints {
         broker: &BrokerShard,
         topics: &[TopicGroup],
         version: i16,
-        answers: &mut [fetch::PartitionAnswer],
+        responses: &mut [fetch::PartitionResponse],
     ) -> Vec<NodeEndpoint> {
-        let answers = answers.iter_mut().map(|it| {
+        let responses = responses.iter_mut().map(|it| {
             let is_misdirected =
                 matches!(it.error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             (is_misdirected && FETCH_FROM <= version).then_some((
@@ -59,36 +59,36 @@ impl Hints {
                 &mut it.leader,
             ))
         });
-        self.add(broker, topics, answers)
+        self.add(broker, topics, responses)
     }
 
-    /// Names the current leaders in an answer to a share consumer, or -1 where none is known.
-    pub fn for_shares(self, broker: &BrokerShard, answer: &mut ShareAnswer) {
+    /// Names the current leaders in a response to a share consumer, or -1 where none is known.
+    pub fn for_shares(self, broker: &BrokerShard, response: &mut ShareResponse) {
         const ERROR: ErrorCode = ErrorCode::NotLeaderOrFollower;
         let mut topics = Vec::new();
-        let mut answers = Vec::new();
-        for ((topic, index), it) in &mut answer.partitions {
+        let mut responses = Vec::new();
+        for ((topic, index), it) in &mut response.partitions {
             if [it.error, it.acknowledge_error].contains(&Some(ERROR)) {
                 it.leader = Some(CurrentLeader { id: BrokerId(-1), epoch: LeaderEpoch::NONE });
                 topics.push(TopicGroup { key: TopicKey::Id(*topic), partitions: 1 });
-                answers.push(Some((*index, ERROR, &mut it.leader)));
+                responses.push(Some((*index, ERROR, &mut it.leader)));
             }
         }
-        answer.nodes = self.add(broker, &topics, answers.into_iter());
+        response.nodes = self.add(broker, &topics, responses.into_iter());
     }
 
     fn add<'a>(
         self,
         broker: &BrokerShard,
         topics: &[TopicGroup],
-        answers: impl Iterator<Item = Misdirected<'a>>,
+        responses: impl Iterator<Item = Misdirected<'a>>,
     ) -> Vec<NodeEndpoint> {
         let Hints(Some(listener)) = self else { return Vec::new() };
         let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
         let mut leaders = std::collections::BTreeSet::new();
         let mut image = None;
         for (key, (index, error, hint)) in
-            keys.zip(answers).filter_map(|(key, it)| Some((key, it?)))
+            keys.zip(responses).filter_map(|(key, it)| Some((key, it?)))
         {
             let Ok(topic) = broker.topic(key) else { continue };
             let image = image.get_or_insert_with(|| broker.newest_image());

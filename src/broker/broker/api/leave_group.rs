@@ -1,6 +1,6 @@
 //! LeaveGroup (13), versions 0 to 5.
 //!
-//! - Up to version 2 one member leaves, and its error is the answer's. From 3 on many may, each
+//! - Up to version 2 one member leaves, and its error is the response's. From 3 on many may, each
 //!   with its own; a static member may be named by its instance id alone.
 
 use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
@@ -9,13 +9,13 @@ use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberR
 use crate::broker::api::groups::{ask_named, kept, wire};
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Leave;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 
 /// First version with a list of members.
 const MEMBERS_FROM: i16 = 3;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: LeaveGroupRequest,
     version: i16,
@@ -29,7 +29,7 @@ pub async fn answer(
     let names = names.map(|it| (it.member_id.to_string(), kept(it.group_instance_id.clone())));
     let leave = Leave { group: group.clone(), members: names.collect() };
     match ask_named(broker, &group, Request::Leave(leave)).await {
-        Ok(Answer::Leave(outcomes)) => {
+        Ok(GroupResponse::Leave(outcomes)) => {
             let members = members.into_iter().zip(outcomes).map(|(member, outcome)| {
                 MemberResponse::default()
                     .with_member_id(member.member_id)

@@ -23,7 +23,7 @@ const KINDS: [i8; 5] =
     [kind::GROUP, kind::CLIENT_METRICS, kind::BROKER_LOGGER, kind::BROKER, kind::TOPIC];
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: ListConfigResourcesRequest,
     version: i16,

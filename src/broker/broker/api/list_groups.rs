@@ -12,24 +12,24 @@ use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::coordinator_routing::GROUPS;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::ListedGroup;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::response::ListedGroup;
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::StrBytes;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     broker.served().await;
-    let answers = match GROUPS.list_all(broker, || Request::List).await {
-        Ok(answers) => answers,
+    let responses = match GROUPS.list_all(broker, || Request::List).await {
+        Ok(responses) => responses,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };
-    let listed = answers.into_iter().flat_map(|answer| match answer {
-        Answer::List(listed) => listed,
+    let listed = responses.into_iter().flat_map(|response| match response {
+        GroupResponse::List(listed) => listed,
         _ => unreachable!("a list is answered as one"),
     });
     let sees_all = caller.may(Operation::Describe, Resource::Cluster);

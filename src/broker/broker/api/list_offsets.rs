@@ -6,7 +6,7 @@
 //!   first that is still to upload.
 //! - The searches in the bucket run at the same time. One that fails or takes too long is error 56.
 //! - A record at or beyond the end is not shown: it isn't durable, or not committed. As in Kafka
-//!   there is then no answer, even when one before it would do.
+//!   there is then no response, even when one before it would do.
 //! - The leader epoch that the client believes in is checked from version 4 on.
 //! - A special time that the request's version doesn't have yet is error 35, a partition that is
 //!   asked for twice is error 42.
@@ -105,7 +105,7 @@ impl Target {
     }
 }
 
-/// The lookup for one partition, and what limits its answer.
+/// The lookup for one partition, and what limits its response.
 struct Asked {
     target: Target,
     lookup: Lookup,
@@ -136,7 +136,7 @@ impl Asked {
 }
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListOffsetsRequest,
@@ -215,18 +215,18 @@ fn describe(
     index: i32,
     found: Result<Option<FoundRecord>, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
-    let answer = ListOffsetsPartitionResponse::default()
+    let response = ListOffsetsPartitionResponse::default()
         .with_partition_index(index)
         .with_timestamp(-1)
         .with_offset(-1)
         .with_leader_epoch(-1);
     match found {
-        Ok(Some((timestamp, offset, epoch))) => answer
+        Ok(Some((timestamp, offset, epoch))) => response
             .with_timestamp(timestamp.0)
             .with_offset(offset.to_wire())
             .with_leader_epoch(epoch.0),
-        Ok(None) => answer,
-        Err(code) => answer.with_error_code(code.to_wire()),
+        Ok(None) => response,
+        Err(code) => response.with_error_code(code.to_wire()),
     }
 }
 

@@ -3,6 +3,6 @@
 use kafka_protocol::messages::ListPartitionReassignmentsResponse;
 
 /// Answers a request, whatever it asks for.
-pub fn answer() -> ListPartitionReassignmentsResponse {
+pub fn respond() -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse::default().with_error_message(None)
 }

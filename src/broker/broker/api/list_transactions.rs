@@ -1,6 +1,6 @@
 //! ListTransactions (66), versions 0 to 2: the transactional ids of all shards.
 //!
-//! - States that nobody knows are named in the answer.
+//! - States that nobody knows are named in the response.
 //! - Only transactions that have been open for longer than `duration_filter` (version 1 on).
 //! - Only ids that a pattern matches as a whole (version 2 on); a pattern that is none is
 //!   INVALID_REGULAR_EXPRESSION. The syntax is RE2/J's.
@@ -19,14 +19,14 @@ use crate::broker::authorization::Resource;
 use crate::broker::coordinator_routing::TRANSACTIONS;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::pattern::{Pattern, PatternError, Subject};
-use crate::coordinator::transactions::{Answer, Filter, Listed, Request, State};
+use crate::coordinator::transactions::{Filter, Listed, Request, State, TxnResponse};
 use crate::format::acl::Operation;
 use crate::units::ProducerId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListTransactionsRequest,
@@ -34,12 +34,12 @@ pub async fn answer(
     broker.served().await;
     let (filter, unknown) = filter(&request);
     let ask = move || Request::List(filter.clone());
-    let answers = match TRANSACTIONS.list_all(broker, ask).await {
-        Ok(answers) => answers,
+    let responses = match TRANSACTIONS.list_all(broker, ask).await {
+        Ok(responses) => responses,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };
-    let listed = answers.into_iter().flat_map(|answer| match answer {
-        Answer::Listed(listed) => listed,
+    let listed = responses.into_iter().flat_map(|response| match response {
+        TxnResponse::Listed(listed) => listed,
         other => unreachable!("no answer to this question: {other:?}"),
     });
     let listed =

@@ -1,10 +1,10 @@
 //! Metadata (3), versions 0 to 13: brokers, topics, leaders.
 //!
 //! - Topics: null means all; an empty list means all in version 0 and none later. By id from
-//!   version 10 in the answer and 12 in the request, where the name is then null.
+//!   version 10 in the response and 12 in the request, where the name is then null.
 //! - Brokers and replicas are as `topology` has them for the request's listener.
 //! - A topic asked for by name that isn't there is made, when the broker allows it and the request
-//!   doesn't forbid it (version 4 on). A standalone broker's answer already shows it, unlike
+//!   doesn't forbid it (version 4 on). A standalone broker's response already shows it, unlike
 //!   Kafka's. None is made of those that would have more than 10,000 partitions together.
 
 use std::collections::HashSet;
@@ -39,7 +39,7 @@ use crate::wire::topics::NodeEndpoint;
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     request: MetadataRequest,
@@ -139,7 +139,7 @@ fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
 }
 
 /// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
-/// answer, which looks again.
+/// response, which looks again.
 async fn create_missing(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,

@@ -4,7 +4,7 @@
 //!   version 10 on, which names topics by id); the others are committed all the same.
 //! - Versions 2 to 4 may say for how long offsets are kept.
 //! - From version 9 on an unknown group is GROUP_ID_NOT_FOUND, not ILLEGAL_GENERATION.
-//! - The answer waits until the offsets are as durable as `__consumer_offsets` promises.
+//! - The response waits until the offsets are as durable as `__consumer_offsets` promises.
 
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -19,7 +19,7 @@ use crate::broker::api::topic_name;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Commit, NewOffset};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
@@ -32,7 +32,7 @@ const RETENTION_UNTIL: i16 = 4;
 const GROUP_ERRORS_FROM: i16 = 9;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetCommitRequest,
@@ -62,8 +62,8 @@ pub async fn answer(
             offsets,
         };
         match ask(broker, &group, Request::Commit(commit)).await {
-            Ok(Answer::Commit(Ok(outcomes))) => outcomes.into_iter().map(wire).collect(),
-            Ok(Answer::Commit(Err(error))) => vec![code(error).to_wire(); count],
+            Ok(GroupResponse::Commit(Ok(outcomes))) => outcomes.into_iter().map(wire).collect(),
+            Ok(GroupResponse::Commit(Err(error))) => vec![code(error).to_wire(); count],
             Ok(_) => unreachable!("a commit is answered as one"),
             Err(code) => vec![code.to_wire(); count],
         }
@@ -80,7 +80,7 @@ pub async fn answer(
 /// Stands for an outcome that the coordinator decides; no error has this number.
 const PENDING: i16 = i16::MAX;
 
-/// The answer to a topic as far as the image decides it; what it doesn't goes to `offsets`.
+/// The response to a topic as far as the image decides it; what it doesn't goes to `offsets`.
 fn look_up(
     caller: Caller<'_>,
     wanted: OffsetCommitRequestTopic,

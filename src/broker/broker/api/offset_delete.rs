@@ -13,13 +13,13 @@ use crate::broker::api::groups::{ask_named, code, wire};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::existing;
 use crate::coordinator::group::request::DeleteOffsets;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetDeleteRequest,
@@ -38,8 +38,8 @@ pub async fn answer(
     let delete = DeleteOffsets { group: group.clone(), partitions };
     let refused = |code: ErrorCode| OffsetDeleteResponse::default().with_error_code(code.to_wire());
     let mut outcomes = match ask_named(broker, &group, Request::DeleteOffsets(delete)).await {
-        Ok(Answer::DeleteOffsets(Ok(outcomes))) => outcomes.into_iter(),
-        Ok(Answer::DeleteOffsets(Err(error))) => return refused(code(error)),
+        Ok(GroupResponse::DeleteOffsets(Ok(outcomes))) => outcomes.into_iter(),
+        Ok(GroupResponse::DeleteOffsets(Err(error))) => return refused(code(error)),
         Ok(_) => unreachable!("a deletion is answered as one"),
         Err(code) => return refused(code),
     };

@@ -26,9 +26,9 @@ use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::FetchedOffset;
 use crate::coordinator::group::request::{Fetch, WantedOffset};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::response::FetchedOffset;
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::format::group_records::CommittedOffset;
 use crate::units::TopicId;
@@ -43,7 +43,7 @@ const GROUPS_FROM: i16 = 8;
 const MEMBERS_FROM: i16 = 9;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetFetchRequest,
@@ -55,8 +55,8 @@ pub async fn answer(
         let mut seen = HashSet::new();
         let groups = request.groups.into_iter();
         let groups = groups.filter(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
-        let answers = groups.map(|group| fetch(broker, caller, group, version, stable));
-        return OffsetFetchResponse::default().with_groups(all_of(answers).await);
+        let responses = groups.map(|group| fetch(broker, caller, group, version, stable));
+        return OffsetFetchResponse::default().with_groups(all_of(responses).await);
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
@@ -71,7 +71,7 @@ pub async fn answer(
     of_one_group(fetch(broker, caller, group, version, stable).await)
 }
 
-/// The answer as versions up to 7 have it.
+/// The response as versions up to 7 have it.
 fn of_one_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -101,7 +101,7 @@ async fn fetch(
 ) -> OffsetFetchResponseGroup {
     let image = broker.image();
     let name = group.group_id.0.to_string();
-    let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
     let wanted =
         group.topics.map(|topics| RequestedTopics::look_up(&image, caller, topics, version));
     let offsets = wanted.as_ref().map(RequestedTopics::offsets);
@@ -114,8 +114,8 @@ async fn fetch(
         ask(broker, &name, Request::Fetch(fetch)).await
     };
     match fetched.await {
-        Ok(Answer::Fetch(Err(error))) => answer.with_error_code(code(error).to_wire()),
-        Ok(Answer::Fetch(Ok(fetched))) => answer.with_topics(match wanted {
+        Ok(GroupResponse::Fetch(Err(error))) => response.with_error_code(code(error).to_wire()),
+        Ok(GroupResponse::Fetch(Ok(fetched))) => response.with_topics(match wanted {
             None => all(&image, caller, fetched, version),
             Some(wanted) => wanted.describe(fetched),
         }),
@@ -124,7 +124,7 @@ async fn fetch(
             let failed = wanted.map(RequestedTopics::failed).unwrap_or_default();
             // Version 1 has no other place for the error.
             let topics = if version < 2 { failed } else { Vec::new() };
-            answer.with_error_code(code.to_wire()).with_topics(topics)
+            response.with_error_code(code.to_wire()).with_topics(topics)
         }
     }
 }

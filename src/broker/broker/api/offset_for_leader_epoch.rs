@@ -20,7 +20,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetForLeaderEpochRequest,
@@ -63,14 +63,14 @@ fn describe(
     partition: i32,
     end: Result<(LeaderEpoch, Option<Offset>), ErrorCode>,
 ) -> EpochEndOffset {
-    let answer = EpochEndOffset::default()
+    let response = EpochEndOffset::default()
         .with_partition(partition)
         .with_leader_epoch(-1)
         .with_end_offset(-1);
     match end {
         Ok((epoch, end)) => {
-            answer.with_leader_epoch(epoch.0).with_end_offset(end.map_or(-1, Offset::to_wire))
+            response.with_leader_epoch(epoch.0).with_end_offset(end.map_or(-1, Offset::to_wire))
         }
-        Err(code) => answer.with_error_code(code.to_wire()),
+        Err(code) => response.with_error_code(code.to_wire()),
     }
 }

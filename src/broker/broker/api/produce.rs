@@ -1,7 +1,8 @@
 //! Produce (0), versions 3 to 13 (advertised from 0, see the version table).
 //!
-//! - The batches are appended, or on their way to their shards, before the call returns; the answer
-//!   waits until all of them are as durable as their partitions promise, and as `acks` asks.
+//! - The batches are appended, or on their way to their shards, before the call returns; the
+//!   response waits until all of them are as durable as their partitions promise, and as `acks`
+//!   asks.
 //! - The request's timeout bounds the wait for followers. A stalled disk has a limit of its own.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
@@ -21,8 +22,8 @@ mod shard_batches;
 
 mod acks;
 mod advice;
-mod answers;
 mod gaps;
+mod responses;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,11 +48,11 @@ use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::internals::Clocks;
 use crate::log::AppendError;
-use crate::net::{Answer, ConnectionInfo, Reply};
+use crate::net::{ConnectionInfo, Reply, Response};
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
-use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, ProducePartition};
+use crate::wire::produce::{PartitionResponse, ProduceFrame, ProducePartition, ProduceResponse};
 use crate::wire::topics::TopicGroups;
 use crate::wire::versions::api::PRODUCE;
 
@@ -66,7 +67,7 @@ const REQUEST_MEMORY_BYTES: usize = 1536;
 const BATCH_MEMORY_BYTES: usize = 768;
 
 /// Appends the batches of a request.
-pub fn answer(
+pub fn respond(
     broker: &Rc<BrokerShard>,
     header: RequestHeader,
     throttle_ms: i32,
@@ -78,12 +79,12 @@ pub fn answer(
         let connection = connection.clone();
         return Reply::Blocking(Box::pin(async move {
             broker.served().await;
-            answer(&broker, header, throttle_ms, &connection, body)
+            respond(&broker, header, throttle_ms, &connection, body)
         }));
     }
     let frame = match ProduceFrame::walk(body, header.version, broker.invalid_ids()) {
         Ok(frame) => frame,
-        Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
+        Err(error) => return Reply::Ready(Response::Close(format!("Produce: {error}"))),
     };
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
@@ -115,14 +116,14 @@ struct Request {
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
-    /// A request without an answer has none.
+    /// A request without a response has none.
     patience: Option<Patience>,
     hints: Hints,
 }
 
 impl Request {
     fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
-        let refused = frame.partitions.iter().map(|it| PartitionAnswer::refused(it.index, error));
+        let refused = frame.partitions.iter().map(|it| PartitionResponse::refused(it.index, error));
         self.reply(frame.topics, refused.map(Pending::from).collect(), BatchesByShard::default())
     }
 
@@ -177,7 +178,7 @@ impl Request {
                         }
                     }
                     (&Err(code), _) | (_, Err(code)) => {
-                        PartitionAnswer::refused(sent.index, code).into()
+                        PartitionResponse::refused(sent.index, code).into()
                     }
                 };
                 pendings.push(gaps::in_order(|| connection.notes(), sequenced, deliver));
@@ -206,7 +207,7 @@ impl Request {
         location: Location,
         verified: Option<&Verified>,
         follows_gap: bool,
-    ) -> Result<PartitionAppend, PartitionAnswer> {
+    ) -> Result<PartitionAppend, PartitionResponse> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let header = batch.as_ref().map(RecordBatch::header);
         let version = self.header.version;
@@ -226,8 +227,8 @@ impl Request {
             Err(refusal) => {
                 let line = || format!("{}: {refusal}", name());
                 super::transactions::log_refusal(&self.broker, refusal.code, line);
-                let answer = PartitionAnswer::refused(index, refusal.code);
-                Err(PartitionAnswer { message: Some(refusal.message), ..answer })
+                let response = PartitionResponse::refused(index, refusal.code);
+                Err(PartitionResponse { message: Some(refusal.message), ..response })
             }
         }
     }
@@ -245,26 +246,26 @@ impl Request {
             let is_due_here = pending::wait(&self.broker, &mut pendings, self.patience).await;
             let is_due = by_shard.wait(&mut pendings).await && is_due_here;
             if self.acks == 0 {
-                let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
-                return failed.map_or(Answer::Nothing, unanswered);
+                let failed = pendings.iter().map(Pending::response).find(|it| !it.error.is_none());
+                return failed.map_or(Response::Nothing, unanswered);
             }
             match self.encode(&topics, &pendings) {
-                Answer::Parts(parts) if !is_due => {
+                Response::Parts(parts) if !is_due => {
                     let rest = async move {
                         pending::released(&self.broker, pendings).await;
                         by_shard.released(&self.broker).await;
                     };
-                    Answer::Early(parts, Box::pin(rest))
+                    Response::Early(parts, Box::pin(rest))
                 }
                 other => other,
             }
         }))
     }
 
-    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Answer {
-        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::answer).collect();
+    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Response {
+        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::response).collect();
         let nodes = self.hints.for_produce(&self.broker, topics, &mut partitions);
-        let answer = ProduceAnswer {
+        let response = ProduceResponse {
             version: self.header.version,
             correlation_id: self.header.correlation_id,
             topics,
@@ -272,17 +273,17 @@ impl Request {
             nodes: &nodes,
             throttle_ms: self.throttle_ms,
         };
-        match answer.encode_sharing(&mut self.broker.spare.borrow_mut()) {
-            Ok(frame) => Answer::bytes(frame.freeze()),
-            Err(error) => Answer::Close(format!("Produce: {error}")),
+        match response.encode_sharing(&mut self.broker.spare.borrow_mut()) {
+            Ok(frame) => Response::bytes(frame.freeze()),
+            Err(error) => Response::Close(format!("Produce: {error}")),
         }
     }
 }
 
-/// How a producer that waits for no answer learns of a failure.
-fn unanswered(PartitionAnswer { index, error, message, .. }: PartitionAnswer) -> Answer {
+/// How a producer that waits for no response learns of a failure.
+fn unanswered(PartitionResponse { index, error, message, .. }: PartitionResponse) -> Response {
     let detail = message.map_or_else(String::new, |message| format!(": {message}"));
-    Answer::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
+    Response::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
 }
 
 fn no_transactional_id() -> Refusal {

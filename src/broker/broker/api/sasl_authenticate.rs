@@ -9,7 +9,7 @@ use crate::wire::error::ErrorCode;
 const MESSAGE: &str = "SaslAuthenticate request received after successful authentication";
 
 /// Answers a request, whatever it proves.
-pub fn answer() -> SaslAuthenticateResponse {
+pub fn respond() -> SaslAuthenticateResponse {
     SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::IllegalSaslState.to_wire())
         .with_error_message(Some(text(MESSAGE)))

@@ -6,6 +6,6 @@ use kafka_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request, whatever mechanism it names.
-pub fn answer() -> SaslHandshakeResponse {
+pub fn respond() -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.to_wire())
 }

@@ -25,10 +25,10 @@ use crate::coordinator::share::{
     SessionError, SessionKey, SessionLimits,
 };
 use crate::format::acl::Operation;
-use crate::net::{Answer, AnswerPart, AnswerParts, ConnectionInfo};
+use crate::net::{ConnectionInfo, Response, ResponsePart, ResponseParts};
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
-use crate::wire::share_fetch::{ShareAnswer, ShareLimits, ShareRequest};
+use crate::wire::share_fetch::{ShareLimits, ShareRequest, ShareResponse};
 use crate::wire::topics::TopicKey;
 
 const OPENING_EPOCH: i32 = 0;
@@ -47,20 +47,20 @@ struct Call<'a> {
     session: Session,
     /// The partitions that are new to the session, in ascending order.
     added: Vec<NamedPartition>,
-    answer: ShareAnswer,
+    response: ShareResponse,
     batches: Batches,
 }
 
 /// The batches of the partitions in which records were acquired.
-type Batches = BTreeMap<NamedPartition, Vec<AnswerPart>>;
+type Batches = BTreeMap<NamedPartition, Vec<ResponsePart>>;
 
 /// Answers a request of either API.
-pub async fn answer(
+pub async fn respond(
     broker: Rc<BrokerShard>,
     header: RequestHeader,
     connection: ConnectionInfo,
     request: ShareRequest,
-) -> Answer {
+) -> Response {
     broker.served().await;
     let broker = &broker;
     let header = &header;
@@ -74,7 +74,7 @@ pub async fn answer(
         let pause = patience(broker, request.limits.unwrap_or_default());
         broker.stopping.unless_closing(tokio::time::sleep(pause)).await;
     }
-    let refusal = ShareAnswer { error: Some(code), ..Default::default() };
+    let refusal = ShareResponse { error: Some(code), ..Default::default() };
     join(header, &refusal, Batches::new())
 }
 
@@ -88,23 +88,23 @@ fn begin<'a>(
     let key = check(broker, caller, request)?;
     let continued = continue_session(broker, caller.connection, &key, request);
     let Continued { session, added } = continued.map_err(|error| session_error(broker, error))?;
-    let answer = ShareAnswer::default();
-    Ok(Call { broker, header, caller, key, session, added, answer, batches: Batches::new() })
+    let response = ShareResponse::default();
+    Ok(Call { broker, header, caller, key, session, added, response, batches: Batches::new() })
 }
 
-/// Puts each partition's batches into the gap that the encoded answer leaves for them.
-fn join(header: &RequestHeader, answer: &ShareAnswer, batches: Batches) -> Answer {
-    let pieces = match answer.encode(header) {
+/// Puts each partition's batches into the gap that the encoded response leaves for them.
+fn join(header: &RequestHeader, response: &ShareResponse, batches: Batches) -> Response {
+    let pieces = match response.encode(header) {
         Ok(pieces) => pieces,
-        Err(error) => return Answer::Close(error.to_string()),
+        Err(error) => return Response::Close(error.to_string()),
     };
     let mut batches = batches.into_values();
-    let mut parts = AnswerParts::new();
+    let mut parts = ResponseParts::new();
     for piece in pieces {
-        parts.push(AnswerPart::Bytes(piece));
+        parts.push(ResponsePart::Bytes(piece));
         parts.extend(batches.next().unwrap_or_default());
     }
-    Answer::Parts(parts)
+    Response::Parts(parts)
 }
 
 fn check(
@@ -182,10 +182,10 @@ fn name_of(location: Location) -> NamedPartition {
 }
 
 impl Call<'_> {
-    async fn run(mut self, request: ShareRequest) -> Answer {
+    async fn run(mut self, request: ShareRequest) -> Response {
         let Call { broker, header, caller: Caller { connection, .. }, .. } = self;
         let member = Member::new(broker, self.key.clone(), self.session.number);
-        self.answer.lock_duration_ms = member.config.lock_duration_ms;
+        self.response.lock_duration_ms = member.config.lock_duration_ms;
         let began = tokio::time::Instant::now();
         if request.limits.is_none() || acknowledges(&request) {
             self.acknowledge(&member, request.partitions, request.is_renewal).await;
@@ -196,8 +196,8 @@ impl Call<'_> {
             let deadline = began + patience(broker, limits);
             self.fetch(FetchOptions { limits, deadline, is_exact: request.is_exact }).await;
         }
-        Hints::of(broker, connection).for_shares(broker, &mut self.answer);
-        join(header, &self.answer, self.batches)
+        Hints::of(broker, connection).for_shares(broker, &mut self.response);
+        join(header, &self.response, self.batches)
     }
 
     async fn acknowledge(
@@ -260,7 +260,7 @@ impl Call<'_> {
             self.session.partitions.binary_search(&name).is_ok()
                 && self.added.binary_search(&name).is_err()
         };
-        let answer = self.answer.partitions.entry(name).or_default();
+        let response = self.response.partitions.entry(name).or_default();
         let (code, cause) = match outcome {
             Ok(()) => return,
             Err(Unconfirmed::Failed(code)) => (code, None),
@@ -273,8 +273,8 @@ impl Call<'_> {
             }
             Err(Unconfirmed::NotLoaded) => (ErrorCode::UnknownTopicOrPartition, None),
         };
-        answer.acknowledge_error = Some(code);
-        answer.acknowledge_message = cause.map(|cause| cause.to_string());
+        response.acknowledge_error = Some(code);
+        response.acknowledge_message = cause.map(|cause| cause.to_string());
     }
 
     /// The location of a partition that the caller may read, and that this broker leads.

@@ -2,8 +2,8 @@
 //! DeleteShareGroupState (86) and ReadShareGroupStateSummary (87), which other brokers send.
 //!
 //! - Each partition has its own coordinator and its own error, and is answered once.
-//! - As in Kafka, the answer is empty if the group has no name. It is also empty if a topic has no
-//!   partitions, except for an initialization.
+//! - As in Kafka, the response is empty if the group has no name. It is also empty if a topic has
+//!   no partitions, except for an initialization.
 //! - They are served whatever the level of `share.version`.
 
 use bytes::Bytes;
@@ -17,14 +17,14 @@ use crate::sorting::DynSort;
 use crate::units::PartitionId;
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::RequestHeader;
-use crate::wire::share_state::{Item, ShareStateRequest, encode_answer};
+use crate::wire::share_state::{Item, ShareStateRequest, encode_response};
 use crate::wire::versions::api;
 
 /// Answers a request.
 ///
 /// # Errors
-/// [`WireError::AnswerTooLarge`].
-pub async fn answer(
+/// [`WireError::ResponseTooLarge`].
+pub async fn respond(
     broker: &BrokerShard,
     header: &RequestHeader,
     request: ShareStateRequest,
@@ -49,17 +49,18 @@ pub async fn answer(
         Item { topic, number, value }
     });
     let mut outcomes = all_of(asked).await;
-    // Apache Kafka sends several writes of a partition at once, and takes one answer for them all.
+    // Apache Kafka sends several writes of a partition at once, and takes one response for them
+    // all.
     outcomes.dyn_sort_by_key(|it| it.value.is_ok());
     keep_first(&mut outcomes);
-    encode_answer(header, &outcomes, explain)
+    encode_response(header, &outcomes, explain)
 }
 
 impl Deny for ShareStateRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Result<Bytes, WireError> {
         let code = ErrorCode::from_wire(code).expect("the broker's own codes are known");
         let refused = |it: &Item<_>| Item { topic: it.topic, number: it.number, value: Err(code) };
-        encode_answer(header, &Vec::from_iter(self.items.iter().map(refused)), explain)
+        encode_response(header, &Vec::from_iter(self.items.iter().map(refused)), explain)
     }
 }
 

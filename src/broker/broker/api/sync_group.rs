@@ -11,7 +11,7 @@ use crate::broker::api::groups::{ask_and_await_members, code, identity, kept, ow
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Sync;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::wire::error::ErrorCode;
 
 /// First version in which a member says which protocol it believes in.
@@ -27,7 +27,7 @@ pub(super) fn check(request: &SyncGroupRequest, version: i16) -> Result<(), Erro
 }
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     request: SyncGroupRequest,
     version: i16,
@@ -48,11 +48,11 @@ pub async fn answer(
     };
     let refused = |code: ErrorCode| SyncGroupResponse::default().with_error_code(code.to_wire());
     match ask_and_await_members(broker, &group, Request::Sync(sync)).await {
-        Ok(Answer::Sync(Ok(synced))) => SyncGroupResponse::default()
+        Ok(GroupResponse::Sync(Ok(synced))) => SyncGroupResponse::default()
             .with_protocol_type(synced.protocol_type.as_deref().map(text))
             .with_protocol_name(synced.protocol.as_deref().map(text))
             .with_assignment(synced.assignment),
-        Ok(Answer::Sync(Err(error))) => refused(code(error)),
+        Ok(GroupResponse::Sync(Err(error))) => refused(code(error)),
         Ok(_) => unreachable!("a sync is answered as one"),
         Err(code) => refused(code),
     }

@@ -27,7 +27,7 @@ pub fn produced(
     mute(connection, wait_ms)
 }
 
-/// Counts an answer to Fetch of so many bytes. A client that has to wait gets an empty one, for
+/// Counts a response to Fetch of so many bytes. A client that has to wait gets an empty one, for
 /// which nothing is counted.
 pub fn fetched(
     broker: &BrokerShard,
@@ -91,7 +91,7 @@ fn limit(
     broker.limits.borrow_mut().limit(quotas, image.version, key, user, client_id)
 }
 
-/// Has the connection not be read for so long; the wait as the answer tells it.
+/// Has the connection not be read for so long; the wait as the response tells it.
 pub(super) fn mute(connection: &ConnectionInfo, wait_ms: u64) -> i32 {
     if wait_ms == 0 {
         return 0;

@@ -8,7 +8,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
 use crate::broker::transactions::remote::RemoteCoordinator;
 use crate::coordinator::transactions::{
-    Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
+    Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId, TxnResponse,
 };
 use crate::format::names::TopicName;
 use crate::log::producers::ProducerState;
@@ -131,9 +131,9 @@ impl Joining {
             Joining::Asking => Request::Verify { id: id.clone(), producer, partitions },
         };
         match transactions::ask_for_partition(broker, id, request).await? {
-            Answer::Added => Ok(wanted.clone()),
-            Answer::Verified(verified) => Ok(verified),
-            Answer::Refused(refused) => Err(of_transaction(&refused)),
+            TxnResponse::Added => Ok(wanted.clone()),
+            TxnResponse::Verified(verified) => Ok(verified),
+            TxnResponse::Refused(refused) => Err(of_transaction(&refused)),
             other => unreachable!("no answer to this question: {other:?}"),
         }
     }
@@ -158,9 +158,9 @@ pub async fn members(
     }
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
-        let answer = joining.ask(broker, id, producer, partitions).await;
-        if answer != Err(ErrorCode::ConcurrentTransactions) || deadline <= Instant::now() {
-            return answer;
+        let response = joining.ask(broker, id, producer, partitions).await;
+        if response != Err(ErrorCode::ConcurrentTransactions) || deadline <= Instant::now() {
+            return response;
         }
         tokio::time::sleep(Duration::from_millis(config.add_again_after_ms)).await;
     }

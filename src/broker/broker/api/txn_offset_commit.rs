@@ -25,7 +25,7 @@ use crate::broker::coordinator_routing::{self, GROUPS, internal_topic};
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{NewOffset, TransactionalCommit};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{GroupResponse, Request};
 use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
@@ -43,7 +43,7 @@ const ABORTABLE_FROM: i16 = 4;
 const ADDS_FROM: i16 = 5;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: TxnOffsetCommitRequest,
@@ -70,7 +70,7 @@ pub async fn answer(
 /// Stands for an outcome that the coordinator decides; no error has this number.
 const PENDING: i16 = i16::MAX;
 
-/// The answer to a topic as far as the image decides it; what it doesn't goes to `offsets`.
+/// The response to a topic as far as the image decides it; what it doesn't goes to `offsets`.
 fn look_up(
     broker: &BrokerShard,
     caller: Caller<'_>,
@@ -149,11 +149,11 @@ async fn commit(
     };
     // Nothing is awaited between the last look at the partition and the append.
     match GROUPS.ask(broker, group, Request::CommitTransactional(commit)).await {
-        Ok(Answer::Commit(Ok(outcomes))) => {
+        Ok(GroupResponse::Commit(Ok(outcomes))) => {
             let code = |it: Result<_, _>| it.err().map_or(ErrorCode::None, groups::code);
             outcomes.into_iter().map(code).collect()
         }
-        Ok(Answer::Commit(Err(error))) => vec![groups::code(error); count],
+        Ok(GroupResponse::Commit(Err(error))) => vec![groups::code(error); count],
         Ok(_) => unreachable!("a commit is answered as one"),
         Err(code) => vec![code; count],
     }

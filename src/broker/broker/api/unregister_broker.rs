@@ -9,7 +9,7 @@ use crate::broker::state::Shared;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub fn answer(shared: &Shared, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+pub fn respond(shared: &Shared, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
     let (error, message) = if id == shared.node.0 {
         let message = format!("Broker ID {id} is running, and is the only broker");

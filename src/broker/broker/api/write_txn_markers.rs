@@ -25,7 +25,7 @@ use crate::wire::txn_markers::{TxnMarker, WriteTxnMarkersRequest};
 const RAISES_FROM: i8 = 2;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {

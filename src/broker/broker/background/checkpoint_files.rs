@@ -45,8 +45,8 @@ fn write_reports(
 ) -> Option<Result<(), DirectoryError>> {
     let mut all = Vec::new();
     for shard in shards {
-        let (answer, answered) = oneshot::channel();
-        shard.send_blocking(ShardCommand::Report { answer }).ok()?;
+        let (response, answered) = oneshot::channel();
+        shard.send_blocking(ShardCommand::Report { response }).ok()?;
         all.extend(answered.blocking_recv().ok()?);
     }
     all.dyn_sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));

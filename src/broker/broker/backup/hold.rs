@@ -70,21 +70,21 @@ pub fn open_all(
     shards: &[Mailbox<ShardCommand>],
     mut tell: impl FnMut() -> bool,
 ) -> Result<(), HoldError> {
-    let (answer, answers) = mpsc::channel();
+    let (response, responses) = mpsc::channel();
     for shard in shards {
-        let answer = answer.clone();
+        let response = response.clone();
         send(shard, move |broker| {
             let broker = broker.clone();
             runtime::spawn(async move {
                 broker.openings.finish(|_| true).await;
-                let _ = answer.send(());
+                let _ = response.send(());
             });
         })?;
     }
-    drop(answer);
+    drop(response);
     let mut missing = shards.len();
     while 0 < missing {
-        match answers.recv_timeout(TELL_EVERY) {
+        match responses.recv_timeout(TELL_EVERY) {
             Ok(()) => missing -= 1,
             Err(RecvTimeoutError::Timeout) if tell() => {}
             Err(_) => return Err(HoldError::Unanswered),
@@ -95,13 +95,13 @@ pub fn open_all(
 
 impl<'a> Hold<'a> {
     pub fn begin(shards: &'a [Mailbox<ShardCommand>]) -> Result<Hold<'a>, HoldError> {
-        let (answer, answered) = mpsc::channel();
+        let (response, answered) = mpsc::channel();
         send(&shards[0], move |broker| {
             if let Some(tier) = &broker.shared.tier {
                 tier.activity.note_backup();
             }
             let broker = broker.clone();
-            runtime::spawn(async move { drop(answer.send(broker.hold_controller().await)) });
+            runtime::spawn(async move { drop(response.send(broker.hold_controller().await)) });
         })?;
         let held = answered.recv_timeout(WAIT_MAX).ok().and_then(Result::ok);
         let _controller = held.ok_or(HoldError::Controller)?;
@@ -142,8 +142,8 @@ impl<'a> Hold<'a> {
     pub fn unwritten(&self, shard: usize, marks: &[Mark]) -> Result<Vec<Vec<u8>>, HoldError> {
         let end = |it: &PartitionPoint| (Offset(it.segment), Position(it.position));
         let ends = Vec::from_iter(marks.iter().map(|(number, it)| (*number, end(it))));
-        let (answer, answered) = mpsc::channel();
-        send(&self.shards[shard], move |broker| drop(answer.send(unwritten(broker, &ends))))?;
+        let (response, answered) = mpsc::channel();
+        send(&self.shards[shard], move |broker| drop(response.send(unwritten(broker, &ends))))?;
         answered
             .recv_timeout(WAIT_MAX)
             .map_err(|_| HoldError::Unanswered)?
@@ -157,20 +157,20 @@ impl<'a> Hold<'a> {
         if were_held.contains(&false) { Err(HoldError::Changed) } else { Ok(()) }
     }
 
-    /// Asks all shards at once; the answers are in their order.
+    /// Asks all shards at once; the responses are in their order.
     fn ask_all<T: Send + 'static>(
         &self,
         look: impl Fn(&BrokerShard) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, HoldError> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for shard in self.shards {
-            let (answer, answered) = mpsc::channel();
+            let (response, answered) = mpsc::channel();
             let look = look.clone();
-            send(shard, move |broker| drop(answer.send(look(broker))))?;
-            answers.push(answered);
+            send(shard, move |broker| drop(response.send(look(broker))))?;
+            responses.push(answered);
         }
-        let answers = answers.iter().map(|it| it.recv_timeout(WAIT_MAX));
-        answers.collect::<Result<_, _>>().map_err(|_| HoldError::Unanswered)
+        let responses = responses.iter().map(|it| it.recv_timeout(WAIT_MAX));
+        responses.collect::<Result<_, _>>().map_err(|_| HoldError::Unanswered)
     }
 }
 

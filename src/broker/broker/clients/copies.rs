@@ -1,5 +1,5 @@
-//! Records that a shard has read into memory for another shard's answer. They stay there until the
-//! client takes them, so slow readers make the allowance of the next answers shrink.
+//! Records that a shard has read into memory for another shard's response. They stay there until
+//! the client takes them, so slow readers make the allowance of the next responses shrink.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use bytes::{Bytes, BytesMut};
 
 use crate::internals::EngineInternals;
 use crate::internals::LentSlice;
-use crate::net::AnswerPart;
+use crate::net::ResponsePart;
 use crate::shard::Engine;
 use crate::tiered::slice::RemoteSlice;
 use crate::units::ByteCount;
 
-/// For all answers together; one gets a quarter of what is left.
+/// For all responses together; one gets a quarter of what is left.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
 
-/// What an answer gets when nothing is left: as much as a connection gathers in any case.
+/// What a response gets when nothing is left: as much as a connection gathers in any case.
 const ALLOWANCE_MIN: u64 = 256 << 10;
 
 /// Records on their way to the shard of the connection.
@@ -59,11 +59,11 @@ impl Transfer {
     }
 
     /// The records as the connection's shard sends them.
-    pub fn receive(self, engine: &Engine) -> AnswerPart {
+    pub fn receive(self, engine: &Engine) -> ResponsePart {
         match self {
-            Transfer::Lent(lent) => AnswerPart::Slice(engine.borrow_slice(lent)),
-            Transfer::Copied(bytes) => AnswerPart::Bytes(bytes),
-            Transfer::Remote(slice) => AnswerPart::Remote(slice),
+            Transfer::Lent(lent) => ResponsePart::Slice(engine.borrow_slice(lent)),
+            Transfer::Copied(bytes) => ResponsePart::Bytes(bytes),
+            Transfer::Remote(slice) => ResponsePart::Remote(slice),
         }
     }
 }
@@ -78,7 +78,7 @@ impl Copies {
         Copies { bytes: Arc::default(), bytes_max, allowance_min }
     }
 
-    /// What may be copied for the next answer, besides a first batch of each shard.
+    /// What may be copied for the next response, besides a first batch of each shard.
     pub fn allowance(&self) -> u64 {
         (self.bytes_max.saturating_sub(self.bytes.load(Ordering::Relaxed)) / 4)
             .max(self.allowance_min)

@@ -1,5 +1,5 @@
 //! Fetch sessions (KIP-227): what a client fetches is remembered by its shard, so that a request
-//! names only what changes and an answer only what has something new. Time and the ids of new
+//! names only what changes and a response only what has something new. Time and the ids of new
 //! sessions are arguments.
 //!
 //! - A full request (epoch 0) makes a session, if there is room; epoch -1 ends one. Otherwise the
@@ -25,7 +25,7 @@ use crate::format::names::TOPIC_NAME_BYTES_MAX;
 use crate::shard::{Feed, Subscription};
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionAnswer, Records};
+use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionResponse, Records};
 use crate::wire::topics::{TopicGroup, TopicGroups, TopicKey};
 
 /// Partitions that all sessions of a shard may have together: some 120 MB, and 360 MB if each
@@ -50,9 +50,9 @@ const FINAL: i32 = -1;
 pub enum Context {
     /// Nothing.
     Sessionless,
-    /// Its answer makes one.
+    /// Its response makes one.
     Full,
-    /// Its answer makes one for another broker.
+    /// Its response makes one for another broker.
     FullOfFollower,
     /// It goes on with this one, whose epoch is then this.
     Incremental {
@@ -64,7 +64,7 @@ pub enum Context {
 }
 
 impl Context {
-    /// Whether the answer makes a session.
+    /// Whether the response makes a session.
     pub fn is_full(self) -> bool {
         matches!(self, Context::Full | Context::FullOfFollower)
     }
@@ -223,17 +223,17 @@ impl Sessions {
     }
 
     /// Parks the partition at this index of the request, unless the client has yet to hear of the
-    /// answer. The subscription has to be older than the answer.
+    /// response. The subscription has to be older than the response.
     pub fn park(
         &mut self,
         context: Context,
         index: usize,
-        answer: &PartitionAnswer,
+        response: &PartitionResponse,
         subscription: Subscription,
     ) {
         let Ok(Some(session)) = self.current_mut(context) else { return };
         let place = session.asked[index];
-        if !session.order.by_place[&place].must_tell(answer) {
+        if !session.order.by_place[&place].must_tell(response) {
             session.order.parking.park(place, subscription);
         }
     }
@@ -270,14 +270,14 @@ impl Sessions {
         Ok(self.sessions.get_mut(&id))
     }
 
-    /// The answer is on its way: what it tells is known to the client from here on. A full
-    /// request's answer makes its session now. Returns the session's id, or [`NONE`]. The topics of
-    /// `request` are those of `answers`, which may leave out what the client knows already.
+    /// The response is on its way: what it tells is known to the client from here on. A full
+    /// request's response makes its session now. Returns the session's id, or [`NONE`]. The topics
+    /// of `request` are those of `responses`, which may leave out what the client knows already.
     pub fn commit(
         &mut self,
         context: Context,
         request: &FetchRequest,
-        answers: &[PartitionAnswer],
+        responses: &[PartitionResponse],
         new_id: i32,
         by_id: bool,
         now_ms: u64,
@@ -286,18 +286,18 @@ impl Sessions {
             Context::Sessionless => NONE,
             Context::Full | Context::FullOfFollower => {
                 let is_of_follower = context == Context::FullOfFollower;
-                if !self.has_room(answers.len(), is_of_follower, now_ms)
+                if !self.has_room(responses.len(), is_of_follower, now_ms)
                     || self.sessions.contains_key(&new_id)
                 {
                     return NONE;
                 }
                 let mut session = Session { is_of_follower, ..Session::new(by_id, now_ms) };
-                let mut asked = request.partitions.iter().zip(answers);
+                let mut asked = request.partitions.iter().zip(responses);
                 for group in request.topics.iter().filter(|group| 0 < group.partitions) {
                     let (topic, places, order) = session.of_topic(&group.key);
-                    for (wanted, answer) in asked.by_ref().take(group.partitions) {
+                    for (wanted, response) in asked.by_ref().take(group.partitions) {
                         order.add(&topic, places, *wanted, INITIAL);
-                        order.told(places, answer);
+                        order.told(places, response);
                     }
                 }
                 self.partitions += session.order.len();
@@ -306,7 +306,7 @@ impl Sessions {
             }
             Context::Incremental { id, .. } => {
                 if let Some(session) = self.sessions.get_mut(&id) {
-                    session.told(request, answers);
+                    session.told(request, responses);
                 }
                 id
             }
@@ -448,12 +448,12 @@ impl Session {
     }
 
     /// Remembers what the client is told.
-    fn told(&mut self, request: &FetchRequest, answers: &[PartitionAnswer]) {
-        let mut answers = answers.iter();
+    fn told(&mut self, request: &FetchRequest, responses: &[PartitionResponse]) {
+        let mut responses = responses.iter();
         for group in &request.topics {
-            let of_group = answers.by_ref().take(group.partitions);
+            let of_group = responses.by_ref().take(group.partitions);
             match self.places.get_mut(&group.key) {
-                Some(places) => of_group.for_each(|answer| self.order.told(places, answer)),
+                Some(places) => of_group.for_each(|response| self.order.told(places, response)),
                 None => of_group.for_each(drop),
             }
         }
@@ -493,21 +493,21 @@ impl Order {
     }
 
     /// Remembers what the client is told of a partition.
-    fn told(&mut self, places: &mut Places, answer: &PartitionAnswer) {
-        let Some(place) = places.get(&answer.index).copied() else { return };
+    fn told(&mut self, places: &mut Places, response: &PartitionResponse) {
+        let Some(place) = places.get(&response.index).copied() else { return };
         let cached = self.by_place.get_mut(&place).expect("every place has its partition");
         // After an error everything is told again.
-        let is_error = !answer.error.is_none();
-        cached.high_watermark = if is_error { -1 } else { answer.high_watermark };
-        cached.log_start = answer.log_start;
+        let is_error = !response.error.is_none();
+        cached.high_watermark = if is_error { -1 } else { response.high_watermark };
+        cached.log_start = response.log_start;
         // The request may have parked it, and found news afterwards.
         self.parking.wake(place);
-        if answer.records != Records::Empty {
+        if response.records != Records::Empty {
             let cached = self.by_place.remove(&place).expect("just looked at");
             self.parking.remove(place);
             self.parking.wake(self.next);
             self.by_place.insert(self.next, cached);
-            places.insert(answer.index, self.next);
+            places.insert(response.index, self.next);
             self.next += 1;
         }
     }
@@ -515,13 +515,13 @@ impl Order {
 
 impl Cached {
     /// Whether the client has to hear of this.
-    pub fn must_tell(&self, answer: &PartitionAnswer) -> bool {
-        answer.records != Records::Empty
-            || self.high_watermark != answer.high_watermark
-            || self.log_start != answer.log_start
-            || answer.preferred_replica != -1
-            || !answer.error.is_none()
-            || answer.diverging.is_some()
+    pub fn must_tell(&self, response: &PartitionResponse) -> bool {
+        response.records != Records::Empty
+            || self.high_watermark != response.high_watermark
+            || self.log_start != response.log_start
+            || response.preferred_replica != -1
+            || !response.error.is_none()
+            || response.diverging.is_some()
     }
 }
 
@@ -564,15 +564,15 @@ mod tests {
         TopicKey::Name(StrBytes::from_string(topic.to_owned()))
     }
 
-    fn told(index: i32, high_watermark: i64, bytes: u64) -> PartitionAnswer {
+    fn told(index: i32, high_watermark: i64, bytes: u64) -> PartitionResponse {
         let records = if bytes == 0 { Records::Empty } else { Records::Slice(ByteCount(bytes)) };
-        PartitionAnswer {
+        PartitionResponse {
             error: ErrorCode::None,
             high_watermark,
             last_stable: high_watermark,
             log_start: 0,
             records,
-            ..PartitionAnswer::refused(index, ErrorCode::None)
+            ..PartitionResponse::refused(index, ErrorCode::None)
         }
     }
 
@@ -587,10 +587,13 @@ mod tests {
     fn select(
         sessions: &Sessions,
         context: Context,
-        answers: &[PartitionAnswer],
+        responses: &[PartitionResponse],
     ) -> Result<Vec<bool>, ErrorCode> {
         let mut told = sessions.last_told(context)?;
-        Ok(answers.iter().map(|answer| told.next().is_none_or(|it| it.must_tell(answer))).collect())
+        Ok(responses
+            .iter()
+            .map(|response| told.next().is_none_or(|it| it.must_tell(response)))
+            .collect())
     }
 
     fn begin(
@@ -613,12 +616,12 @@ mod tests {
         now_ms: u64,
     ) -> Result<(i32, Vec<i32>), ErrorCode> {
         let context = begin(sessions, &mut request, false, now_ms)?;
-        let answers: Vec<PartitionAnswer> =
+        let responses: Vec<PartitionResponse> =
             request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
-        let chosen = select(sessions, context, &answers)?;
-        let id = sessions.commit(context, &request, &answers, new_id, false, now_ms);
-        let named = answers.iter().enumerate().filter(|(at, _)| chosen[*at]);
-        Ok((id, named.map(|(_, answer)| answer.index).collect()))
+        let chosen = select(sessions, context, &responses)?;
+        let id = sessions.commit(context, &request, &responses, new_id, false, now_ms);
+        let named = responses.iter().enumerate().filter(|(at, _)| chosen[*at]);
+        Ok((id, named.map(|(_, response)| response.index).collect()))
     }
 
     #[test]
@@ -702,10 +705,10 @@ mod tests {
         exchange(&mut sessions, full, 7, IDLE, 0).expect("a session");
         let mut next = request(7, 1, &[]);
         let context = begin(&mut sessions, &mut next, false, 0).expect("the next epoch");
-        let answers = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
-        let chosen = select(&sessions, context, &answers).expect("nobody overtook it");
+        let responses = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
+        let chosen = select(&sessions, context, &responses).expect("nobody overtook it");
         assert_eq!(chosen, [true, false, false]);
-        sessions.commit(context, &next, &answers, 0, false, 0);
+        sessions.commit(context, &next, &responses, 0, false, 0);
         let mut after = request(7, 2, &[]);
         begin(&mut sessions, &mut after, false, 0).expect("the next epoch");
         let groups = after.topics.iter();
@@ -746,9 +749,9 @@ mod tests {
         let large = || request(0, 0, &[("t", 0), ("t", 1)]);
         exchange(&mut sessions, large(), 7, IDLE, 0).expect("a session");
         let small = request(0, 0, &[("t", 0)]);
-        let answers = [told(0, 5, 0)];
-        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 8, false, 0), 8);
-        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 9, false, 0), NONE);
+        let responses = [told(0, 5, 0)];
+        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &responses, 8, false, 0), 8);
+        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &responses, 9, false, 0), NONE);
         let context =
             begin(&mut sessions, &mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
         assert!(sessions.told_high_watermarks(context).eq([5]));

@@ -33,8 +33,8 @@ pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicNa
         capacity::check_topics(broker, &topics).map_err(|refusal| refusal.message)?;
         let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
         let request = OnBehalf { request, origin: requester.origin() };
-        let answer = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
-        first_failure(&answer.map_err(|code| forwarding::refused(code).message)?)
+        let response = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
+        first_failure(&response.map_err(|code| forwarding::refused(code).message)?)
     });
 }
 
@@ -46,8 +46,8 @@ pub async fn create_declared(broker: &BrokerShard, topic: &DeclaredTopic) -> Res
     let topics = [wanted(broker, &topic.name)];
     capacity::check_topics(broker, &topics)?;
     let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
-    let answer = forwarding::call(broker, &request).await?;
-    match answer.into_iter().find(|created| !is_made(created)) {
+    let response = forwarding::call(broker, &request).await?;
+    match response.into_iter().find(|created| !is_made(created)) {
         Some(failed) => Err(Refusal::new(failed.error, failed.message)),
         None => Ok(()),
     }
@@ -136,12 +136,12 @@ async fn create_for(broker: &BrokerShard, kind: Kind) -> Result<(), String> {
     let name = kind.name();
     let factor = topic.replication_factor;
     let request = CreateTopics { topics: &[topic], timeout_ms: CONTROLLER_TIMEOUT_MS };
-    let answer = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
+    let response = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
     let mut said = broker.controller_calls.lacking_brokers.borrow_mut();
-    let refused = answer.iter().find(|it| it.error == ErrorCode::InvalidReplicationFactor);
+    let refused = response.iter().find(|it| it.error == ErrorCode::InvalidReplicationFactor);
     let Some(CreatedTopic { message, .. }) = refused else {
         said.remove(&name);
-        return first_failure(&answer);
+        return first_failure(&response);
     };
     if said.insert(name.clone()) {
         logger::warn!(

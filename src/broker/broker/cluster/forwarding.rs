@@ -34,7 +34,7 @@ impl Requester {
     }
 }
 
-/// Forwards a request's header and body, and gives those of the answer.
+/// Forwards a request's header and body, and gives those of the response.
 ///
 /// # Errors
 /// REQUEST_TIMED_OUT, UNSUPPORTED_VERSION when the controller lacks the request's version, or
@@ -70,7 +70,10 @@ pub async fn alter_configs(
     resources.iter().map(outcome).collect()
 }
 
-pub(super) async fn call<C: Call>(broker: &BrokerShard, request: &C) -> Result<C::Answer, Refusal> {
+pub(super) async fn call<C: Call>(
+    broker: &BrokerShard,
+    request: &C,
+) -> Result<C::Response, Refusal> {
     let cluster = broker.shared.cluster.as_deref().expect("only a member forwards");
     let deadline = Instant::now() + CONTROLLER_WAIT_MAX;
     // Boxed, since the state of a call is large and every request's future would carry it.

@@ -108,8 +108,8 @@ fn log_change(directory: &Path, is_hung: bool) {
     }
 }
 
-/// Touches the directory and syncs it, which needs no space and leaves no file. An error is an
-/// answer too, and the partitions that meet one fail by themselves.
+/// Touches the directory and syncs it, which needs no space and leaves no file. An error is a
+/// response too, and the partitions that meet one fail by themselves.
 fn probe(directory: &Path) {
     let Ok(file) = fs::open(directory) else { return };
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };

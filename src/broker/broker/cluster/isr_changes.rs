@@ -1,4 +1,4 @@
-//! Sends the AlterPartition requests of all shards' leaders, one at a time, and hands each answer
+//! Sends the AlterPartition requests of all shards' leaders, one at a time, and hands each response
 //! to the shard that has asked.
 
 use std::collections::BTreeMap;
@@ -67,8 +67,8 @@ async fn call(
         isr: change.isr(broker_epoch).collect(),
     }));
     let request = AlterPartition { broker, broker_epoch, partitions: &partitions };
-    let answer = client.call(&request, agent.membership.controllers.request_timeout()).await;
-    answer.map_err(|it| it.to_string())?.map_err(|code| format!("the controller answers {code}"))
+    let response = client.call(&request, agent.membership.controllers.request_timeout()).await;
+    response.map_err(|it| it.to_string())?.map_err(|code| format!("the controller answers {code}"))
 }
 
 fn committed(altered: Result<AlteredIsr, ErrorCode>) -> Result<Committed, i16> {

@@ -204,7 +204,7 @@ impl Member {
             let has_ended = |it: &MemberState| matches!(it.lifecycle.state(), State::Ended(_));
             // The lifecycle has the limit.
             self.agent.wait(Duration::MAX, has_ended);
-            // The answers to waiting clients name the new leaders then.
+            // The responses to waiting clients name the new leaders then.
             self.agent.wait(LAST_IMAGE_WAIT_MAX, |it| !it.is_shown_active);
         }
         self.end_thread();

@@ -52,7 +52,7 @@ pub struct Observed {
     pub cluster_id: String,
     /// The metadata that the data directory has.
     pub local: Option<LocalCopy>,
-    /// The leader's answer for the last batch of that metadata.
+    /// The leader's response for the last batch of that metadata.
     pub last_batch: LastBatch,
     /// At the high watermark.
     pub image: Arc<Image>,
@@ -81,7 +81,7 @@ pub struct Observer {
     caught_up_at: Instant,
     /// The most telling failure since then.
     failure: Option<ControllerError>,
-    /// The addresses whose last answer showed a permanent fault.
+    /// The addresses whose last response showed a permanent fault.
     unusable: BTreeSet<String>,
     said: BTreeSet<String>,
 }
@@ -218,10 +218,10 @@ impl Observer {
             sleep_until(self.began + Duration::from_millis(self.machine.not_before_ms())).await;
         }
         let request = self.machine.request(&self.link.controllers.addresses(), self.now_ms());
-        let (answer, failure) = self.link.send(&request).await;
+        let (response, failure) = self.link.send(&request).await;
         self.note(&request.address, failure);
         let mut published = None;
-        for action in self.machine.answered(request.number, answer, self.now_ms()) {
+        for action in self.machine.answered(request.number, response, self.now_ms()) {
             match action {
                 Action::Discard => self.applier = Applier::default(),
                 Action::Load(id, snapshot) => self.load(id, snapshot).await?,

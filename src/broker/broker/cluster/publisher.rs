@@ -75,7 +75,7 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    /// Returns when the node is unfenced, and its own Metadata answers name it.
+    /// Returns when the node is unfenced, and its own Metadata responses name it.
     pub async fn unfenced(&self) {
         loop {
             let shown = self.shown.lock().await.clone();
@@ -94,30 +94,30 @@ impl<'a> Publisher<'a> {
         let refusal =
             Refusal::new(ErrorCode::NotController, "the cluster's controllers decide this");
         while let Some(command) = inbox.receive().await {
-            // Whoever asked may have given up waiting. An answer that is dropped is a refusal too.
+            // Whoever asked may have given up waiting. A response that is dropped is a refusal too.
             match command {
-                ControllerCommand::Checkpoint { answer } => {
-                    drop(answer.send(self.checkpoint().await))
+                ControllerCommand::Checkpoint { response } => {
+                    drop(response.send(self.checkpoint().await))
                 }
-                ControllerCommand::Hold { answer } => {
+                ControllerCommand::Hold { response } => {
                     let _shown = self.shown.lock().await;
                     let (hold, released) = oneshot::channel();
-                    drop(answer.send(hold));
+                    drop(response.send(hold));
                     let _ = released.await;
                 }
-                ControllerCommand::CreateTopics { topics, answer } => {
-                    drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
+                ControllerCommand::CreateTopics { topics, response } => {
+                    drop(response.send(vec![Err(refusal.clone()); topics.len()]));
                 }
-                ControllerCommand::DeleteTopics { topics, answer, .. } => {
-                    drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
+                ControllerCommand::DeleteTopics { topics, response, .. } => {
+                    drop(response.send(vec![Err(refusal.clone()); topics.len()]));
                 }
-                ControllerCommand::Change { changes, answer, .. } => {
-                    drop(answer.send(vec![Err(refusal.clone()); changes.len()]));
+                ControllerCommand::Change { changes, response, .. } => {
+                    drop(response.send(vec![Err(refusal.clone()); changes.len()]));
                 }
-                ControllerCommand::ProducerIds { answer } => {
-                    drop(answer.send(Err(refusal.clone())))
+                ControllerCommand::ProducerIds { response } => {
+                    drop(response.send(Err(refusal.clone())))
                 }
-                ControllerCommand::Drain { answer } => drop(answer),
+                ControllerCommand::Drain { response } => drop(response),
             }
         }
     }
@@ -159,14 +159,14 @@ impl<'a> Publisher<'a> {
         image: &Arc<Image>,
         phase: Phase,
     ) -> Result<Vec<oneshot::Receiver<Applied>>, ClusterFault> {
-        let mut answers = Vec::with_capacity(self.shards.len());
+        let mut responses = Vec::with_capacity(self.shards.len());
         for shard in self.shards {
-            let (answer, answered) = oneshot::channel();
-            let command = ShardCommand::Publish { image: image.clone(), phase, answer };
+            let (response, answered) = oneshot::channel();
+            let command = ShardCommand::Publish { image: image.clone(), phase, response };
             shard.send(command).await.map_err(|_| ClusterFault::ShardStopped)?;
-            answers.push(answered);
+            responses.push(answered);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     fn cordoned(&self, image: &Image) -> Option<Vec<DirectoryId>> {
@@ -197,10 +197,10 @@ fn log_deleted_topics(before: &Image, image: &Image) {
 }
 
 async fn gather(
-    answers: Vec<oneshot::Receiver<Applied>>,
+    responses: Vec<oneshot::Receiver<Applied>>,
     image: &Image,
 ) -> Result<(), ClusterFault> {
-    for answered in answers {
+    for answered in responses {
         let applied = answered.await.map_err(|_| ClusterFault::ShardStopped)?;
         for (id, partition, reason) in applied.failed {
             match image.topic_by_id(id) {

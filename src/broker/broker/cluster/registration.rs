@@ -19,7 +19,7 @@ use crate::replica::lifecycle::{
 };
 use crate::units::{BrokerId, TopicId};
 use crate::wire::cluster::{
-    BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener, SupportedFeature,
+    BrokerHeartbeat, BrokerRegistration, HeartbeatResponse, Listener, SupportedFeature,
 };
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -101,14 +101,14 @@ impl Sender<'_> {
         };
         request.incarnation[..RUN_ID_BYTES]
             .copy_from_slice(&registration.incarnation[..RUN_ID_BYTES]);
-        let answer = self.client.call(&request, membership.controllers.request_timeout()).await;
+        let response = self.client.call(&request, membership.controllers.request_timeout()).await;
         // A running node is only waiting for the end of its own session.
-        let is_expected = matches!(answer, Ok(Err(ErrorCode::DuplicateBrokerRegistration)))
+        let is_expected = matches!(response, Ok(Err(ErrorCode::DuplicateBrokerRegistration)))
             && self.agent.state().is_serving;
         // After every restart the id is taken until the session of the last run has ended.
-        let is_routine = answer == Ok(Err(ErrorCode::DuplicateBrokerRegistration))
+        let is_routine = response == Ok(Err(ErrorCode::DuplicateBrokerRegistration))
             && self.agent.now_ms() < 2 * self.agent.config.session_timeout_ms;
-        let (outcome, reason) = match answer {
+        let (outcome, reason) = match response {
             Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),
             Ok(Err(code)) => refusal(code, request.broker),
             Err(error) if error.is_permanent() => (RegistrationOutcome::Refused, error.to_string()),
@@ -153,9 +153,9 @@ impl Sender<'_> {
         // into one interval as well, a controller that was slow once would be too slow for good.
         let interval = Duration::from_millis(agent.config.heartbeat_interval_ms);
         let limit = interval + self.client.time_to_connect();
-        let answer = self.client.call(&request, limit).await;
-        let outcome = match answer {
-            Ok(Ok(HeartbeatAnswer { is_fenced, should_shut_down, .. })) => {
+        let response = self.client.call(&request, limit).await;
+        let outcome = match response {
+            Ok(Ok(HeartbeatResponse { is_fenced, should_shut_down, .. })) => {
                 HeartbeatOutcome::Accepted { is_fenced, should_shut_down }
             }
             Ok(Err(ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered)) => {
@@ -163,9 +163,9 @@ impl Sender<'_> {
             }
             Ok(Err(_)) | Err(_) => HeartbeatOutcome::Failed,
         };
-        let answer = answer.map_err(|error| error.to_string());
+        let response = response.map_err(|error| error.to_string());
         self.note(
-            answer.and_then(|it| it.map_err(|code| format!("the controller answers {code}"))),
+            response.and_then(|it| it.map_err(|code| format!("the controller answers {code}"))),
         );
         let newest = agent.images.borrow();
         agent.update(|it| {
@@ -176,19 +176,19 @@ impl Sender<'_> {
         });
     }
 
-    /// Keeps a heartbeat's answer for monitoring, and logs failures.
-    fn note(&mut self, answer: Result<HeartbeatAnswer, String>) {
+    /// Keeps a heartbeat's response for monitoring, and logs failures.
+    fn note(&mut self, response: Result<HeartbeatResponse, String>) {
         let mut status = self.agent.membership.status();
-        if let Err(reason) = &answer {
+        if let Err(reason) = &response {
             self.outage.fail(&format!("a heartbeat has failed: {reason}"));
         } else if self.outage.end() {
             logger::info!("heartbeats are answered again");
         }
-        if let Ok(answer) = &answer {
-            status.is_unfenced = !answer.is_fenced;
+        if let Ok(response) = &response {
+            status.is_unfenced = !response.is_fenced;
             status.heartbeat_at = Some(Instant::now());
         }
-        status.heartbeat_failure = answer.err();
+        status.heartbeat_failure = response.err();
     }
 
     fn report(self, end: End) {

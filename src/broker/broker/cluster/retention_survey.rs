@@ -1,5 +1,5 @@
-//! Asks the other brokers for their retention, records the answers, and has the shards follow them.
-//! [`RetentionSurvey`] has the rules.
+//! Asks the other brokers for their retention, records the responses, and has the shards follow
+//! them. [`RetentionSurvey`] has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,8 +36,8 @@ const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// A finding that may pass by itself is logged only when it has lasted so long.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// One broker's answer.
-struct Answer {
+/// One broker's response.
+struct BrokerRetention {
     retention: Retention,
     survey: Option<RetentionSurvey>,
     min_isr: Option<i32>,
@@ -52,7 +52,7 @@ struct Surveyor<'a> {
     stored: RetentionSurvey,
     write_failure: Option<String>,
     /// The outcomes of the last round.
-    answers: BTreeMap<BrokerId, Result<Answer, String>>,
+    responses: BTreeMap<BrokerId, Result<BrokerRetention, String>>,
     /// The warnings that are in the log and still apply.
     warned: BTreeSet<String>,
 }
@@ -62,10 +62,10 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
     let root = shared.log_dir().path().to_owned();
     let stored = tasks::spawn_blocking(move || file::read(&root)).await.expect("it doesn't panic");
     let survey = stored.clone();
-    let answers = BTreeMap::new();
+    let responses = BTreeMap::new();
     let warned = BTreeSet::new();
     let mut surveyor =
-        Surveyor { agent, shared, shards, survey, stored, write_failure: None, answers, warned };
+        Surveyor { agent, shared, shards, survey, stored, write_failure: None, responses, warned };
     let mut images = agent.images.subscribe();
     let mut last = None::<Arc<Image>>;
     let mut due = Instant::now();
@@ -79,7 +79,7 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
             images.changed().await.expect("the agent has a sender");
             continue;
         };
-        let has_news = surveyor.expect_answers(&image);
+        let has_news = surveyor.expect_responses(&image);
         if has_news || last.as_ref().is_none_or(|it| differ(it, &image)) {
             // The others may have been given a longer retention while this node was stopped.
             surveyor.publish(&image, last.is_none()).await;
@@ -93,10 +93,10 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
             surveyor.publish(&image, false).await;
             surveyor.warn(&image, is_settled);
             if is_settled {
-                agent.membership.overdue_answers.send_replace(surveyor.awaited(&image));
+                agent.membership.overdue_responses.send_replace(surveyor.awaited(&image));
             }
             let is_complete =
-                surveyor.write_failure.is_none() && surveyor.answers.values().all(Result::is_ok);
+                surveyor.write_failure.is_none() && surveyor.responses.values().all(Result::is_ok);
             interval = interval.min(if is_complete { INTERVAL_MAX } else { RETRY_INTERVAL_MAX });
             due = Instant::now() + interval;
             interval = interval * INTERVAL_FACTOR;
@@ -108,7 +108,7 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
 
 impl Surveyor<'_> {
     /// Notes the brokers that have got their first replicas; says whether there are any.
-    fn expect_answers(&mut self, image: &Image) -> bool {
+    fn expect_responses(&mut self, image: &Image) -> bool {
         let has_replicas = |id: &BrokerId| {
             image.topics().flat_map(|it| &it.registrations).any(|it| it.replicas().contains(id))
         };
@@ -122,9 +122,9 @@ impl Surveyor<'_> {
         let shared = self.shared;
         let running = image.brokers().filter(|it| it.id != shared.node && !it.is_fenced);
         let asking = running.map(|it| async move { (it.id, ask(shared, it).await) });
-        self.answers = join_all(asking).await.into_iter().collect();
-        for (id, answer) in &self.answers {
-            if let Ok(Answer { retention, survey, .. }) = answer {
+        self.responses = join_all(asking).await.into_iter().collect();
+        for (id, response) in &self.responses {
+            if let Ok(BrokerRetention { retention, survey, .. }) = response {
                 self.survey.add(*id, retention, survey.as_ref());
             }
         }
@@ -174,7 +174,7 @@ impl Surveyor<'_> {
         }
         let unset = config.unset_retention().join(", ");
         for id in self.awaited(image).into_iter().filter(|_| is_settled && !unset.is_empty()) {
-            let failure = self.answers.get(&id).and_then(|it| it.as_ref().err());
+            let failure = self.responses.get(&id).and_then(|it| it.as_ref().err());
             lines.insert(format!(
                 "the retention of broker {id} is unknown ({}). Until it answers, or these settings \
                  are given explicitly, their defaults delete nothing: {unset}",
@@ -182,8 +182,8 @@ impl Surveyor<'_> {
             ));
         }
         let ours = config.value(RetentionSurvey::MIN_ISR).and_then(|it| it.parse::<i32>().ok());
-        for (id, answer) in self.answers.iter().filter(|_| is_settled) {
-            let theirs = answer.as_ref().ok().and_then(|it| it.min_isr);
+        for (id, response) in self.responses.iter().filter(|_| is_settled) {
+            let theirs = response.as_ref().ok().and_then(|it| it.min_isr);
             if let Some((ours, theirs)) = ours.zip(theirs).filter(|it| it.0 != it.1) {
                 lines.insert(format!(
                     "min.insync.replicas is {ours} here and {theirs} on broker {id}, so the \
@@ -210,7 +210,7 @@ fn differ(old: &Image, new: &Image) -> bool {
             && new.brokers().map(|it| it.id).any(has_new_settings))
 }
 
-async fn ask(shared: &Shared, broker: &BrokerRegistration) -> Result<Answer, String> {
+async fn ask(shared: &Shared, broker: &BrokerRegistration) -> Result<BrokerRetention, String> {
     let names = Vec::from_iter(RetentionSurvey::names());
     let request = DescribeBroker { broker: broker.id, names: &names };
     let settings =
@@ -223,7 +223,7 @@ async fn ask(shared: &Shared, broker: &BrokerRegistration) -> Result<Answer, Str
     let find = |name: &str| settings.iter().find(|it| it.name.as_str() == name);
     let survey = find(RetentionSurvey::NAME).map(|it| it.value.as_deref().unwrap_or_default());
     let survey = survey.map(serde_json::from_str::<RetentionSurvey>).transpose();
-    Ok(Answer {
+    Ok(BrokerRetention {
         retention: Retention::of_broker(|name| find(name)?.own_value.as_deref()),
         survey: survey.map_err(|_| "its answer is incomplete")?,
         min_isr: find(RetentionSurvey::MIN_ISR).and_then(|it| it.value.as_deref()?.parse().ok()),

@@ -8,14 +8,14 @@ use crate::format::kraft::BrokerRegistration;
 use crate::wire::cluster::Call;
 
 /// With the time for connecting, this stays below the 30 s after which clients give up.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Sends a request to a broker's inter-broker listener. The error says why there is no answer.
+/// Sends a request to a broker's inter-broker listener. The error says why there is no response.
 pub async fn call<C: Call>(
     shared: &Shared,
     broker: &BrokerRegistration,
     request: &C,
-) -> Result<C::Answer, String> {
+) -> Result<C::Response, String> {
     let member = shared.config.cluster.as_ref().zip(shared.cluster.as_ref());
     let (config, membership) = member.expect("only a member calls other brokers");
     let listener = &config.inter_broker_listener;
@@ -26,5 +26,5 @@ pub async fn call<C: Call>(
     let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
     let peer = Peer::open(&address, &options, &membership.to_brokers).await;
     let peer = peer.map_err(|it| it.to_string())?;
-    peer.call(request, ANSWER_WAIT_MAX).await.map_err(|it| it.to_string())
+    peer.call(request, RESPONSE_WAIT_MAX).await.map_err(|it| it.to_string())
 }

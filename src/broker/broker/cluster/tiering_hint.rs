@@ -16,16 +16,16 @@ pub fn amend(message: &str) -> String {
 }
 
 /// Amends a CreateTopics response with its header; `None` if it is to stay as it is.
-pub fn amend_creation(answer: &[u8], version: i16) -> Option<BytesMut> {
-    answer.windows(REFUSAL.len()).find(|it| *it == REFUSAL.as_bytes())?;
-    let mut body = Bytes::copy_from_slice(answer);
+pub fn amend_creation(response: &[u8], version: i16) -> Option<BytesMut> {
+    response.windows(REFUSAL.len()).find(|it| *it == REFUSAL.as_bytes())?;
+    let mut body = Bytes::copy_from_slice(response);
     ResponseHeader::decode(&mut body, CreateTopicsResponse::header_version(version)).ok()?;
-    let mut amended = BytesMut::from(&answer[..answer.len() - body.len()]);
-    let mut response = CreateTopicsResponse::decode(&mut body, version).ok()?;
-    for message in response.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
+    let mut amended = BytesMut::from(&response[..response.len() - body.len()]);
+    let mut raw_response = CreateTopicsResponse::decode(&mut body, version).ok()?;
+    for message in raw_response.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
         *message = amend(message).into();
     }
-    response.encode(&mut amended, version).ok()?;
+    raw_response.encode(&mut amended, version).ok()?;
     Some(amended)
 }
 
@@ -38,17 +38,17 @@ mod tests {
     #[test]
     fn only_that_refusal_gets_the_remedy() {
         for (version, header) in [(4, &[0_u8, 0, 0, 9][..]), (7, &[0, 0, 0, 9, 0][..])] {
-            let answer = |message: &str| {
+            let response = |message: &str| {
                 let message = Some(message.to_owned().into());
                 let topic = CreatableTopicResult::default().with_error_message(message);
                 let mut bytes = BytesMut::from(header);
-                let response = CreateTopicsResponse::default().with_topics(vec![topic]);
-                response.encode(&mut bytes, version).expect("valid");
+                let raw_response = CreateTopicsResponse::default().with_topics(vec![topic]);
+                raw_response.encode(&mut bytes, version).expect("valid");
                 bytes
             };
-            let expected = answer(&format!("{REFUSAL} {REMEDY}"));
-            assert_eq!(amend_creation(&answer(REFUSAL), version), Some(expected));
-            assert_eq!(amend_creation(&answer("Topic exists."), version), None);
+            let expected = response(&format!("{REFUSAL} {REMEDY}"));
+            assert_eq!(amend_creation(&response(REFUSAL), version), Some(expected));
+            assert_eq!(amend_creation(&response("Topic exists."), version), None);
         }
     }
 }

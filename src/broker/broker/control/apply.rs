@@ -28,8 +28,8 @@ use crate::shard::{EngineError, Inbox, runtime};
 use crate::tasks;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
-/// New partitions of one change that its answer waits for. Each takes five syncs; the others are
-/// made behind the answer, as Kafka makes all, and whoever asks for one has it made next.
+/// New partitions of one change that its response waits for. Each takes five syncs; the others are
+/// made behind the response, as Kafka makes all, and whoever asks for one has it made next.
 const MADE_FIRST_MAX: usize = 256;
 
 /// Partitions that are reported for the checkpoint files before clients get a turn.
@@ -47,17 +47,17 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
             },
         };
         match command {
-            ShardCommand::Publish { image, phase, answer } => {
+            ShardCommand::Publish { image, phase, response } => {
                 broker.engine.core().background.keep_all_until.set(image.keep_all_until);
                 let applied =
                     apply_and_tell(&broker, image, phase, &mut inbox, &mut deferred).await;
                 // Whoever asked may have given up waiting; what was done stays done.
-                drop(answer.send(applied));
+                drop(response.send(applied));
             }
-            ShardCommand::Journal { file, answer } => {
+            ShardCommand::Journal { file, response } => {
                 let opened = broker.engine.core().use_journal(file);
                 broker.depend_on_reserve();
-                drop(answer.send(opened));
+                drop(response.send(opened));
             }
             ShardCommand::Serve => broker.serve(),
             ShardCommand::Stop => {
@@ -65,7 +65,9 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
                 roles::update_all(&broker);
                 stop.notify_one();
             }
-            ShardCommand::Report { answer } => drop(answer.send(broker.reports_in_slices().await)),
+            ShardCommand::Report { response } => {
+                drop(response.send(broker.reports_in_slices().await))
+            }
             ShardCommand::Stats { .. } | ShardCommand::Look(_) => broker.tell(command),
         }
     }
@@ -133,10 +135,10 @@ impl BrokerShard {
     fn tell(self: &Rc<Self>, command: ShardCommand) {
         // Whoever asked may have given up waiting.
         match command {
-            ShardCommand::Report { answer } => drop(answer.send(self.reports())),
+            ShardCommand::Report { response } => drop(response.send(self.reports())),
             ShardCommand::Look(look) => look(self),
-            ShardCommand::Stats { answer } => {
-                drop(answer.send(self.engine.stats().with_channel(&self.peers.channel)))
+            ShardCommand::Stats { response } => {
+                drop(response.send(self.engine.stats().with_channel(&self.peers.channel)))
             }
             ShardCommand::Journal { .. }
             | ShardCommand::Publish { .. }

@@ -153,27 +153,27 @@ impl Controller {
                 {
                     unanswered.push(order);
                 }
-                ControllerCommand::Drain { answer } => drop(answer),
+                ControllerCommand::Drain { response } => drop(response),
                 // Whoever asked may have given up waiting; what was done stays done.
-                ControllerCommand::CreateTopics { topics, answer } => {
-                    drop(answer.send(self.create_topics(topics).await));
+                ControllerCommand::CreateTopics { topics, response } => {
+                    drop(response.send(self.create_topics(topics).await));
                 }
-                ControllerCommand::DeleteTopics { topics, author, answer } => {
-                    drop(answer.send(self.delete_topics(&topics, &author).await));
+                ControllerCommand::DeleteTopics { topics, author, response } => {
+                    drop(response.send(self.delete_topics(&topics, &author).await));
                 }
-                ControllerCommand::Change { changes, is_trial, answer } => {
-                    drop(answer.send(self.change(changes, is_trial).await));
+                ControllerCommand::Change { changes, is_trial, response } => {
+                    drop(response.send(self.change(changes, is_trial).await));
                 }
-                ControllerCommand::Checkpoint { answer } => {
-                    drop(answer.send(self.checkpoint().await));
+                ControllerCommand::Checkpoint { response } => {
+                    drop(response.send(self.checkpoint().await));
                 }
-                ControllerCommand::Hold { answer } => {
+                ControllerCommand::Hold { response } => {
                     let (hold, released) = oneshot::channel();
-                    drop(answer.send(hold));
+                    drop(response.send(hold));
                     let _ = self.await_shards(released).await;
                 }
-                ControllerCommand::ProducerIds { answer } => {
-                    drop(answer.send(self.producer_ids().await));
+                ControllerCommand::ProducerIds { response } => {
+                    drop(response.send(self.producer_ids().await));
                 }
             }
         }
@@ -505,8 +505,8 @@ impl Controller {
                 Some(order) = self.inbox.receive(), if listens => order,
             };
             match order {
-                ControllerCommand::ProducerIds { answer } => {
-                    drop(answer.send(self.producer_ids().await))
+                ControllerCommand::ProducerIds { response } => {
+                    drop(response.send(self.producer_ids().await))
                 }
                 change => self.deferred.push_back(change),
             }
@@ -582,13 +582,16 @@ impl Controller {
 async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option<Applied> {
     let mut all = Applied::default();
     for phase in [Phase::Prepare, Phase::Show] {
-        let mut answers = Vec::with_capacity(shards.len());
+        let mut responses = Vec::with_capacity(shards.len());
         for shard in &shards {
-            let (answer, answered) = oneshot::channel();
-            shard.send(ShardCommand::Publish { image: image.clone(), phase, answer }).await.ok()?;
-            answers.push(answered);
+            let (response, answered) = oneshot::channel();
+            shard
+                .send(ShardCommand::Publish { image: image.clone(), phase, response })
+                .await
+                .ok()?;
+            responses.push(answered);
         }
-        for answered in answers {
+        for answered in responses {
             let applied = answered.await.ok()?;
             all.epochs.extend(applied.epochs);
             all.failed.extend(applied.failed);

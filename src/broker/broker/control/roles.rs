@@ -2,7 +2,7 @@
 //!
 //! The role follows from the image that is shown and the state of the log, whatever came before.
 //! Whoever changes one of the two calls [`update`] in the same turn, so that no request and no
-//! leader's answer meets the old role.
+//! leader's response meets the old role.
 
 use std::sync::atomic::Ordering;
 

@@ -38,7 +38,7 @@ const TOLD_MAX: usize = 1_000;
 /// deadlines the shard still serves others.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
-type OutputOf<C> = Output<<C as Coordinator>::Answer, <C as Coordinator>::Effect>;
+type OutputOf<C> = Output<<C as Coordinator>::Response, <C as Coordinator>::Effect>;
 
 enum State<C> {
     /// The log is being read, or will be tried again.
@@ -70,7 +70,7 @@ pub struct Driver<C: Coordinator> {
     state: RefCell<State<C>>,
     /// The memory of the state; `None` unless that is active.
     charge: RefCell<Option<Charge>>,
-    /// Requests whose answers have not come out of the state yet.
+    /// Requests whose responses have not come out of the state yet.
     waiting: RefCell<HashMap<Ticket, Answered<C>>>,
     /// What it has to hear of as soon as it is loaded.
     told: RefCell<Vec<C::Request>>,
@@ -177,13 +177,13 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// Puts a request to the coordinator and waits for its answer.
+    /// Puts a request to the coordinator and waits for its response.
     ///
     /// # Errors
     /// See [`Store::ask_partition`](super::Store::ask_partition).
-    pub async fn ask(self: &Rc<Self>, request: C::Request) -> Result<C::Answer, ErrorCode> {
-        let (answer, answered) = oneshot::channel();
-        self.submit(request, answer)?;
+    pub async fn ask(self: &Rc<Self>, request: C::Request) -> Result<C::Response, ErrorCode> {
+        let (response, answered) = oneshot::channel();
+        self.submit(request, response)?;
         answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
@@ -193,7 +193,7 @@ impl<C: Coordinator> Driver<C> {
     ///
     /// # Errors
     /// As [`Driver::ask`].
-    pub async fn list(self: &Rc<Self>, request: C::Request) -> Result<C::Answer, ErrorCode> {
+    pub async fn list(self: &Rc<Self>, request: C::Request) -> Result<C::Response, ErrorCode> {
         if self.service.cluster.is_none() {
             return self.ask(request).await;
         }
@@ -202,10 +202,10 @@ impl<C: Coordinator> Driver<C> {
         let now = self.now(coordinator);
         let output = coordinator.handle(self.new_ticket(), request, now);
         assert!(output.writes.is_empty(), "a listing writes nothing");
-        Ok(output.answers.into_iter().next().expect("a listing is answered at once").1)
+        Ok(output.responses.into_iter().next().expect("a listing is answered at once").1)
     }
 
-    /// Puts a request whose answer doesn't matter to the coordinator, when it is being loaded
+    /// Puts a request whose response doesn't matter to the coordinator, when it is being loaded
     /// afterwards.
     pub fn tell(self: &Rc<Self>, request: C::Request) {
         if matches!(*self.state.borrow(), State::Loading) {
@@ -215,13 +215,17 @@ impl<C: Coordinator> Driver<C> {
             }
             return logger::warn!("{}: {TOLD_MAX} changes wait already", self.name);
         }
-        let (answer, _) = oneshot::channel();
-        if let Err(error) = self.submit(request, answer) {
+        let (response, _) = oneshot::channel();
+        if let Err(error) = self.submit(request, response) {
             logger::warn!("{}: it could not follow a change: {error}", self.name);
         }
     }
 
-    fn submit(self: &Rc<Self>, request: C::Request, answer: Answered<C>) -> Result<(), ErrorCode> {
+    fn submit(
+        self: &Rc<Self>,
+        request: C::Request,
+        response: Answered<C>,
+    ) -> Result<(), ErrorCode> {
         let output = {
             let mut state = self.state.borrow_mut();
             let coordinator = state.active()?;
@@ -229,7 +233,7 @@ impl<C: Coordinator> Driver<C> {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             let ticket = self.new_ticket();
-            self.waiting.borrow_mut().insert(ticket, answer);
+            self.waiting.borrow_mut().insert(ticket, response);
             self.limit(coordinator);
             let now = self.now(coordinator);
             coordinator.handle(ticket, request, now)
@@ -371,10 +375,10 @@ impl<C: Coordinator> Driver<C> {
 
     fn carry_out(self: &Rc<Self>, output: OutputOf<C>) {
         self.changed.notify_one();
-        let Output { writes, answers, effects } = output;
+        let Output { writes, responses, effects } = output;
         let unwritten = writes.iter().map(Write::record_bytes).sum();
         let _unwritten = self.service.memory.unwritten.charge(unwritten);
-        let held = Held { answers: self.take_waiting(answers), effects, _unwritten };
+        let held = Held { responses: self.take_waiting(responses), effects, _unwritten };
         // Nobody may have been waiting for a write that has failed.
         let earlier = self.last_write.borrow().as_ref().and_then(|(_, it)| it.outcome());
         let written = earlier
@@ -384,7 +388,7 @@ impl<C: Coordinator> Driver<C> {
         if let Err(error) = written {
             return self.write_failed(&error, held);
         }
-        if held.answers.is_empty() && held.effects.is_empty() {
+        if held.responses.is_empty() && held.effects.is_empty() {
             return;
         }
         let due = self.last_write.borrow().as_ref().map(|(due, _)| *due);
@@ -413,7 +417,7 @@ impl<C: Coordinator> Driver<C> {
         mut held: Held<C>,
     ) {
         let mut deadline = Some(Instant::now() + limit);
-        while !held.answers.is_empty() || !held.effects.is_empty() {
+        while !held.responses.is_empty() || !held.effects.is_empty() {
             tokio::select! {
                 biased;
                 outcome = &mut reached => return self.over(outcome, held),
@@ -437,9 +441,9 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn release(&self, held: Held<C>) {
-        for (answered, answer) in held.answers {
+        for (answered, response) in held.responses {
             // Whoever asked may be gone.
-            drop(answered.send(Ok(answer)));
+            drop(answered.send(Ok(response)));
         }
         // The next coordinator finds in the log what is left to do.
         if self.leadership().is_some() {
@@ -447,10 +451,13 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    fn take_waiting(&self, answers: Vec<(Ticket, C::Answer)>) -> Vec<(Answered<C>, C::Answer)> {
+    fn take_waiting(
+        &self,
+        responses: Vec<(Ticket, C::Response)>,
+    ) -> Vec<(Answered<C>, C::Response)> {
         let mut waiting = self.waiting.borrow_mut();
-        let taken = answers.into_iter().map(|(ticket, answer)| {
-            (waiting.remove(&ticket).expect("a ticket is answered once"), answer)
+        let taken = responses.into_iter().map(|(ticket, response)| {
+            (waiting.remove(&ticket).expect("a ticket is answered once"), response)
         });
         taken.collect()
     }

@@ -8,21 +8,21 @@ use crate::coordinator::Coordinator;
 use crate::log::AppendError;
 use crate::wire::error::ErrorCode;
 
-/// Where the answer to a request goes.
-pub type Answered<C> = oneshot::Sender<Result<<C as Coordinator>::Answer, ErrorCode>>;
+/// Where the response to a request goes.
+pub type Answered<C> = oneshot::Sender<Result<<C as Coordinator>::Response, ErrorCode>>;
 
 /// What one event has led to.
 pub struct Held<C: Coordinator> {
-    pub answers: Vec<(Answered<C>, C::Answer)>,
+    pub responses: Vec<(Answered<C>, C::Response)>,
     pub effects: Vec<C::Effect>,
     /// Counts the event's records for as long as somebody waits for them.
     pub _unwritten: Charge,
 }
 
 impl<C: Coordinator> Held<C> {
-    /// Sends an error in the place of each answer. The effects stay.
+    /// Sends an error in the place of each response. The effects stay.
     pub fn refuse(&mut self, code: ErrorCode) {
-        self.answers.drain(..).for_each(|(answered, _)| drop(answered.send(Err(code))));
+        self.responses.drain(..).for_each(|(answered, _)| drop(answered.send(Err(code))));
     }
 }
 

@@ -9,7 +9,7 @@
 //! for each partition, which loads the state, appends its records and runs its timers.
 //! `coordinator_routing` finds the shard for a request, and `transactions` writes markers.
 //!
-//! The state runs ahead of the log, as the log runs ahead of its files. Answers wait until
+//! The state runs ahead of the log, as the log runs ahead of its files. Responses wait until
 //! everything before them is durable. When a record can't be appended or written the state is
 //! thrown away and loaded again from what the log has; who waits gets an error that makes clients
 //! try again.
@@ -17,7 +17,7 @@
 //! Under a memory budget the state is charged to a [`Pool`], which limits its growth and loading.
 //!
 //! In a cluster a coordinator belongs to one leadership of its partition. It is loaded up to the
-//! log's end, and its answers wait for the high watermark, within a time limit.
+//! log's end, and its responses wait for the high watermark, within a time limit.
 
 mod clock;
 mod driver;

@@ -26,7 +26,7 @@ pub struct Service<C: Coordinator> {
 
 /// For records that wait for other brokers.
 pub struct ClusterRules {
-    /// How long an answer waits for the followers.
+    /// How long a response waits for the followers.
     pub write_timeout: Duration,
     /// Asked before a write, as with acks=all; `None` writes in any case.
     pub has_min_isr: Option<HasMinIsr>,

@@ -86,7 +86,7 @@ impl<C: Coordinator> Store<C> {
         }
     }
 
-    /// Puts a request to the coordinator of a partition of this shard, and waits for its answer.
+    /// Puts a request to the coordinator of a partition of this shard, and waits for its response.
     ///
     /// # Errors
     /// NOT_COORDINATOR when the shard doesn't lead the partition, COORDINATOR_LOAD_IN_PROGRESS,
@@ -96,7 +96,7 @@ impl<C: Coordinator> Store<C> {
         &self,
         id: PartitionId,
         request: C::Request,
-    ) -> Result<C::Answer, ErrorCode> {
+    ) -> Result<C::Response, ErrorCode> {
         let driver = self.drivers.borrow().get(&id).cloned();
         let driver = driver.ok_or(ErrorCode::NotCoordinator)?;
         driver.await_load().await;
@@ -110,18 +110,18 @@ impl<C: Coordinator> Store<C> {
     pub async fn list_each(
         &self,
         request: impl Fn() -> C::Request,
-    ) -> Result<Vec<C::Answer>, ErrorCode> {
+    ) -> Result<Vec<C::Response>, ErrorCode> {
         let drivers: Vec<_> = self.drivers.borrow().values().cloned().collect();
-        let mut answers = Vec::with_capacity(drivers.len());
+        let mut responses = Vec::with_capacity(drivers.len());
         for driver in drivers {
             driver.await_load().await;
             match driver.list(request()).await {
                 // It has moved meanwhile, and is another broker's to list.
                 Err(ErrorCode::NotCoordinator) => {}
-                answer => answers.push(answer?),
+                response => responses.push(response?),
             }
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// The partitions that this shard has.
@@ -139,8 +139,8 @@ impl<C: Coordinator> Store<C> {
         self.drivers.borrow().get(&id)?.look(look)
     }
 
-    /// Tells every partition of this shard something whose answer doesn't matter; one that is being
-    /// loaded hears of it afterwards.
+    /// Tells every partition of this shard something whose response doesn't matter; one that is
+    /// being loaded hears of it afterwards.
     pub fn tell_all(&self, request: impl Fn() -> C::Request) {
         self.drivers.borrow().values().for_each(|driver| driver.tell(request()));
     }

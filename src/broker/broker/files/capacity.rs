@@ -93,7 +93,7 @@ pub fn descriptors_max(config: &ServerConfig, shards: usize) -> usize {
     share.min(usize_of(u64::from(config.ring_files_max)))
 }
 
-/// Files that one shard lends to others at a time, for their answers: each takes a descriptor.
+/// Files that one shard lends to others at a time, for their responses: each takes a descriptor.
 pub fn lent_files_max(shards: usize) -> usize {
     let descriptors = limits::read().nofile.map_or(usize::MAX, usize_of);
     (descriptors / LENT_SHARE / shards).min(LENT_FILES_MAX)

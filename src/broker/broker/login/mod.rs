@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 
 use crate::broker::state::BrokerShard;
-use crate::net::{Admission, Answer, ConnectionInfo, Reply};
+use crate::net::{Admission, ConnectionInfo, Reply, Response};
 use crate::security::quoted;
 use crate::wire::frame;
 use crate::wire::versions::api;
@@ -26,7 +26,7 @@ use steps::{Login, LoginFailure, Visit};
 /// A client that logs in again sooner is told ILLEGAL_SASL_STATE.
 const RENEWAL_EVERY: Duration = Duration::from_secs(1);
 
-/// Whether the frame goes to the APIs. If not, it goes to [`answer`].
+/// Whether the frame goes to the APIs. If not, it goes to [`respond`].
 #[inline]
 pub fn passes(frame: &[u8], connection: &ConnectionInfo) -> bool {
     match connection.admission() {
@@ -38,7 +38,7 @@ pub fn passes(frame: &[u8], connection: &ConnectionInfo) -> bool {
 
 /// Takes a login one step on, or ends the connection.
 #[cold]
-pub fn answer(broker: &Rc<BrokerShard>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
+pub fn respond(broker: &Rc<BrokerShard>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
     match connection.admission() {
         Admission::Pending(_) => {}
         Admission::Until(_) if is_renewal(&frame, connection) => {
@@ -50,7 +50,7 @@ pub fn answer(broker: &Rc<BrokerShard>, frame: BytesMut, connection: &Connection
             connection.admit(Admission::Refused);
             connection.policy().expired_sessions.count();
             let user = quoted(&connection.principal());
-            return Reply::Ready(Answer::Close(format!("the session of {user} has expired")));
+            return Reply::Ready(Response::Close(format!("the session of {user} has expired")));
         }
     }
     Reply::Later(Box::pin(step(broker.clone(), frame, connection.clone())))
@@ -61,24 +61,24 @@ fn is_renewal(frame: &[u8], connection: &ConnectionInfo) -> bool {
         && connection.login::<Login>().renewed.is_none_or(|at| RENEWAL_EVERY <= at.elapsed())
 }
 
-async fn step(broker: Rc<BrokerShard>, frame: BytesMut, connection: ConnectionInfo) -> Answer {
+async fn step(broker: Rc<BrokerShard>, frame: BytesMut, connection: ConnectionInfo) -> Response {
     let mut login = std::mem::take(&mut *connection.login::<Login>());
     let listener = &broker.shared.listeners.all[connection.policy().number];
     let outcome =
         login.step(Visit { broker: &broker, listener, connection: &connection }, frame).await;
     *connection.login() = login;
     let failure = match outcome {
-        Ok(frame) => return Answer::bytes(frame),
+        Ok(frame) => return Response::bytes(frame),
         Err(failure) => failure,
     };
     connection.admit(Admission::Refused);
     match failure {
-        LoginFailure::Malformed(reason) => Answer::Close(reason),
+        LoginFailure::Malformed(reason) => Response::Close(reason),
         LoginFailure::Denied(reason, frame) => {
             broker.complain(|| format!("{}: login failed: {reason}", connection.peer));
             // A client that tries in a loop is slowed by its own wait; nobody else is.
             tokio::time::sleep(listener.policy.refusal_delay).await;
-            frame.map_or(Answer::Nothing, Answer::bytes)
+            frame.map_or(Response::Nothing, Response::bytes)
         }
     }
 }

@@ -101,25 +101,25 @@ impl Login {
         }
         let name = match decode(&header, body)? {
             Request::ApiVersions(request) => {
-                let answer = api_versions::answer(visit.broker, &request, version);
+                let response = api_versions::respond(visit.broker, &request, version);
                 self.stage =
-                    if answer.error_code == 0 { LoginStep::Greeted } else { LoginStep::Start };
-                return Ok(encode(&header, answer)?);
+                    if response.error_code == 0 { LoginStep::Greeted } else { LoginStep::Start };
+                return Ok(encode(&header, response)?);
             }
             Request::Admin(SaslHandshake(request)) => request.mechanism,
             _ => unreachable!("the key was one of the two"),
         };
         let names = || visit.listener.mechanisms.iter().map(|it| it.mechanism.name());
-        let answer =
+        let response =
             SaslHandshakeResponse::default().with_mechanisms(names().map(Into::into).collect());
         let Some(mechanism) = names().position(|it| it == name.as_str()) else {
-            let answer = answer.with_error_code(ErrorCode::UnsupportedSaslMechanism.to_wire());
+            let response = response.with_error_code(ErrorCode::UnsupportedSaslMechanism.to_wire());
             let reason = format!("{} is not in sasl.enabled.mechanisms", quoted(&name));
-            return Err(LoginFailure::Denied(reason, Some(encode(&header, answer)?)));
+            return Err(LoginFailure::Denied(reason, Some(encode(&header, response)?)));
         };
         let attempt = Attempt { mechanism, is_bare: version == 0, exchange: Exchange::First };
         self.stage = LoginStep::Tokens(Box::new(attempt));
-        Ok(encode(&header, answer)?)
+        Ok(encode(&header, response)?)
     }
 
     async fn token(
@@ -135,10 +135,10 @@ impl Login {
         let enabled = &visit.listener.mechanisms[attempt.mechanism];
         let refuse = |Denial { reason, message }| {
             enabled.failures.count();
-            let answer = SaslAuthenticateResponse::default()
+            let response = SaslAuthenticateResponse::default()
                 .with_error_code(ErrorCode::SaslAuthenticationFailed.to_wire())
                 .with_error_message(Some(message.into()));
-            let frame = header.as_ref().and_then(|header| encode(header, answer).ok());
+            let frame = header.as_ref().and_then(|header| encode(header, response).ok());
             LoginFailure::Denied(format!("{}: {reason}", enabled.mechanism.name()), frame)
         };
         let (reply, user) = attempt.exchange.step(visit, enabled, &token).await.map_err(refuse)?;
@@ -196,9 +196,9 @@ fn unwrap(frame: BytesMut) -> Result<(Option<RequestHeader>, Bytes), LoginFailur
         other => other == api::SASL_AUTHENTICATE,
     };
     let code = ErrorCode::IllegalSaslState.to_wire();
-    let answer = match is_decoded.then(|| decode(&header, body)).transpose()? {
+    let response = match is_decoded.then(|| decode(&header, body)).transpose()? {
         Some(Request::Admin(SaslAuthenticate(it))) => return Ok((Some(header), it.auth_bytes)),
-        Some(Request::Admin(SaslHandshake(_))) => encode(&header, sasl_handshake::answer()),
+        Some(Request::Admin(SaslHandshake(_))) => encode(&header, sasl_handshake::respond()),
         Some(Request::ApiVersions(_)) => {
             encode(&header, ApiVersionsResponse::default().with_error_code(code))
         }
@@ -210,7 +210,7 @@ fn unwrap(frame: BytesMut) -> Result<(Option<RequestHeader>, Bytes), LoginFailur
         }
         _ => return Err(denied(None)),
     };
-    Err(denied(answer.ok()))
+    Err(denied(response.ok()))
 }
 
 fn wrap(
@@ -222,8 +222,8 @@ fn wrap(
         let length = u32::try_from(reply.len()).expect("replies are short");
         return Ok([&length.to_be_bytes(), reply.as_bytes()].concat().into());
     };
-    let answer = SaslAuthenticateResponse::default()
+    let response = SaslAuthenticateResponse::default()
         .with_auth_bytes(reply.into())
         .with_session_lifetime_ms(if header.version == 0 { 0 } else { lifetime_ms });
-    encode(header, answer)
+    encode(header, response)
 }

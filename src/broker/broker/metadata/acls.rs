@@ -14,7 +14,7 @@ use crate::format::acl::{
     Acl, AclFilter, AclId, EVERYONE, PatternType, Permission, ResourceType, WILDCARD,
 };
 
-/// Most ACLs: one answer can list them all.
+/// Most ACLs: one response can list them all.
 pub const ACLS_MAX: usize = 500_000;
 /// Most bytes of their texts, for the same reason.
 pub const ACLS_TEXT_BYTES_MAX: usize = 64 << 20;

@@ -30,7 +30,7 @@ pub struct NewTopic {
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
 
 /// Most partitions that one request makes (`ReplicationControlManager#MAX_PARTITIONS_PER_BATCH`),
-/// as bounds what is decided and written before the answer.
+/// as bounds what is decided and written before the response.
 pub const REQUEST_PARTITIONS_MAX: u64 = 10_000;
 
 /// The request's way to say "as the broker is configured".

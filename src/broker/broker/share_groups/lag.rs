@@ -104,8 +104,8 @@ async fn ask_leader(
     let image = broker.image();
     let mut ends = HighWatermarks::new();
     let Some(registration) = image.broker(leader) else { return ends };
-    let answer = single_call::call(&broker.shared, registration, &request).await;
-    for (name, partitions) in answer.unwrap_or_default() {
+    let response = single_call::call(&broker.shared, registration, &request).await;
+    for (name, partitions) in response.unwrap_or_default() {
         let Some(topic) = image.topic(&name) else { continue };
         for (partition, listed) in partitions {
             ends.insert((topic.id, partition), listed.map(|found| found.offset));

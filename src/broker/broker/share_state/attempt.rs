@@ -20,10 +20,10 @@ use crate::wire::share_state::{StateOutcome, api_of};
 /// How often an unanswered call checks that its broker is still the coordinator.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The time that another broker has for its answer, beyond `share.coordinator.write.timeout.ms`.
+/// The time that another broker has for its response, beyond `share.coordinator.write.timeout.ms`.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The answers that a caller waits for, which decides what may share a request to another broker.
+/// The responses that a caller waits for, which decides what may share a request to another broker.
 #[derive(Clone, Copy)]
 pub(super) enum Awaits {
     /// A leader waits for one key, and a stalled coordinator of another must not hold it up.
@@ -52,11 +52,11 @@ pub async fn ask_here(
     let text = key.to_string();
     let is_task = matches!(operation, StateOperation::Initialize(_) | StateOperation::Delete);
     let request = StateRequest::Operate(key.clone(), operation);
-    let answer = SHARE_STATE.ask(broker, &text, request).await?;
+    let response = SHARE_STATE.ask(broker, &text, request).await?;
     // The group is about to store that this state exists, or is gone. In the page-cache tier a
     // power cut could keep that record and lose this one. The queue would then stop until it is
     // reset, or continue with deleted progress.
-    if is_task && answer.is_ok() {
+    if is_task && response.is_ok() {
         sync(broker, &text).await?;
     }
     let full = |why: &str| {
@@ -66,7 +66,7 @@ pub async fn ask_here(
         });
         ErrorCode::PolicyViolation
     };
-    answer.map_err(|error| match error {
+    response.map_err(|error| match error {
         StateError::Invalid => ErrorCode::InvalidRequest,
         StateError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         StateError::FencedLeader => ErrorCode::FencedLeaderEpoch,

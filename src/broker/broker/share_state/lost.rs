@@ -2,7 +2,7 @@
 //!
 //! A state is lost if it is missing although its group lists the partition as initialized. The
 //! group is asked before and after the share coordinator, so that an initialization or a deletion
-//! between two of the answers does not look like a loss.
+//! between two of the responses does not look like a loss.
 
 use std::rc::Rc;
 
@@ -63,7 +63,7 @@ fn is_unknown(summary: StateSummary) -> bool {
 }
 
 /// Whether the group's coordinator on another broker lists the partition without a start offset.
-/// Returns `None` if there is no answer.
+/// Returns `None` if there is no response.
 async fn is_listed_elsewhere(broker: &BrokerShard, key: &ShareKey) -> Option<bool> {
     if !broker.is_member() {
         return None;
@@ -73,8 +73,8 @@ async fn is_listed_elsewhere(broker: &BrokerShard, key: &ShareKey) -> Option<boo
     let image = broker.image();
     let coordinator = image.broker(topic.registration(number)?.leader()?)?;
     let groups = [&*key.group];
-    let answer = single_call::call(&broker.shared, coordinator, &DescribeOffsets(&groups)).await;
-    let described = answer.ok()?.pop()?;
+    let response = single_call::call(&broker.shared, coordinator, &DescribeOffsets(&groups)).await;
+    let described = response.ok()?.pop()?;
     Some(described.partitions.iter().any(|listed| {
         listed.key.topic == key.topic
             && listed.key.index == key.partition.0.cast_signed()

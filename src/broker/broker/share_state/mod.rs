@@ -207,9 +207,9 @@ async fn ask_all(
         let calls = chunk
             .iter()
             .map(|(key, operation)| ask(broker, key, operation, Awaits::AllKeys, until));
-        let answers = join_all(calls).await;
-        let has_stalled = answers.contains(&unavailable);
-        outcomes.extend(answers);
+        let responses = join_all(calls).await;
+        let has_stalled = responses.contains(&unavailable);
+        outcomes.extend(responses);
         // A coordinator that stalls would cost each further chunk its timeout.
         if has_stalled {
             break;

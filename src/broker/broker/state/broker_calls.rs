@@ -72,7 +72,7 @@ type Reply<E> = oneshot::Sender<<E as CallEntry>::Outcome>;
 /// Entries of one group may share a request.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Group {
-    /// Transactions, by a hash of the partitions whose replication the answer waits for.
+    /// Transactions, by a hash of the partitions whose replication the response waits for.
     Transactions(u64),
     /// Operations for share coordinators.
     SharePartitions {

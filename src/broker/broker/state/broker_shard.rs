@@ -116,7 +116,7 @@ pub struct BrokerShard {
     pub(crate) sessions: RefCell<Sessions>,
     /// The batches that its partitions have refused.
     pub(crate) sequence_gaps: RefCell<SequenceGaps>,
-    /// Memory for the next answers to Produce.
+    /// Memory for the next responses to Produce.
     pub(crate) spare: RefCell<BytesMut>,
     /// Room for the partitions of Fetch requests.
     pub(crate) fetch_memory: FetchMemory,
@@ -385,7 +385,7 @@ impl BrokerShard {
     /// Asks the controller for topics; every one is answered.
     pub async fn create_topics(&self, topics: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
         let count = topics.len();
-        let order = |answer| ControllerCommand::CreateTopics { topics, answer };
+        let order = |response| ControllerCommand::CreateTopics { topics, response };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
@@ -396,7 +396,7 @@ impl BrokerShard {
         author: Author,
     ) -> Vec<Result<(), Refusal>> {
         let count = topics.len();
-        let order = |answer| ControllerCommand::DeleteTopics { topics, author, answer };
+        let order = |response| ControllerCommand::DeleteTopics { topics, author, response };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
@@ -406,7 +406,7 @@ impl BrokerShard {
         if count == 0 {
             return Vec::new();
         }
-        let order = |answer| ControllerCommand::Change { changes, is_trial, answer };
+        let order = |response| ControllerCommand::Change { changes, is_trial, response };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
@@ -427,12 +427,12 @@ impl BrokerShard {
 
     /// Has the checkpoint files written, and waits until they are durable.
     pub(crate) async fn checkpoint(&self) -> Result<(), Refusal> {
-        self.ask(|answer| ControllerCommand::Checkpoint { answer }).await?
+        self.ask(|response| ControllerCommand::Checkpoint { response }).await?
     }
 
     /// Has the controller change nothing until the result is dropped.
     pub(crate) async fn hold_controller(&self) -> Result<oneshot::Sender<()>, Refusal> {
-        self.ask(|answer| ControllerCommand::Hold { answer }).await
+        self.ask(|response| ControllerCommand::Hold { response }).await
     }
 
     /// A producer id that nobody has had.
@@ -466,7 +466,7 @@ impl BrokerShard {
         deadline: tokio::time::Instant,
     ) -> Result<ProducerIdBlock, Refusal> {
         let Some(cluster) = self.shared.cluster.as_deref() else {
-            return self.ask(|answer| ControllerCommand::ProducerIds { answer }).await?;
+            return self.ask(|response| ControllerCommand::ProducerIds { response }).await?;
         };
         // Boxed, since the state of a call is large and every request's future would carry it.
         let node = self.shared.node;
@@ -502,10 +502,10 @@ impl BrokerShard {
         &self,
         order: impl FnOnce(oneshot::Sender<T>) -> ControllerCommand,
     ) -> Result<T, Refusal> {
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         let stopping =
             || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
-        let order = order(answer);
+        let order = order(response);
         let needed = if matches!(order, ControllerCommand::ProducerIds { .. }) {
             1
         } else {
@@ -517,7 +517,7 @@ impl BrokerShard {
         }
         self.controller.send(order).await.map_err(|_| stopping())?;
         match tokio::time::timeout(CONTROLLER_WAIT_MAX, answered).await {
-            Ok(answer) => answer.map_err(|_| stopping()),
+            Ok(response) => response.map_err(|_| stopping()),
             Err(_) => Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "the controller is busy; the change may still be made",

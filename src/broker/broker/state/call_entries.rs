@@ -20,9 +20,9 @@ pub const UNANSWERED: ErrorCode = ErrorCode::NetworkException;
 
 /// A part of a request to another broker.
 pub trait CallEntry: Sized + 'static {
-    /// Identifies an entry in the answer. A request has each id once.
+    /// Identifies an entry in the response. A request has each id once.
     type Id: Ord;
-    /// An entry's part of the answer.
+    /// An entry's part of the response.
     type Outcome;
 
     /// Names the request in the log.
@@ -79,8 +79,8 @@ impl<E: TxnEntry + 'static> CallEntry for E {
         peer: &Peer,
         limit: Duration,
     ) -> Result<Vec<Vec<ErrorCode>>, ClientError> {
-        let answer = peer.call(&TxnRequest(&entries), limit).await?;
-        let code = |entry: &E, partition: &TopicPartition| match &answer {
+        let response = peer.call(&TxnRequest(&entries), limit).await?;
+        let code = |entry: &E, partition: &TopicPartition| match &response {
             Ok(transactions) => error_of(transactions.get(&entry.key()), partition),
             Err(code) => *code,
         };
@@ -106,7 +106,7 @@ impl CallEntry for StateEntry {
     }
 
     fn size(&self) -> usize {
-        /// So many of the largest states fit into an answer.
+        /// So many of the largest states fit into a response.
         const READS_MAX: usize = 16;
         match &self.operation {
             StateOperation::Write(change) => 1 + change.batches.len(),
@@ -127,7 +127,7 @@ impl CallEntry for StateEntry {
             value: operation,
         });
         let request = &ShareStateRequest { group, items: items.collect(), has_empty_topic: false };
-        let mut answer = match request.items[0].value {
+        let mut response = match request.items[0].value {
             StateOperation::Initialize(_) => {
                 peer.call(&StateCall::<INITIALIZE>(request), limit).await
             }
@@ -138,8 +138,8 @@ impl CallEntry for StateEntry {
         }?;
         let outcomes = request.items.iter().map(|sent| {
             let at =
-                answer.iter().position(|it| (it.topic, it.number) == (sent.topic, sent.number));
-            answer.swap_remove(at.ok_or(UNANSWERED)?).value
+                response.iter().position(|it| (it.topic, it.number) == (sent.topic, sent.number));
+            response.swap_remove(at.ok_or(UNANSWERED)?).value
         });
         Ok(outcomes.collect())
     }

@@ -26,8 +26,8 @@ pub enum ControllerCommand {
     CreateTopics {
         /// Which ones.
         topics: Vec<NewTopic>,
-        /// Where the answers go.
-        answer: oneshot::Sender<Vec<Result<Arc<Topic>, Refusal>>>,
+        /// Where the responses go.
+        response: oneshot::Sender<Vec<Result<Arc<Topic>, Refusal>>>,
     },
     /// Delete topics; every topic is answered, in the same order.
     DeleteTopics {
@@ -35,8 +35,8 @@ pub enum ControllerCommand {
         topics: Vec<TopicId>,
         /// Who has asked.
         author: Author,
-        /// Where the answers go.
-        answer: oneshot::Sender<Vec<Result<(), Refusal>>>,
+        /// Where the responses go.
+        response: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },
     /// Make changes, each of them as a whole or not at all; every one is answered, in the same
     /// order.
@@ -45,28 +45,28 @@ pub enum ControllerCommand {
         changes: Vec<Decide>,
         /// Only say whether they could be made.
         is_trial: bool,
-        /// Where the answers go.
-        answer: oneshot::Sender<Vec<Result<(), Refusal>>>,
+        /// Where the responses go.
+        response: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },
     /// Write the checkpoint files now.
     Checkpoint {
         /// Hears when they are durable.
-        answer: oneshot::Sender<Result<(), Refusal>>,
+        response: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Change nothing for a moment, so that the metadata log and the folders agree for a backup.
     Hold {
         /// Gets what ends the hold when it is dropped.
-        answer: oneshot::Sender<oneshot::Sender<()>>,
+        response: oneshot::Sender<oneshot::Sender<()>>,
     },
     /// Reserve a block of producer ids for a shard.
     ProducerIds {
         /// Where the block goes.
-        answer: oneshot::Sender<Result<ProducerIdBlock, Refusal>>,
+        response: oneshot::Sender<Result<ProducerIdBlock, Refusal>>,
     },
     /// Nothing; it tells a stop that the orders before it are over.
     Drain {
         /// Dropped then.
-        answer: std::sync::mpsc::Sender<()>,
+        response: std::sync::mpsc::Sender<()>,
     },
 }
 
@@ -86,7 +86,7 @@ pub enum ShardCommand {
         /// Made ready.
         file: JournalFile,
         /// Told how it went.
-        answer: std::sync::mpsc::Sender<Result<(), JournalError>>,
+        response: std::sync::mpsc::Sender<Result<(), JournalError>>,
     },
     /// Follow an image by one phase.
     Publish {
@@ -95,19 +95,19 @@ pub enum ShardCommand {
         /// How far.
         phase: Phase,
         /// Told when all partitions of this shard have followed.
-        answer: oneshot::Sender<Applied>,
+        response: oneshot::Sender<Applied>,
     },
     /// The controller's last word at the start: topics are known, clients may come.
     Serve,
     /// What the checkpoint files need.
     Report {
         /// Where it goes.
-        answer: oneshot::Sender<Vec<PartitionReport>>,
+        response: oneshot::Sender<Vec<PartitionReport>>,
     },
     /// Its counters and histograms.
     Stats {
         /// Where it goes.
-        answer: oneshot::Sender<ShardStats>,
+        response: oneshot::Sender<ShardStats>,
     },
     /// Something that takes no time, and so waits for no other order.
     Look(Message),

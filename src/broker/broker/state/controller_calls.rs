@@ -117,7 +117,7 @@ impl Connections {
         cluster: &Membership,
         request: &C,
         deadline: Instant,
-    ) -> Result<C::Answer, Refusal> {
+    ) -> Result<C::Response, Refusal> {
         let late = |why: String| Refusal::new(ErrorCode::RequestTimedOut, why);
         let turn = timeout_at(deadline, self.turns.acquire()).await;
         let left = deadline.saturating_duration_since(Instant::now());
@@ -126,8 +126,8 @@ impl Connections {
         }
         let idle = self.idle.borrow_mut().pop();
         let mut client = idle.unwrap_or_else(|| ControllerClient::new(cluster.controllers.clone()));
-        let answer = client.call(request, left).await;
+        let response = client.call(request, left).await;
         self.idle.borrow_mut().push(client);
-        answer.map_err(|error| late(error.to_string()))
+        response.map_err(|error| late(error.to_string()))
     }
 }

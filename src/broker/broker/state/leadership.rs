@@ -199,7 +199,7 @@ impl BrokerShard {
         shrinking
     }
 
-    /// Takes the controller's answer to a change of an ISR.
+    /// Takes the controller's response to a change of an ISR.
     pub(crate) fn settle_isr_change(&self, outcome: &Outcome) {
         if outcome.result.is_err() {
             self.replication.count_failed_isr_change();

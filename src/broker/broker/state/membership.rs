@@ -37,7 +37,7 @@ pub struct Membership {
     /// The consequence of that survey for this broker's settings.
     pub inherited: watch::Sender<Inherited>,
     /// The brokers that the survey has asked in vain for longer than a change takes to spread.
-    pub overdue_answers: watch::Sender<Vec<BrokerId>>,
+    pub overdue_responses: watch::Sender<Vec<BrokerId>>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
@@ -86,7 +86,7 @@ impl Shared {
         let is_registered = |broker| image.broker(broker).is_some();
         let mut brokers =
             cluster.retention_survey.borrow().as_ref()?.awaited(self.node, is_registered);
-        let overdue = cluster.overdue_answers.borrow();
+        let overdue = cluster.overdue_responses.borrow();
         brokers.retain(|broker| overdue.contains(broker) || !is_registered(*broker));
         let settings = config.unset_retention();
         let is_paused = !brokers.is_empty() && !settings.is_empty();
@@ -105,7 +105,7 @@ impl Membership {
             spare_producer_ids: Mutex::default(),
             retention_survey: watch::Sender::new(None),
             inherited: watch::Sender::new(Inherited { is_paused: true, ..Inherited::default() }),
-            overdue_answers: watch::Sender::default(),
+            overdue_responses: watch::Sender::default(),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeMap::new()),

@@ -132,7 +132,7 @@ impl Peers {
         outcome.ok_or(Unresponsive)
     }
 
-    /// Has another shard do something that needs no answer.
+    /// Has another shard do something that needs no response.
     pub fn tell(&self, shard: usize, message: impl FnOnce(&Rc<BrokerShard>) + Send + 'static) {
         self.channel.send(shard, Box::new(message));
     }

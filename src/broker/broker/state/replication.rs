@@ -27,7 +27,7 @@ impl Replication {
             broker: config.node_id,
             wait_ms_max: it.fetch.wait_ms_max.into(),
             backoff_ms: i64::try_from(it.fetch.backoff_ms).unwrap_or(i64::MAX),
-            answer_bytes_max: ByteCount(it.fetch.response_bytes_max.unsigned_abs().into()),
+            response_bytes_max: ByteCount(it.fetch.response_bytes_max.unsigned_abs().into()),
         });
         let memory = ByteCount(config.memory.portion(MemoryUse::Replication).unwrap_or(u64::MAX));
         let follower = settings.map(|it| Rc::new(RefCell::new(Follower::new(it).within(memory))));
@@ -49,9 +49,9 @@ impl Replication {
         self.truncations_below_high_watermark.get()
     }
 
-    /// How often a leader's answer for a partition was refused as damaged or impossible.
-    pub fn refused_answers(&self) -> u64 {
-        self.follower.as_ref().map_or(0, |it| it.borrow().refused_answers())
+    /// How often a leader's response for a partition was refused as damaged or impossible.
+    pub fn refused_responses(&self) -> u64 {
+        self.follower.as_ref().map_or(0, |it| it.borrow().refused_responses())
     }
 
     /// How often a replica has begun to lead.

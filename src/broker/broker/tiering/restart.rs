@@ -188,9 +188,9 @@ impl Restart {
                 Ok(first.or_else(|_| objects.sound_manifests(&row))?)
             })
         });
-        let mut answers = stream::iter(requests).buffered(REQUESTS_MAX / 2);
+        let mut responses = stream::iter(requests).buffered(REQUESTS_MAX / 2);
         let mut all = Vec::with_capacity(names.len());
-        while let Some(manifests) = answers.next().await {
+        while let Some(manifests) = responses.next().await {
             all.extend(manifests?.into_iter().filter_map(&reduce));
         }
         Ok(all)

@@ -13,7 +13,7 @@ use crate::broker::coordinator_routing::{TRANSACTIONS, internal_topic};
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::transactions::{Answer, Effect, Request, TransactionalId};
+use crate::coordinator::transactions::{Effect, Request, TransactionalId, TxnResponse};
 use crate::logger;
 use crate::shard::runtime;
 use crate::units::{PartitionId, ProducerId};
@@ -27,7 +27,11 @@ const LOGGER: &str = "uringlog::broker::coordinators::transactions";
 /// # Errors
 /// INVALID_REQUEST for no id (Kafka's `TransactionCoordinator`); as
 /// [`Router::ask`](crate::broker::coordinator_routing::Router::ask).
-pub async fn ask(broker: &BrokerShard, id: &str, request: Request) -> Result<Answer, ErrorCode> {
+pub async fn ask(
+    broker: &BrokerShard,
+    id: &str,
+    request: Request,
+) -> Result<TxnResponse, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -42,7 +46,7 @@ pub async fn ask_for_partition(
     broker: &BrokerShard,
     id: &TransactionalId,
     request: Request,
-) -> Result<Answer, ErrorCode> {
+) -> Result<TxnResponse, ErrorCode> {
     internal_topic(broker, Kind::Transactions).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     ask(broker, id, request).await
 }
@@ -55,13 +59,13 @@ pub async fn ask_with_producer_id(
     broker: &BrokerShard,
     id: &str,
     request: impl Fn(Option<ProducerId>) -> Request,
-) -> Result<Answer, Refusal> {
+) -> Result<TxnResponse, Refusal> {
     let refused = |code: ErrorCode| Refusal::new(code, code.name());
     let mut fresh = None;
     loop {
         match ask(broker, id, request(fresh)).await.map_err(refused)? {
-            Answer::NeedsProducerId => fresh = Some(broker.new_producer_id().await?),
-            answer => return Ok(answer),
+            TxnResponse::NeedsProducerId => fresh = Some(broker.new_producer_id().await?),
+            response => return Ok(response),
         }
     }
 }

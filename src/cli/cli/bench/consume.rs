@@ -18,10 +18,10 @@ use crate::client::{
 };
 use crate::units::u64_of;
 
-/// Answers that wait to be counted.
-const ANSWERS_MAX: usize = 16;
+/// Responses that wait to be counted.
+const RESPONSES_MAX: usize = 16;
 
-/// What an answer brought.
+/// What a response brought.
 struct Counted {
     records: u64,
     bytes: u64,
@@ -42,7 +42,7 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     let found = topic::find(client, options.topic.as_str()).await?;
     let wanted = topic::partitions_of(&found, None)?;
     let (leaders, held) = places(client, &wanted, options.partition_bytes).await?;
-    let (sender, mut answers) = mpsc::channel(ANSWERS_MAX);
+    let (sender, mut responses) = mpsc::channel(RESPONSES_MAX);
     let start = Instant::now();
     let mut tasks: JoinSet<Result<(), ClientError>> = JoinSet::new();
     for places in leaders.into_values() {
@@ -59,7 +59,7 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     let mut latencies = Latencies::new();
     while records < wanted && start.elapsed() < limit {
         let counted = tokio::select! {
-            counted = answers.recv() => counted,
+            counted = responses.recv() => counted,
             () = interrupt.wait() => None,
         };
         let Some(Counted { records: more, bytes: size, latency }) = counted else { break };
@@ -108,7 +108,7 @@ async fn places(
 async fn read(
     client: Client,
     mut places: Vec<Place>,
-    answers: mpsc::Sender<Counted>,
+    responses: mpsc::Sender<Counted>,
 ) -> Result<(), ClientError> {
     let mut progress = Instant::now();
     loop {
@@ -119,7 +119,7 @@ async fn read(
         match fetch(&client, &mut places).await {
             Ok(counted) => {
                 progress = Instant::now();
-                if answers.send(counted).await.is_err() {
+                if responses.send(counted).await.is_err() {
                     return Ok(());
                 }
             }

@@ -99,14 +99,14 @@ impl Run<'_> {
                 Action::Done => break,
                 _ if is_over => break,
                 Action::Send(_) if self.requests.len() >= in_flight_max => {
-                    self.await_answer().await?
+                    self.await_response().await?
                 }
                 Action::Send(records) => self.send(records),
                 Action::Wait(until) => self.wait(until).await?,
             }
         }
         while !self.requests.is_empty() {
-            self.await_answer().await?;
+            self.await_response().await?;
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Run<'_> {
         }
     }
 
-    async fn await_answer(&mut self) -> Result<(), CommandError> {
+    async fn await_response(&mut self) -> Result<(), CommandError> {
         let answered = self.requests.join_next().await;
         self.take(answered)
     }

@@ -105,19 +105,19 @@ impl Contact {
         let awaited = Vec::from_iter(first.fetching_voters().chain(brokers.iter().copied()));
         let mut has_failed_over = false;
         loop {
-            let answer = match describe(self).await {
-                Ok(answer) => answer,
+            let response = match describe(self).await {
+                Ok(response) => response,
                 Err(quorum) => return quorum,
             };
-            if answer.leader.0 != first.leader() {
+            if response.leader.0 != first.leader() {
                 if std::mem::replace(&mut has_failed_over, true) {
                     return Quorum::Silent("the active controller keeps changing".to_owned());
                 }
                 // The new leader has another clock, and the nodes have yet to find it.
-                first = Progress::of(answer.clone());
+                first = Progress::of(response.clone());
                 deadline = Instant::now() + CONFIRMATION_WAIT_MAX;
             }
-            let progress = first.followed_by(answer);
+            let progress = first.followed_by(response);
             if awaited.iter().all(|it| progress.is_current(*it)) || deadline <= Instant::now() {
                 return Quorum::Led(progress);
             }
@@ -128,16 +128,16 @@ impl Contact {
 
 async fn ask(contact: Contact) -> Result<Event, ClientError> {
     let quorum = match describe(&contact).await {
-        Ok(answer) => Quorum::Led(Progress::of(answer)),
+        Ok(response) => Quorum::Led(Progress::of(response)),
         Err(quorum) => quorum,
     };
     Ok(Event::Asked(Contact { quorum, ..contact }))
 }
 
-/// The active controller's answer, or the state that stands for its absence.
+/// The active controller's response, or the state that stands for its absence.
 async fn describe(contact: &Contact) -> Result<DescribedQuorum, Quorum> {
     match within_limit(contact.patience, "the quorum", contact.client.quorum()).await {
-        Ok(answer) => answer.ok_or(Quorum::Unknown),
+        Ok(response) => response.ok_or(Quorum::Unknown),
         Err(it) if it.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Err(Quorum::Denied),
         Err(error) => Err(Quorum::Silent(error.to_string())),
     }

@@ -26,7 +26,7 @@ const WAIT_PAUSE: Duration = Duration::from_secs(1);
 /// The outcome of one check.
 struct Report {
     status: u8,
-    /// The first line has the answer.
+    /// The first line has the response.
     lines: Vec<String>,
     json: Value,
 }
@@ -131,13 +131,13 @@ async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, Command
     };
     let mut report = Report { status, lines, json };
     if let Some(id) = stopping {
-        report.answer_for_restart(id, state.objections(id));
+        report.response_for_restart(id, state.objections(id));
     }
     Ok(report)
 }
 
 impl Report {
-    fn answer_for_restart(&mut self, id: i32, objections: Vec<String>) {
+    fn response_for_restart(&mut self, id: i32, objections: Vec<String>) {
         let (status, line) = match objections.join(" ") {
             none if none.is_empty() => (0, format!("safe to restart node {id}")),
             why => (self.status.max(DEGRADED), format!("not safe to restart node {id}: {why}")),

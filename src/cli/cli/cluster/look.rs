@@ -257,8 +257,8 @@ impl Look {
         };
         let ask = &ask;
         let unfenced = self.cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
-        let answers = unfenced.map(|id| async move { (id, ask(id).await) });
-        join_all(answers).await.into_iter().collect()
+        let responses = unfenced.map(|id| async move { (id, ask(id).await) });
+        join_all(responses).await.into_iter().collect()
     }
 
     async fn ask_settings(&mut self, client: &Client) {

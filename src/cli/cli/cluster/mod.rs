@@ -24,7 +24,7 @@ use crate::client::{
 };
 use crate::sorting::DynSort;
 
-/// How long an answer that the command can do without is waited for.
+/// How long a response that the command can do without is waited for.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Runs the command.

@@ -16,7 +16,8 @@ pub async fn ask(
 ) -> Vec<String> {
     let ask_one =
         async |broker| connect(broker).await?.named_setting(broker, RetentionPause::NAME).await;
-    let answers = join_all(brokers.iter().map(|broker| within("settings", ask_one(*broker)))).await;
-    let sentences = BTreeSet::from_iter(answers.into_iter().flatten().flatten());
+    let responses =
+        join_all(brokers.iter().map(|broker| within("settings", ask_one(*broker)))).await;
+    let sentences = BTreeSet::from_iter(responses.into_iter().flatten().flatten());
     Vec::from_iter(sentences)
 }

@@ -15,7 +15,7 @@ use crate::client::{
     Isolation, last_offset,
 };
 
-/// Bytes of one partition in one answer, but for a first batch that is larger.
+/// Bytes of one partition in one response, but for a first batch that is larger.
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// How long a leader waits for new records before it answers that there are none.
 const WAIT_MAX_MS: i32 = 500;
@@ -70,7 +70,7 @@ pub(super) struct Left {
     pub cursors: Vec<Cursor>,
     /// Why they aren't.
     pub error: Option<ClientError>,
-    /// Whether the leader had served them all before, if only with empty answers.
+    /// Whether the leader had served them all before, if only with empty responses.
     pub was_served: bool,
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn follow(
     Left { cursors, error: None, was_served }
 }
 
-/// A partition that fails does not keep the others of the answer from being read.
+/// A partition that fails does not keep the others of the response from being read.
 async fn read_once(
     connection: &Connection,
     source: &ReadScope,

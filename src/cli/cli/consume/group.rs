@@ -50,7 +50,7 @@ pub(super) struct Own<'a> {
 /// Where the reader of a group stands.
 struct Reader<'a, W> {
     own: Own<'a>,
-    /// Fetches records. A Fetch that waits for more holds up every answer behind it, so questions
+    /// Fetches records. A Fetch that waits for more holds up every response behind it, so questions
     /// have connections of their own, those of `own`.
     fetching: Client,
     reading: Option<Reading>,

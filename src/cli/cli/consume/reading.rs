@@ -11,7 +11,7 @@ use crate::client::{Client, ClientError, ClientOptions};
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
-/// Answers that wait to be printed.
+/// Responses that wait to be printed.
 const CHUNKS_MAX: usize = 4;
 
 /// Reading in flight; it ends when this is dropped.

@@ -142,7 +142,7 @@ pub(in crate::cli) async fn lags(
     for (target, asker, set) in QUESTIONS {
         let found = BTreeMap::from_iter(client.lookup_offsets(&wanted, *target, *asker).await?);
         for row in &mut rows {
-            let found = found.get(&row.at()).and_then(|answer| answer.as_ref().ok());
+            let found = found.get(&row.at()).and_then(|response| response.as_ref().ok());
             set(row, found.map(|found| found.offset).filter(|offset| *offset >= 0));
         }
     }
@@ -205,7 +205,7 @@ pub(in crate::cli) fn beyond_ends(
     found.flatten().map(|finding| finding.sentence(usize::MAX))
 }
 
-/// What is asked for each partition, and where the answer goes.
+/// What is asked for each partition, and where the response goes.
 pub(super) type Question = (i64, Asker, fn(&mut Lag, Option<i64>));
 
 pub(super) const QUESTIONS: &[Question] = &[

@@ -25,7 +25,7 @@ pub(in crate::cli) struct Listed {
     pub failures: Vec<ClientError>,
 }
 
-/// Once a single group has had no answer within `wait`, the rest is left out.
+/// Once a single group has had no response within `wait`, the rest is left out.
 pub(in crate::cli) async fn lags(
     client: &Client,
     listed: &[GroupListing],
@@ -59,16 +59,16 @@ impl Listed {
             for batch in names.chunks(BATCH_GROUPS_MAX) {
                 let waits = u32::try_from(1 + batch.len() / GROUPS_PER_WAIT).expect("it is short");
                 let asking = together(client, broker, batch, is_share);
-                let answers = within(wait * waits, "groups", asking).await;
-                let mut answers = answers.flatten().unwrap_or_default();
+                let responses = within(wait * waits, "groups", asking).await;
+                let mut responses = responses.flatten().unwrap_or_default();
                 for name in batch {
-                    let outcome = match answers.remove(*name) {
-                        Some(answer)
-                            if !answer.as_ref().is_err_and(|error| error.is_retriable()) =>
+                    let outcome = match responses.remove(*name) {
+                        Some(response)
+                            if !response.as_ref().is_err_and(|error| error.is_retriable()) =>
                         {
-                            answer
+                            response
                         }
-                        // Its coordinator may have moved, or the whole answer been too large.
+                        // Its coordinator may have moved, or the whole response been too large.
                         _ => within(wait, &format!("group {name:?}"), alone(client, name)).await?,
                     };
                     match outcome {
@@ -86,8 +86,8 @@ impl Listed {
         let mut wanted = lag::with_leader(client, all.into_iter().collect()).await?;
         for (target, asker, set) in lag::QUESTIONS {
             let patient = within(wait, "offsets", client.lookup_offsets(&wanted, *target, *asker));
-            let answers = match patient.await.flatten() {
-                Ok(answers) => answers,
+            let responses = match patient.await.flatten() {
+                Ok(responses) => responses,
                 // An offline partition must not cost the lags of all others.
                 Err(_) => {
                     let once = client.try_lookup_offsets(&wanted, *target, *asker);
@@ -95,8 +95,8 @@ impl Listed {
                 }
             };
             let mut offsets = BTreeMap::new();
-            for (at, answer) in answers {
-                match answer {
+            for (at, response) in responses {
+                match response {
                     Ok(found) => drop(offsets.insert(at, found.offset)),
                     Err(error) if error.is_retriable() => self.failures.push(error),
                     Err(_) => {}
@@ -133,8 +133,8 @@ async fn together(
         let rows = lag::rows(&group, &committed);
         Some((group, rows))
     };
-    for (name, answer) in client.try_group_offsets(broker, names).await? {
-        found.insert(name, answer.map(with_rows));
+    for (name, response) in client.try_group_offsets(broker, names).await? {
+        found.insert(name, response.map(with_rows));
     }
     Ok(found)
 }

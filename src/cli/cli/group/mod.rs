@@ -35,7 +35,7 @@ use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
-/// How long a list waits for one answer about lags.
+/// How long a list waits for one response about lags.
 const LAG_WAIT: Duration = Duration::from_secs(5);
 /// Warnings of one kind after a list; the others are counted.
 const WARNINGS_MAX: usize = 10;
@@ -101,7 +101,7 @@ fn check_empty(group: &GroupDescription) -> Result<(), ClientError> {
 
 /// The codes that deleting these offsets would be answered with.
 fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(TopicPartition, i16)> {
-    let answer = |at: TopicPartition| {
+    let response = |at: TopicPartition| {
         let is_read = group
             .members
             .iter()
@@ -109,7 +109,7 @@ fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(Topi
             .any(|assigned| assigned.topic == at.topic);
         (at, if is_read { ErrorCode::GroupSubscribedToTopic.to_wire() } else { 0 })
     };
-    wanted.into_iter().map(answer).collect()
+    wanted.into_iter().map(response).collect()
 }
 
 fn server_of(action: &args::Group) -> &args::Server {

@@ -23,57 +23,63 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 /// anybody. The advertised address is not used: from inside a container it often leads nowhere.
 ///
 /// # Errors
-/// [`CommandError::Client`] when no answer comes in time.
+/// [`CommandError::Client`] when no response comes in time.
 pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), CommandError> {
     let output = options.server.output();
     let Target { server, lock } = Target::of(options);
     let address = &server.bootstrap;
     let start = Instant::now();
     let after = Duration::from_millis(options.timeout.0.unsigned_abs());
-    let answer = tokio::time::timeout(after, ask_any(&server, lock)).await.unwrap_or_else(|_| {
+    let response = tokio::time::timeout(after, ask_any(&server, lock)).await.unwrap_or_else(|_| {
         let what = format!("asking {address}");
         let last = "no answer came".to_owned();
         Err(ClientError::Timeout { what, after, last })
     });
     let took = start.elapsed();
-    let address = answer.as_ref().map_or(address.as_str(), |it| it.address);
+    let address = response.as_ref().map_or(address.as_str(), |it| it.address);
     let json = json!({
-        "healthy": answer.is_ok(),
+        "healthy": response.is_ok(),
         "address": address,
-        "cluster_id": answer.as_ref().ok().map(|it| &it.cluster_id),
+        "cluster_id": response.as_ref().ok().map(|it| &it.cluster_id),
         "seconds": took.as_secs_f64(),
-        "error": answer.as_ref().err().map(ToString::to_string),
+        "error": response.as_ref().err().map(ToString::to_string),
     });
-    if answer.is_ok() || output.json {
+    if response.is_ok() || output.json {
         let line = format!("healthy: {address} answered in {} ms", took.as_millis());
         // The verdict is the exit status, whether anybody reads this or not.
         let _ = output.line(out, &line, &json);
     }
-    Ok(answer.map(drop)?)
+    Ok(response.map(drop)?)
 }
 
 /// The broker that has answered.
-struct Answer<'a> {
+struct RespondingBroker<'a> {
     address: &'a str,
     /// A locked port doesn't tell it.
     cluster_id: Option<String>,
 }
 
-async fn ask_any(server: &args::Bootstrap, lock: Lock) -> Result<Answer<'_>, ClientError> {
+async fn ask_any(
+    server: &args::Bootstrap,
+    lock: Lock,
+) -> Result<RespondingBroker<'_>, ClientError> {
     let (options, security) = &server.settings()?;
     let attempts =
         server.bootstrap.split(',').map(str::trim).zip(0_u32..).map(|(address, place)| {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * place).await;
                 if !server.has_settings() && probe_locked(address, lock).await? {
-                    return Ok(Answer { address, cluster_id: None });
+                    return Ok(RespondingBroker { address, cluster_id: None });
                 }
                 let client =
                     Client::connect_secured(address, options.clone(), security.clone()).await?;
-                client.metadata(Some(&[])).await.map(|it| Answer { address, cluster_id: it.id })
+                client
+                    .metadata(Some(&[]))
+                    .await
+                    .map(|it| RespondingBroker { address, cluster_id: it.id })
             })
         });
-    select_ok(attempts).await.map(|(answer, _)| answer)
+    select_ok(attempts).await.map(|(response, _)| response)
 }
 
 /// Whether the port is locked and served. Fails if it is known to be locked, and is not served.

@@ -14,9 +14,9 @@ use tokio_rustls::TlsConnector;
 /// Size, ApiVersions in version 0, correlation id 1, no client id.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
 /// What follows the size: the correlation id, and no error.
-const ANSWER_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
+const RESPONSE_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
 /// A version takes 6 bytes, and Kafka has about a hundred APIs.
-const ANSWER_BYTES_MAX: usize = 4096;
+const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// ApiVersions, which is answered before a login.
 pub(super) async fn plain(address: &str) -> io::Result<()> {
@@ -49,11 +49,11 @@ async fn ask_versions(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Re
     stream.write_all(&REQUEST).await?;
     stream.flush().await?;
     let size = usize::try_from(stream.read_u32().await?).ok();
-    let mut answer = vec![0; size.filter(|it| *it <= ANSWER_BYTES_MAX).ok_or_else(not_kafka)?];
-    stream.read_exact(&mut answer).await?;
-    // The answer has come, whatever becomes of the connection.
+    let mut response = vec![0; size.filter(|it| *it <= RESPONSE_BYTES_MAX).ok_or_else(not_kafka)?];
+    stream.read_exact(&mut response).await?;
+    // The response has come, whatever becomes of the connection.
     let _ = stream.shutdown().await;
-    if answer.starts_with(&ANSWER_START) { Ok(()) } else { Err(not_kafka()) }
+    if response.starts_with(&RESPONSE_START) { Ok(()) } else { Err(not_kafka()) }
 }
 
 fn not_kafka() -> io::Error {

@@ -46,7 +46,7 @@ use crate::ingest::{self, Parsed, RECORD_BYTES_MAX};
 use crate::shard::now;
 use crate::units::{Timestamp, usize_of};
 
-/// Input that pauses for so long is no stream that waiting for answers would slow down.
+/// Input that pauses for so long is no stream that waiting for responses would slow down.
 const LULL: Duration = Duration::from_millis(20);
 
 /// Runs the command; SIGINT ends the input, what was read is still sent.
@@ -246,7 +246,7 @@ impl Producer<'_> {
         if self.is_typed {
             return Vec::new();
         }
-        self.window.collect_answers().await;
+        self.window.collect_responses().await;
         let mut notes = Vec::from_iter(self.cursor.advice(self.window.unacknowledged()));
         if let Err(CommandError::Client(error)) = sent
             && (error.wire_code().is_none() || error.is_retriable())
@@ -332,7 +332,7 @@ impl Producer<'_> {
         }
     }
 
-    /// The next chunk. While it keeps us waiting the answers are taken in, so that the count is
+    /// The next chunk. While it keeps us waiting the responses are taken in, so that the count is
     /// right and a refusal is told at once.
     async fn next<T>(
         &mut self,
@@ -348,7 +348,7 @@ impl Producer<'_> {
                 () = self.interrupt.wait() => return Ok(ControlFlow::Break(())),
                 () = tokio::time::sleep(LULL), if !is_answered => is_answered = true,
             }
-            self.window.await_answers().await?;
+            self.window.await_responses().await?;
             self.show_progress();
             if self.is_typed {
                 let _ = write!(io::stderr(), "> ");

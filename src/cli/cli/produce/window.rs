@@ -75,13 +75,13 @@ struct Batch {
 
 struct InFlight {
     batch: Batch,
-    /// Whether no other batch of its partition may be sent before its answer.
+    /// Whether no other batch of its partition may be sent before its response.
     is_alone: bool,
     sent: Result<SentBatch, ClientError>,
 }
 
 impl Window {
-    /// Asks for a producer id, unless there are no answers to be had anyway.
+    /// Asks for a producer id, unless there are no responses to be had anyway.
     pub(super) async fn start(
         client: Client,
         mut waiter: Waiter,
@@ -168,7 +168,7 @@ impl Window {
     }
 
     /// After a failure, learns which of the batches in flight were stored. It sends nothing.
-    pub(super) async fn collect_answers(&mut self) {
+    pub(super) async fn collect_responses(&mut self) {
         while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
             match self.outcome(&batch, sent).await {
                 Ok(()) => self.count(&batch),
@@ -216,17 +216,17 @@ impl Window {
     }
 
     /// Waits until all that was sent is acknowledged.
-    pub(super) async fn await_answers(&mut self) -> Result<(), CommandError> {
+    pub(super) async fn await_responses(&mut self) -> Result<(), CommandError> {
         while let Some(oldest) = self.in_flight.pop_front() {
-            self.await_answer(oldest).await?;
+            self.await_response(oldest).await?;
         }
         Ok(())
     }
 
-    /// Sends what has been collected and waits for all answers.
+    /// Sends what has been collected and waits for all responses.
     pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
         self.flush().await?;
-        self.await_answers().await?;
+        self.await_responses().await?;
         if self.place.acks == Acks::None {
             self.delivered().await?;
         }
@@ -249,7 +249,7 @@ impl Window {
         let holds_back = |it: &InFlight| it.is_alone && it.batch.partition == partition;
         while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(holds_back) {
             let oldest = self.in_flight.pop_front().expect("at least one is under way");
-            self.await_answer(oldest).await?;
+            self.await_response(oldest).await?;
         }
         // A leader takes any sequence number from a producer that it doesn't know. If it refused
         // the first batch because it was still being elected, the second would take its place.
@@ -288,8 +288,8 @@ impl Window {
         }
     }
 
-    /// Waits for the oldest batch's answer; see to it that it and those behind it get through.
-    async fn await_answer(&mut self, oldest: InFlight) -> Result<(), CommandError> {
+    /// Waits for the oldest batch's response; see to it that it and those behind it get through.
+    async fn await_response(&mut self, oldest: InFlight) -> Result<(), CommandError> {
         let since = Instant::now();
         match self.outcome(&oldest.batch, oldest.sent).await {
             Ok(()) => self.count(&oldest.batch),

@@ -1,4 +1,4 @@
-//! The status from a broker's HTTP port. HTTP/1.0 has no chunks: the answer is all that comes.
+//! The status from a broker's HTTP port. HTTP/1.0 has no chunks: the response is all that comes.
 
 use std::io;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::monitor::lock::{TOKEN_VARIABLE, Token};
 use crate::security::tls::{self, TlsSettings};
 
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-const ANSWER_WAIT: Duration = Duration::from_secs(15);
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_WAIT: Duration = Duration::from_secs(15);
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 pub struct ByHttp {
     pub address: HostPort,
@@ -57,8 +57,8 @@ impl ByHttp {
         if let Some(group) = &query.group {
             path += &format!("&group={}", utf8_percent_encode(group, NON_ALPHANUMERIC));
         }
-        let answer = self.get(&path).await.map_err(|error| failure(&error.to_string()))?;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        let response = self.get(&path).await.map_err(|error| failure(&error.to_string()))?;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         match (head.split(' ').nth(1), serde_json::from_str::<Value>(body)) {
             (Some("200"), Ok(status)) if status["partitions"].is_array() => Ok(status),
             (Some("401"), _) if self.token.is_some() => Err(failure("the token is wrong")),
@@ -89,11 +89,13 @@ impl ByHttp {
         }
         stream.write_all((request + "\r\n").as_bytes()).await?;
         stream.flush().await?;
-        let mut answer = Vec::new();
-        match timeout(ANSWER_WAIT, stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)).await? {
+        let mut response = Vec::new();
+        match timeout(RESPONSE_WAIT, stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response))
+            .await?
+        {
             // A reset is how a Kafka port answers.
             Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
-            _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
+            _ => Ok(String::from_utf8_lossy(&response).into_owned()),
         }
     }
 }

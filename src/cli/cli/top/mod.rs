@@ -124,14 +124,14 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
             let limit = Query::of(options, screen::size().0).limit;
             let wanted = Query { limit, ..query.borrow().clone() };
             let mut asked = std::pin::pin!(source.status(&wanted));
-            let answer = loop {
+            let response = loop {
                 match timeout(LATE_AFTER, &mut asked).await {
-                    Ok(answer) => break answer,
+                    Ok(response) => break response,
                     Err(_) => fail("Old figures: the broker is slow to answer".to_owned()),
                 }
             };
-            match answer {
-                Ok(answer) => drop(status.send_replace((answer, wanted.clone()))),
+            match response {
+                Ok(response) => drop(status.send_replace((response, wanted.clone()))),
                 Err(error) => {
                     fail(format!("Old figures: {error}"));
                     let _ = timeout_at(began + Duration::from_secs(1), changed.notified()).await;
@@ -215,7 +215,7 @@ impl Query {
 }
 
 impl Sampler {
-    /// The best source that answers, and its first answer.
+    /// The best source that answers, and its first response.
     async fn open(options: &Top, query: &Query) -> Result<(Sampler, Value), CommandError> {
         let token = Token::find(options.http_token_file.as_deref());
         let token = token.map_err(|error| CommandError::Usage(error.to_string()))?;

@@ -84,7 +84,7 @@ async fn abort(client: &Client, open: &TransactionDescription) -> Result<(), Com
     }
 }
 
-/// The coordinator's state tells what came of it: the answer to an abort is that of a busy id.
+/// The coordinator's state tells what came of it: the response to an abort is that of a busy id.
 async fn fence(client: &Client, held: &TransactionDescription) -> Result<(), ClientError> {
     let mut result = client.fence_producer(held).await;
     if result.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::InvalidTransactionTimeout)) {

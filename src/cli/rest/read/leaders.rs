@@ -15,7 +15,7 @@ use crate::client::{Client, ClientError, FetchFrom, FetchLimits, Fetched};
 /// The time beyond a fetch's maximum wait after which the leaders are looked up again.
 const GRACE: Duration = Duration::from_secs(3);
 
-type Answer = Result<Vec<Fetched>, ClientError>;
+type FetchResult = Result<Vec<Fetched>, ClientError>;
 
 /// A reader's fetches in flight.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub struct Leaders {
 struct Fetch {
     address: String,
     partitions: Vec<i32>,
-    answer: BoxFuture<'static, Answer>,
+    response: BoxFuture<'static, FetchResult>,
 }
 
 impl Leaders {
@@ -38,22 +38,22 @@ impl Leaders {
         from: Vec<FetchFrom>,
         limits: FetchLimits,
         is_large: bool,
-    ) -> Answer {
+    ) -> FetchResult {
         let mut idle = self.idle(client, from).await?;
-        if let Some(answer) = self.first_answer().now_or_never() {
-            return answer;
+        if let Some(response) = self.first_response().now_or_never() {
+            return response;
         }
         idle.truncate(if is_large { 1 } else { usize::MAX });
         for (address, from) in idle {
             let partitions = from.iter().map(|it| it.partition).collect();
             let client = client.clone();
             let leader = address.clone();
-            let answer =
+            let response =
                 async move { client.connection_to(&leader).await?.fetch(&from, limits).await };
-            self.fetches.push(Fetch { address, partitions, answer: answer.boxed() });
+            self.fetches.push(Fetch { address, partitions, response: response.boxed() });
         }
         let wait = Duration::from_millis(limits.wait_max_ms.unsigned_abs().into());
-        tokio::time::timeout(wait + GRACE, self.first_answer()).await.unwrap_or_else(|_| {
+        tokio::time::timeout(wait + GRACE, self.first_response()).await.unwrap_or_else(|_| {
             client.forget_leaders();
             Ok(Vec::new())
         })
@@ -88,12 +88,12 @@ impl Leaders {
     }
 
     /// Waits for any fetch's response. If several are ready, the oldest fetch wins.
-    fn first_answer(&mut self) -> impl Future<Output = Answer> {
+    fn first_response(&mut self) -> impl Future<Output = FetchResult> {
         std::future::poll_fn(move |context| {
             for at in 0..self.fetches.len() {
-                if let Poll::Ready(answer) = self.fetches[at].answer.poll_unpin(context) {
+                if let Poll::Ready(response) = self.fetches[at].response.poll_unpin(context) {
                     self.fetches.remove(at);
-                    return Poll::Ready(answer);
+                    return Poll::Ready(response);
                 }
             }
             Poll::Pending

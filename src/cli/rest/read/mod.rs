@@ -84,7 +84,7 @@ async fn of_partition(
     let shape = shape.ok_or_else(refusal::not_acceptable)?;
     let context = Context { gateway, caller, topic, shape };
     if shape.is_array() {
-        return Ok(answer(shape, stateless::read(context, partition, &query).await?));
+        return Ok(response(shape, stateless::read(context, partition, &query).await?));
     }
     streamed(context, &ReadParameters::of(Some(partition), &query, &headers)?).await
 }
@@ -96,9 +96,9 @@ async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response,
         return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
     }
     match open(context, wanted).await {
-        Ok(body) => Ok(answer(shape, body)),
+        Ok(body) => Ok(response(shape, body)),
         Err(error) if shape == Shape::Events && refusal::may_pass(&error) => {
-            Ok(answer(shape, Body::from(shape::error_event(&error))))
+            Ok(response(shape, Body::from(shape::error_event(&error))))
         }
         Err(error) => Err(error),
     }
@@ -109,7 +109,7 @@ async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response,
 pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response> {
     let wanted = request::shape(&Query::default(), headers, |_| true).ok().flatten();
     (wanted == Some(Shape::Events) && refusal::may_pass(error))
-        .then(|| answer(Shape::Events, Body::from(shape::error_event(error))))
+        .then(|| response(Shape::Events, Body::from(shape::error_event(error))))
 }
 
 async fn open(context: Context, wanted: &ReadParameters) -> Result<Body, RestError> {
@@ -132,7 +132,7 @@ async fn open(context: Context, wanted: &ReadParameters) -> Result<Body, RestErr
     Ok(stream::body(reader, shape, ended))
 }
 
-fn answer(shape: Shape, body: Body) -> Response {
+fn response(shape: Shape, body: Body) -> Response {
     let headers = [
         ("content-type", shape.content_type()),
         ("cache-control", "no-store"),

@@ -1,6 +1,5 @@
 //! Converts a received body into batches. This is the CPU-heavy part of a write.
 
-use super::answer::{Form, V2_AS_JSON};
 use super::batches::Batcher;
 use super::dead_letters::DeadLetters;
 use super::destination::Destination;
@@ -10,6 +9,7 @@ use super::invalid::{OnInvalid, Tally};
 use super::media::{Layout, Media, without_mark};
 use super::memory::Memory;
 use super::parameters::Parameters;
+use super::response::{Form, V2_AS_JSON};
 use super::{envelope, plain, v2, v3};
 use crate::format::batch::Codec;
 use crate::ingest::Format;

@@ -45,7 +45,7 @@ mod send;
 
 mod resend;
 
-mod answer;
+mod response;
 
 mod convert;
 
@@ -64,13 +64,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::Bytes;
 
-use self::answer::Answer;
 use self::convert::{Conversion, Converted, Head};
 use self::encoding::Encoding;
 use self::media::Media;
 use self::memory::Counted;
 use self::parameters::Parameters;
 use self::prepare::{Prepared, prepare};
+use self::response::WriteSummary;
 use self::store::Writer;
 use super::caller::Caller;
 use super::error::RestError;
@@ -80,7 +80,7 @@ use crate::format::names::TopicName;
 use crate::units::u64_of;
 
 /// The largest response that is rendered on the port's own thread.
-const INLINE_ANSWER_BYTES_MAX: usize = 64 << 10;
+const INLINE_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn routes() -> Router<Gateway> {
     Router::new()
@@ -132,32 +132,32 @@ async fn write(
     let now = crate::shard::now();
     let invalid_count = invalid.as_ref().map_or(0, |it| u64_of(it.count));
     let has_expired = batches.valid.iter().any(|it| to.has_expired(it.max_timestamp, now));
-    let answer = Answer {
+    let response = WriteSummary {
         form,
         topic: topic.to_string(),
         cluster_id,
         is_short,
-        warning: has_expired.then_some(answer::EXPIRED).or(warning),
+        warning: has_expired.then_some(response::EXPIRED).or(warning),
         invalid,
         dead_letter_topic: dead_letters_to.map(|it| it.name),
     };
 
-    // Memory for the answer is taken first: once the records are stored, nothing may fail.
-    let answer_bytes = answer.bytes_max(batches.valid.len());
-    let share = memory.split_off(answer_bytes)?;
-    let dead_letter_topic = answer.dead_letter_topic.clone().filter(|_| 0 < invalid_count);
+    // Memory for the response is taken first: once the records are stored, nothing may fail.
+    let response_bytes = response.bytes_max(batches.valid.len());
+    let share = memory.split_off(response_bytes)?;
+    let dead_letter_topic = response.dead_letter_topic.clone().filter(|_| 0 < invalid_count);
     let writer = Writer { client, topic, dead_letter_topic, memory: Arc::new(memory), deadline };
     let stored = writer.store(gateway, caller, batches).await?;
     gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
-    let invalid_records = match answer.dead_letter_topic {
+    let invalid_records = match response.dead_letter_topic {
         Some(_) => &gateway.shared.traffic.records_dead_lettered,
         None => &gateway.shared.traffic.records_skipped,
     };
     invalid_records.fetch_add(invalid_count, Ordering::Relaxed);
 
-    let content_type = [(CONTENT_TYPE, answer.content_type())];
-    let render = move || answer.render(&stored).into_bytes();
-    let is_light = answer_bytes <= INLINE_ANSWER_BYTES_MAX;
+    let content_type = [(CONTENT_TYPE, response.content_type())];
+    let render = move || response.render(&stored).into_bytes();
+    let is_light = response_bytes <= INLINE_RESPONSE_BYTES_MAX;
     let bytes = if is_light { render() } else { gateway.compute(render).await };
     let body = Body::from(Bytes::from_owner(Counted { bytes, _share: share }));
     Ok((content_type, body).into_response())

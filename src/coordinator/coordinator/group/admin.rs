@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::{Answer, GroupType, ListedGroup};
 use crate::coordinator::group::classic::{CONSUMER, State};
 use crate::coordinator::group::consumer::ConsumerGroup;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
+use crate::coordinator::group::response::{GroupResponse, GroupType, ListedGroup};
 use crate::coordinator::{BatchSize, Record, Ticket};
 use crate::format::group_records::{CommittedOffset, Key};
 use crate::units::{Timestamp, TopicId};
@@ -35,7 +35,7 @@ impl GroupCoordinator {
     }
 
     pub(super) fn delete(&mut self, ticket: Ticket, name: &str) -> GroupOutput {
-        let refused = |error| GroupOutput::answer(ticket, Answer::Delete(Err(error)));
+        let refused = |error| GroupOutput::respond(ticket, GroupResponse::Delete(Err(error)));
         if let Err(error) = self.check_kind(name) {
             return refused(error);
         }
@@ -46,7 +46,7 @@ impl GroupCoordinator {
             let id = group.id.clone();
             let mut records = self.forget_all(&id);
             records.append(&mut self.remove_consumer_group(&id));
-            let mut output = GroupOutput::answer(ticket, Answer::Delete(Ok(())));
+            let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
             self.write_all(&mut output, records);
             return output;
         }
@@ -57,7 +57,7 @@ impl GroupCoordinator {
         let id = group.id.clone();
         let mut records = self.forget_all(&id);
         records.push(self.remove_group(&id));
-        let mut output = GroupOutput::answer(ticket, Answer::Delete(Ok(())));
+        let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
         self.write_all(&mut output, records);
         output
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::{Answer, FetchedOffset};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
@@ -10,6 +9,7 @@ use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::request::{
     Commit, DeleteOffsets, Fetch, Identity, NewOffset, TransactionalCommit, WantedOffset,
 };
+use crate::coordinator::group::response::{FetchedOffset, GroupResponse};
 use crate::coordinator::{BatchSize, Record, Ticket, Write};
 use crate::format::group_records::{CommittedOffset, Key, TEXT_BYTES_MAX};
 use crate::units::{Timestamp, TopicId};
@@ -21,7 +21,7 @@ impl GroupCoordinator {
     pub(super) fn commit(&mut self, ticket: Ticket, commit: Commit, now: Timestamp) -> GroupOutput {
         let group = match self.committing(&commit, now) {
             Ok(group) => group,
-            Err(error) => return GroupOutput::answer(ticket, Answer::Commit(Err(error))),
+            Err(error) => return GroupOutput::respond(ticket, GroupResponse::Commit(Err(error))),
         };
         let expire_timestamp = match commit.retention_ms {
             -1 => Timestamp::NONE,
@@ -29,13 +29,13 @@ impl GroupCoordinator {
         };
         let accepted = match self.accept(&group, commit.offsets, now, expire_timestamp) {
             Ok(accepted) => accepted,
-            Err(error) => return GroupOutput::answer(ticket, Answer::Commit(Err(error))),
+            Err(error) => return GroupOutput::respond(ticket, GroupResponse::Commit(Err(error))),
         };
         if self.room.existing_bytes < self.offsets.growth(&group, &accepted.offsets) {
-            let refused = Answer::Commit(Err(GroupError::InvalidCommitOffsetSize));
-            return GroupOutput::answer(ticket, refused);
+            let refused = GroupResponse::Commit(Err(GroupError::InvalidCommitOffsetSize));
+            return GroupOutput::respond(ticket, refused);
         }
-        let mut output = GroupOutput::answer(ticket, Answer::Commit(Ok(accepted.outcomes)));
+        let mut output = GroupOutput::respond(ticket, GroupResponse::Commit(Ok(accepted.outcomes)));
         for (partition, committed) in accepted.offsets {
             self.offsets.commit(&group, partition, committed);
         }
@@ -140,7 +140,7 @@ impl GroupCoordinator {
         commit: TransactionalCommit,
         now: Timestamp,
     ) -> GroupOutput {
-        let refused = |error| GroupOutput::answer(ticket, Answer::Commit(Err(error)));
+        let refused = |error| GroupOutput::respond(ticket, GroupResponse::Commit(Err(error)));
         let group = match self.committing_transactional(&commit.identity, &commit.offsets, now) {
             Ok(group) => group,
             Err(error) => return refused(error),
@@ -156,7 +156,7 @@ impl GroupCoordinator {
         if self.room.existing_bytes < Offsets::pending_growth(&group, &accepted.offsets) {
             return refused(GroupError::CoordinatorNotAvailable);
         }
-        let mut output = GroupOutput::answer(ticket, Answer::Commit(Ok(accepted.outcomes)));
+        let mut output = GroupOutput::respond(ticket, GroupResponse::Commit(Ok(accepted.outcomes)));
         let records = accepted.records;
         if !records.is_empty() {
             let producer_id = commit.producer_id;
@@ -266,7 +266,8 @@ impl GroupCoordinator {
     }
 
     pub(super) fn delete_offsets(&mut self, ticket: Ticket, delete: DeleteOffsets) -> GroupOutput {
-        let refused = |error| GroupOutput::answer(ticket, Answer::DeleteOffsets(Err(error)));
+        let refused =
+            |error| GroupOutput::respond(ticket, GroupResponse::DeleteOffsets(Err(error)));
         if self.consumers.contains_key(delete.group.as_str()) {
             return self.delete_subscribed(ticket, delete);
         }
@@ -299,7 +300,7 @@ impl GroupCoordinator {
             .filter(|partition| known.contains(partition))
             .map(|partition| self.forget(&id, &partition))
             .collect();
-        let mut output = GroupOutput::answer(ticket, Answer::DeleteOffsets(Ok(outcomes)));
+        let mut output = GroupOutput::respond(ticket, GroupResponse::DeleteOffsets(Ok(outcomes)));
         output.write(records);
         output
     }

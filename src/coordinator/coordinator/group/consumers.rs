@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::coordinator::Ticket;
-use crate::coordinator::group::answer::{Answer, Beat, DescribedConsumerGroup, Joined, Synced};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::consumer::{
     ConsumerGroup, Transition, check_heartbeat, check_pattern, leaves,
@@ -12,6 +11,9 @@ use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
 use crate::coordinator::group::request::{
     ConsumerHeartbeat, Identity, Join, Leave, NewOffset, Sync,
+};
+use crate::coordinator::group::response::{
+    Beat, DescribedConsumerGroup, GroupResponse, Joined, Synced,
 };
 use crate::format::group_records::TEXT_BYTES_MAX;
 use crate::units::{Timestamp, TopicId};
@@ -83,9 +85,9 @@ impl GroupCoordinator {
         now: Timestamp,
     ) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let answer = self.try_heartbeat(beat, now, &mut output);
+        let response = self.try_heartbeat(beat, now, &mut output);
         self.drop_if_nothing(&beat.group);
-        output.answers.push((ticket, Answer::ConsumerHeartbeat(answer)));
+        output.responses.push((ticket, GroupResponse::ConsumerHeartbeat(response)));
         output
     }
 
@@ -200,7 +202,7 @@ impl GroupCoordinator {
             Err(GroupError::InconsistentGroupProtocol)
         };
         let joined = joined.unwrap_or_else(|error| Joined::refused(&join.member, error));
-        output.answers.push((ticket, Answer::Join(joined)));
+        output.responses.push((ticket, GroupResponse::Join(joined)));
         output
     }
 

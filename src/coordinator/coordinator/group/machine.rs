@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::{ClassicGroup, Timer, Transition, group_record};
 use crate::coordinator::group::consumer;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
@@ -13,6 +12,7 @@ use crate::coordinator::group::memory::GroupSizes;
 use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Request, Sync};
+use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
 use crate::coordinator::group::share::{ShareGroups, StateTask};
 use crate::coordinator::group::topics::Topics;
@@ -27,7 +27,7 @@ use crate::format::group_records::{
 use crate::units::{ByteCount, ProducerId, Sequence, Timestamp, usize_of};
 
 /// What an event leads to.
-pub(super) type GroupOutput = Output<Answer, Arc<StateTask>>;
+pub(super) type GroupOutput = Output<GroupResponse, Arc<StateTask>>;
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl GroupCoordinator {
     fn join(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
         if let Err(error) = self.check_join(&join) {
             let refused = Joined::refused(&join.member, error);
-            return GroupOutput::answer(ticket, Answer::Join(refused));
+            return GroupOutput::respond(ticket, GroupResponse::Join(refused));
         }
         self.sizes.touch(&join.group);
         let mut output = GroupOutput::nothing();
@@ -152,7 +152,7 @@ impl GroupCoordinator {
 
     fn join_classic(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
         let refused = |member: &str, error| {
-            GroupOutput::answer(ticket, Answer::Join(Joined::refused(member, error)))
+            GroupOutput::respond(ticket, GroupResponse::Join(Joined::refused(member, error)))
         };
         let name = join.group.clone();
         let is_new = !self.groups.contains_key(name.as_str());
@@ -184,7 +184,7 @@ impl GroupCoordinator {
         output
     }
 
-    /// SyncGroup in a classic group. The answer may wait for the leader's request.
+    /// SyncGroup in a classic group. The response may wait for the leader's request.
     fn sync(&mut self, ticket: Ticket, sync: Sync, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
         let identity = sync.identity.clone();
@@ -198,7 +198,7 @@ impl GroupCoordinator {
             })
         });
         if let Err(error) = done {
-            output.answers.push((ticket, Answer::Sync(Err(error))));
+            output.responses.push((ticket, GroupResponse::Sync(Err(error))));
         }
         output
     }
@@ -338,7 +338,7 @@ impl Coordinator for GroupCoordinator {
 
     type Settings = GroupContext;
     type Request = Request;
-    type Answer = Answer;
+    type Response = GroupResponse;
     type Effect = Arc<StateTask>;
 
     fn new(context: &GroupContext) -> GroupCoordinator {
@@ -427,37 +427,38 @@ impl Coordinator for GroupCoordinator {
 
     fn handle(&mut self, ticket: Ticket, request: Request, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let answer = match request {
+        let response = match request {
             Request::ConsumerHeartbeat(beat) => {
                 return self.consumer_heartbeat(ticket, &beat, now);
             }
             Request::Share(id, request) => return self.handle_share(ticket, &id, request, now),
             Request::ConsumerDescribe(group) => {
-                Answer::ConsumerDescribe(self.describe_consumers(&group))
+                GroupResponse::ConsumerDescribe(self.describe_consumers(&group))
             }
             Request::Sync(sync) if self.is_modern(&sync.identity.group) => {
-                Answer::Sync(self.sync_consumer(&sync, now, &mut output))
+                GroupResponse::Sync(self.sync_consumer(&sync, now, &mut output))
             }
             Request::Heartbeat(identity) if self.is_modern(&identity.group) => {
-                Answer::Heartbeat(self.classic_heartbeat(&identity, now, &mut output))
+                GroupResponse::Heartbeat(self.classic_heartbeat(&identity, now, &mut output))
             }
             Request::Leave(leave) if self.is_modern(&leave.group) => {
-                Answer::Leave(self.leave_consumers(&leave, now, &mut output))
+                GroupResponse::Leave(self.leave_consumers(&leave, now, &mut output))
             }
             Request::Join(join) => return self.join(ticket, join, now),
             Request::Sync(sync) => return self.sync(ticket, sync, now),
-            Request::Heartbeat(identity) => {
-                Answer::Heartbeat(self.of_member(&identity, now, &mut output, |transition| {
-                    transition.heartbeat(&identity)
-                }))
-            }
+            Request::Heartbeat(identity) => GroupResponse::Heartbeat(self.of_member(
+                &identity,
+                now,
+                &mut output,
+                |transition| transition.heartbeat(&identity),
+            )),
             Request::Leave(leave) => {
                 self.sizes.touch(&leave.group);
                 let left = self.transition(&leave.group, now, &mut output, |transition| {
                     transition.leave(&leave.members)
                 });
                 let nobody = || vec![Err(GroupError::UnknownMemberId); leave.members.len()];
-                Answer::Leave(left.unwrap_or_else(nobody))
+                GroupResponse::Leave(left.unwrap_or_else(nobody))
             }
             Request::Commit(commit) => return self.commit(ticket, commit, now),
             Request::CommitTransactional(commit) => {
@@ -465,21 +466,21 @@ impl Coordinator for GroupCoordinator {
             }
             Request::EndTransaction(marker) => {
                 output.writes.push(Write::Marker(marker));
-                Answer::Done
+                GroupResponse::Done
             }
-            Request::Fetch(fetch) => Answer::Fetch(self.fetch(&fetch)),
+            Request::Fetch(fetch) => GroupResponse::Fetch(self.fetch(&fetch)),
             Request::DeleteOffsets(delete) => return self.delete_offsets(ticket, delete),
             Request::Describe(group) => {
-                Answer::Describe(self.group(&group).map(ClassicGroup::describe))
+                GroupResponse::Describe(self.group(&group).map(ClassicGroup::describe))
             }
-            Request::List => Answer::List(self.list()),
+            Request::List => GroupResponse::List(self.list()),
             Request::Delete(group) => return self.delete(ticket, &group),
             Request::TopicsDeleted(topics) => {
                 output = self.topics_deleted(&topics, now);
-                Answer::Done
+                GroupResponse::Done
             }
         };
-        output.answers.push((ticket, answer));
+        output.responses.push((ticket, response));
         output
     }
 

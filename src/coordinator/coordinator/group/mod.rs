@@ -1,6 +1,7 @@
 //! Consumer groups: the coordinator of one partition of `__consumer_offsets`.
 //!
-//! - [`request`], [`answer`], [`error`]: what comes in and goes out, without the protocol's bytes.
+//! - [`request`], [`response`], [`error`]: what comes in and goes out, without the protocol's
+//!   bytes.
 //! - `classic`: groups whose members assign partitions themselves (JoinGroup, SyncGroup).
 //! - `consumer`: groups whose coordinator assigns (ConsumerGroupHeartbeat); `assignor`: how.
 //! - `consumers`, `convert`: their requests; from one protocol to the other.
@@ -12,11 +13,11 @@
 //! - `unserved`: streams groups, of which only the ids are kept.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
-pub mod answer;
 pub mod beyond_end;
 pub mod error;
 pub mod progress;
 pub mod request;
+pub mod response;
 pub mod settings;
 pub mod share;
 pub mod topics;
@@ -36,10 +37,10 @@ mod unserved;
 #[cfg(test)]
 mod tests;
 
-pub use answer::Answer;
 pub use error::GroupError;
 pub use machine::GroupCoordinator;
 pub use offsets::Offsets;
 pub use request::Request;
+pub use response::GroupResponse;
 pub use settings::{GroupContext, GroupSettings};
 pub use topics::Topics;

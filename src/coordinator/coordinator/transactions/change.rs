@@ -28,7 +28,7 @@ impl Change {
         Record { id: self.id.clone(), transaction }.encode()
     }
 
-    /// The producer as it is afterwards: the answer to InitProducerId. `None` when a transaction
+    /// The producer as it is afterwards: the response to InitProducerId. `None` when a transaction
     /// had to be ended first: CONCURRENT_TRANSACTIONS, and the client asks again.
     pub fn producer(&self) -> Option<Producer> {
         (!self.is_fence).then_some(Producer { id: self.to.producer_id, epoch: self.to.epoch })

@@ -134,7 +134,7 @@ impl World {
             match self.coordinator.init_producer(&request, fresh, self.now) {
                 Ok(Outcome::NeedsProducerId) => fresh = Some(self.fresh_id()),
                 Ok(Outcome::Change(change)) => return self.work.push_back(Work::Write(change)),
-                Ok(Outcome::Answer(_)) => panic!("every use of an id is written"),
+                Ok(Outcome::Response(_)) => panic!("every use of an id is written"),
                 Err(Refused::Fenced | Refused::Concurrent) => return,
                 Err(other) => panic!("{other}"),
             }
@@ -150,7 +150,7 @@ impl World {
         let version = self.version;
         match self.coordinator.add_partitions(&key, producer, &wanted, version, self.now) {
             Ok(Outcome::Change(change)) => self.work.push_back(Work::Write(change)),
-            Ok(Outcome::Answer(Added)) => {}
+            Ok(Outcome::Response(Added)) => {}
             Ok(Outcome::NeedsProducerId) => panic!("partitions take no producer id"),
             Err(Refused::Fenced | Refused::Mapping | Refused::Concurrent) => {}
             Err(other) => panic!("{other}"),
@@ -167,8 +167,8 @@ impl World {
             match self.coordinator.end(&request, fresh, self.now) {
                 Ok(Outcome::NeedsProducerId) => fresh = Some(self.fresh_id()),
                 Ok(Outcome::Change(change)) => return self.work.push_back(Work::Write(change)),
-                Ok(Outcome::Answer(Ended(found))) => {
-                    // The answer to the first try was lost in a crash.
+                Ok(Outcome::Response(Ended(found))) => {
+                    // The response to the first try was lost in a crash.
                     if found != Producer::NONE {
                         self.clients.insert(id.into(), found);
                     }
@@ -287,7 +287,7 @@ impl World {
         }
     }
 
-    /// The client gets its answer.
+    /// The client gets its response.
     fn tell(&mut self, change: &Change) {
         let told = match change.state() {
             State::Empty => change.producer(),

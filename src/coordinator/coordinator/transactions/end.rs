@@ -34,7 +34,7 @@ pub struct End {
     pub version: TransactionVersion,
 }
 
-/// The answer to an end that needs no record: the producer as it is.
+/// The response to an end that needs no record: the producer as it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ended(pub Producer);
 
@@ -42,7 +42,7 @@ pub struct Ended(pub Producer);
 const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 impl Transactions {
-    /// Decides the producer's transaction. The answer leaves when the change is written: with the
+    /// Decides the producer's transaction. The response leaves when the change is written: with the
     /// producer of [`super::MarkersDue::producer`].
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl Entry {
                 Ok(Outcome::Change(self.change(&request.id, to)))
             }
             (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
-                Ok(Outcome::Answer(Ended(Producer::NONE)))
+                Ok(Outcome::Response(Ended(Producer::NONE)))
             }
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => Err(Refused::Concurrent),
             (state, _) => Err(Refused::State(state)),
@@ -120,7 +120,7 @@ impl Entry {
             (State::Ongoing, _) => self.decide(request, fresh, now),
             (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
                 let producer = Producer { id: self.now.producer_id, epoch: self.now.epoch };
-                Ok(Outcome::Answer(Ended(producer)))
+                Ok(Outcome::Response(Ended(producer)))
             }
             // A client can't know whether its first record has arrived: it may end what isn't.
             (State::CompleteCommit | State::CompleteAbort | State::Empty, false) if !is_retry => {

@@ -25,7 +25,7 @@ pub struct Init {
 
 impl Transactions {
     /// Gives the id to whoever asks. `fresh` is a producer id that nobody has had, when one was
-    /// asked for by [`Outcome::NeedsProducerId`]. [`super::Change::producer`] is the answer.
+    /// asked for by [`Outcome::NeedsProducerId`]. [`super::Change::producer`] is the response.
     ///
     /// # Errors
     /// [`Refused`].
@@ -88,7 +88,7 @@ impl Transactions {
 
 impl Entry {
     /// Whether a producer that names this id may be the one that has it: it is; or the entry is
-    /// new, so that no answer has left; or it asks again after its epochs were used up.
+    /// new, so that no response has left; or it asks again after its epochs were used up.
     fn may_be(&self, expected: Producer) -> bool {
         self.now.epoch == EPOCH_NONE
             || expected.id == self.now.producer_id
@@ -120,7 +120,7 @@ impl Entry {
                 to.epoch = raised(epoch);
                 to.last_epoch = epoch;
             }
-            // It asks again: the answer was lost.
+            // It asks again: the response was lost.
             Some(expected) if expected.epoch == self.now.last_epoch => {}
             Some(_) => return Err(Refused::Fenced),
         }

@@ -21,7 +21,7 @@ pub enum Request {
     Init {
         /// The request.
         request: Init,
-        /// A producer id that nobody has had, after [`Answer::NeedsProducerId`].
+        /// A producer id that nobody has had, after [`TxnResponse::NeedsProducerId`].
         fresh: Option<ProducerId>,
     },
     /// AddPartitionsToTxn and AddOffsetsToTxn.
@@ -48,7 +48,7 @@ pub enum Request {
     End {
         /// The request.
         request: End,
-        /// A producer id that nobody has had, after [`Answer::NeedsProducerId`].
+        /// A producer id that nobody has had, after [`TxnResponse::NeedsProducerId`].
         fresh: Option<ProducerId>,
     },
     /// A transaction is open for too long: [`Effect::NeedsProducerId`].
@@ -75,7 +75,7 @@ pub enum Request {
 
 /// What a coordinator answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum TxnResponse {
     /// Nothing has changed.
     Refused(Refused),
     /// Ask again with a producer id that nobody has had.
@@ -115,7 +115,7 @@ impl Coordinator for Transactions {
 
     type Settings = Settings;
     type Request = Request;
-    type Answer = Answer;
+    type Response = TxnResponse;
     type Effect = Effect;
 
     fn new(settings: &Settings) -> Transactions {
@@ -143,7 +143,7 @@ impl Coordinator for Transactions {
     /// Nobody writes to this topic in a transaction.
     fn replay_marker(&mut self, _producer_id: ProducerId, _commits: bool) {}
 
-    fn loaded(&mut self, now: Timestamp) -> Output<Answer, Effect> {
+    fn loaded(&mut self, now: Timestamp) -> Output<TxnResponse, Effect> {
         self.timers = Timers {
             abort: later(now, self.settings.abort_interval_ms),
             expiration: later(now, self.settings.expiration_interval_ms),
@@ -171,10 +171,10 @@ impl Coordinator for Transactions {
         ticket: Ticket,
         request: Request,
         now: Timestamp,
-    ) -> Output<Answer, Effect> {
+    ) -> Output<TxnResponse, Effect> {
         let mut output = Output::nothing();
-        let answer = self.answer(request, now, &mut output);
-        output.answers.push((ticket, answer.unwrap_or_else(Answer::Refused)));
+        let response = self.respond(request, now, &mut output);
+        output.responses.push((ticket, response.unwrap_or_else(TxnResponse::Refused)));
         output
     }
 
@@ -188,7 +188,7 @@ impl Coordinator for Transactions {
         (!self.is_empty()).then(|| self.timers.abort.min(self.timers.expiration))
     }
 
-    fn expire(&mut self, now: Timestamp) -> Output<Answer, Effect> {
+    fn expire(&mut self, now: Timestamp) -> Output<TxnResponse, Effect> {
         let mut output = Output::nothing();
         if self.timers.abort <= now {
             self.timers.abort = later(now, self.settings.abort_interval_ms);
@@ -210,56 +210,56 @@ fn later(now: Timestamp, interval_ms: u64) -> Timestamp {
 }
 
 impl Transactions {
-    fn answer(
+    fn respond(
         &mut self,
         request: Request,
         now: Timestamp,
-        output: &mut Output<Answer, Effect>,
-    ) -> Result<Answer, Refused> {
+        output: &mut Output<TxnResponse, Effect>,
+    ) -> Result<TxnResponse, Refused> {
         Ok(match request {
             Request::Init { request, fresh } => match self.init_producer(&request, fresh, now)? {
-                Outcome::NeedsProducerId => Answer::NeedsProducerId,
-                Outcome::Answer(producer) => Answer::Producer(producer),
+                Outcome::NeedsProducerId => TxnResponse::NeedsProducerId,
+                Outcome::Response(producer) => TxnResponse::Producer(producer),
                 Outcome::Change(change) => {
                     let _ = self.carry_out(&change, now, output);
-                    Answer::Producer(change.producer().ok_or(Refused::Concurrent)?)
+                    TxnResponse::Producer(change.producer().ok_or(Refused::Concurrent)?)
                 }
             },
             Request::AddPartitions { id, producer, partitions, version } => {
                 match self.add_partitions(&id, producer, &partitions, version, now)? {
-                    Outcome::Answer(Added) => {}
+                    Outcome::Response(Added) => {}
                     Outcome::Change(change) => drop(self.carry_out(&change, now, output)),
                     Outcome::NeedsProducerId => unreachable!("partitions take no producer id"),
                 }
-                Answer::Added
+                TxnResponse::Added
             }
             Request::Verify { id, producer, partitions } => {
-                Answer::Verified(self.verify_partitions(&id, producer, &partitions)?)
+                TxnResponse::Verified(self.verify_partitions(&id, producer, &partitions)?)
             }
             Request::End { request, fresh } => match self.end(&request, fresh, now)? {
-                Outcome::NeedsProducerId => Answer::NeedsProducerId,
-                Outcome::Answer(Ended(producer)) => Answer::Producer(producer),
+                Outcome::NeedsProducerId => TxnResponse::NeedsProducerId,
+                Outcome::Response(Ended(producer)) => TxnResponse::Producer(producer),
                 Outcome::Change(change) => {
                     let due = self.carry_out(&change, now, output);
-                    Answer::Producer(due.expect("a decision has markers"))
+                    TxnResponse::Producer(due.expect("a decision has markers"))
                 }
             },
             Request::TimeOut { id, fresh } => {
                 self.abort(id, Some(fresh), now, output);
-                Answer::Noted
+                TxnResponse::Noted
             }
             Request::Marked { id, partitions } => {
                 partitions.iter().for_each(|partition| self.marked(&id, partition));
-                Answer::Noted
+                TxnResponse::Noted
             }
             Request::Finish(change) => {
                 if self.awaits(&change) {
                     let _ = self.carry_out(&change, now, output);
                 }
-                Answer::Noted
+                TxnResponse::Noted
             }
-            Request::Describe(id) => Answer::Described(Box::new(self.describe(&id)?.clone())),
-            Request::List(filter) => Answer::Listed(self.list(&filter, now).collect()),
+            Request::Describe(id) => TxnResponse::Described(Box::new(self.describe(&id)?.clone())),
+            Request::List(filter) => TxnResponse::Listed(self.list(&filter, now).collect()),
         })
     }
 
@@ -269,7 +269,7 @@ impl Transactions {
         &mut self,
         change: &Change,
         now: Timestamp,
-        output: &mut Output<Answer, Effect>,
+        output: &mut Output<TxnResponse, Effect>,
     ) -> Option<Producer> {
         output.write(vec![record_of(change)]);
         let due = self.written(change, now)?;
@@ -283,17 +283,17 @@ impl Transactions {
         id: TransactionalId,
         fresh: Option<ProducerId>,
         now: Timestamp,
-        output: &mut Output<Answer, Effect>,
+        output: &mut Output<TxnResponse, Effect>,
     ) {
         match self.time_out(&id, fresh, now) {
             Some(Outcome::Change(change)) => drop(self.carry_out(&change, now, output)),
             Some(Outcome::NeedsProducerId) => output.effects.push(Effect::NeedsProducerId(id)),
             // It was ended meanwhile.
-            Some(Outcome::Answer(())) | None => {}
+            Some(Outcome::Response(())) | None => {}
         }
     }
 
-    fn forget_unused(&mut self, now: Timestamp, output: &mut Output<Answer, Effect>) {
+    fn forget_unused(&mut self, now: Timestamp, output: &mut Output<TxnResponse, Effect>) {
         let mut tombstones = Vec::new();
         let mut bytes = 0;
         for change in self.expire_ids(now) {

@@ -1,8 +1,8 @@
 //! The transaction coordinator: what it remembers of each transactional id, and what it answers.
 //!
 //! One [`Transactions`] looks after the ids of one partition of `__transaction_state`. An event
-//! either has its answer at once or is a [`Change`] with a record. The state runs ahead of the log;
-//! answers and markers wait until the record is durable, see [`Coordinator`].
+//! either has its response at once or is a [`Change`] with a record. The state runs ahead of the
+//! log; answers and markers wait until the record is durable, see [`Coordinator`].
 //!
 //! [`Coordinator`]: crate::coordinator::Coordinator
 //!
@@ -51,7 +51,7 @@ use std::collections::BTreeMap;
 pub use change::{Change, MarkersDue};
 pub use end::{End, Ended};
 pub use init::Init;
-pub use machine::{Answer, Effect, Request};
+pub use machine::{Effect, Request, TxnResponse};
 pub use partitions::Added;
 pub use view::{Described, Filter, Listed};
 
@@ -154,7 +154,7 @@ pub enum Refused {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<T> {
     /// Nothing to write.
-    Answer(T),
+    Response(T),
     /// Ask again with a producer id that nobody has had.
     NeedsProducerId,
     /// Write it, then hand it to [`Transactions::written`]. When it can't be written the whole

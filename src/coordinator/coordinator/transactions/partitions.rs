@@ -11,7 +11,7 @@ use crate::format::transaction_records;
 use crate::format::transaction_state::{State, TopicPartition, TransactionVersion};
 use crate::units::Timestamp;
 
-/// The answer to a partition that was added.
+/// The response to a partition that was added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Added;
 
@@ -36,7 +36,7 @@ impl Transactions {
         check_producer(&entry.now, producer)?;
         let is_ongoing = entry.now.state == State::Ongoing;
         if is_ongoing && partitions.is_subset(&entry.now.partitions) {
-            return Ok(Outcome::Answer(Added));
+            return Ok(Outcome::Response(Added));
         }
         let mut to = entry.now.next(State::Ongoing);
         to.partitions.extend(partitions.iter().cloned());

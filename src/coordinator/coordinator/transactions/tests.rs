@@ -80,7 +80,7 @@ impl Desk {
                     }
                     return change.producer().ok_or(Refused::Concurrent);
                 }
-                Outcome::Answer(_) => panic!("every use of an id is written"),
+                Outcome::Response(_) => panic!("every use of an id is written"),
             }
         }
     }
@@ -117,7 +117,7 @@ impl Desk {
                 Outcome::Change(change) => {
                     return Ok(Ok(self.write(&change).expect("it is decided")));
                 }
-                Outcome::Answer(Ended(producer)) => return Ok(Err(producer)),
+                Outcome::Response(Ended(producer)) => return Ok(Err(producer)),
             }
         }
     }
@@ -155,7 +155,7 @@ fn a_transaction_from_begin_to_end_with_version_2() {
     assert_eq!(desk.add(other, &[], TransactionVersion::Two), Err(Refused::Concurrent));
     desk.finish(&due);
     assert_eq!(desk.state(), State::CompleteCommit);
-    // The answer to the first try was lost.
+    // The response to the first try was lost.
     assert_eq!(desk.decide(first, true, TransactionVersion::Two), Ok(Err(other)));
     let refused = desk.decide(first, false, TransactionVersion::Two);
     assert_eq!(refused, Err(Refused::State(State::CompleteCommit)));
@@ -385,12 +385,12 @@ fn the_driver_gets_records_answers_markers_and_timers() {
     let init = Init { id: ID.into(), timeout_ms: 100, expected: None };
     let ask = |machine: &mut Transactions, request| machine.handle(Ticket(3), request, NOW);
     let output = ask(&mut machine, Request::Init { request: init.clone(), fresh: None });
-    assert_eq!(output.answers, [(Ticket(3), Answer::NeedsProducerId)]);
+    assert_eq!(output.responses, [(Ticket(3), TxnResponse::NeedsProducerId)]);
     assert!(output.writes.is_empty());
     let fresh = Some(ProducerId(1));
     let output = ask(&mut machine, Request::Init { request: init, fresh });
     let it = producer(1, 0);
-    assert_eq!(output.answers, [(Ticket(3), Answer::Producer(it))]);
+    assert_eq!(output.responses, [(Ticket(3), TxnResponse::Producer(it))]);
     assert!(matches!(&output.writes[..], [Write::Records(records)] if records.len() == 1));
     let add = Request::AddPartitions {
         id: ID.into(),
@@ -398,7 +398,7 @@ fn the_driver_gets_records_answers_markers_and_timers() {
         partitions: [partition("a", 0)].into(),
         version: TransactionVersion::Two,
     };
-    assert_eq!(ask(&mut machine, add).answers, [(Ticket(3), Answer::Added)]);
+    assert_eq!(ask(&mut machine, add).responses, [(Ticket(3), TxnResponse::Added)]);
 
     // It is open for too long.
     let deadline = machine.deadline().expect("there is an id");
@@ -412,7 +412,11 @@ fn the_driver_gets_records_answers_markers_and_timers() {
     assert_eq!(again.len(), 1, "a start goes on with the markers");
     let finish = || Request::Finish(due.complete.clone());
     let output = ask(&mut machine, finish());
-    assert_eq!((output.writes.len(), &output.answers[0].1), (1, &Answer::Noted));
+    assert_eq!((output.writes.len(), &output.responses[0].1), (1, &TxnResponse::Noted));
     let output = ask(&mut machine, finish());
-    assert_eq!((output.writes.len(), &output.answers[0].1), (0, &Answer::Noted), "once is enough");
+    assert_eq!(
+        (output.writes.len(), &output.responses[0].1),
+        (0, &TxnResponse::Noted),
+        "once is enough"
+    );
 }

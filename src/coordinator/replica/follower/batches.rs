@@ -1,4 +1,4 @@
-//! Which batches of an answer a follower takes.
+//! Which batches of a response a follower takes.
 //!
 //! They are taken as they are, and their records are not looked at. A leader sends from its file
 //! without a lock, so one that is deposed and truncates meanwhile may send torn bytes, or batches
@@ -17,7 +17,7 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, byte_count, usize_of};
 pub struct Selected {
     /// See [`Append::restart_at`](super::Append::restart_at).
     pub restart_at: Option<Offset>,
-    /// Slices of the answer. Their offsets grow, with gaps where the leader has compacted.
+    /// Slices of the response. Their offsets grow, with gaps where the leader has compacted.
     pub batches: Vec<RecordBatch>,
     /// Their size.
     pub bytes: ByteCount,
@@ -25,7 +25,7 @@ pub struct Selected {
     pub next: Offset,
 }
 
-/// Why nothing of a partition's answer is stored. `at` is the offset that was due.
+/// Why nothing of a partition's response is stored. `at` is the offset that was due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadBatch {
     /// Length, magic, CRC or codec.

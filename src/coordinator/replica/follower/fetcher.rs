@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::messages::{
-    Action, Answer, Ask, Ends, Fetch, Key, Logs, Lookup, Next, RequestId, Row, Task, Ticket, code,
+    Action, Ask, Ends, Fetch, Key, LeaderResponse, Logs, Lookup, Next, RequestId, Row, Task,
+    Ticket, code,
 };
 use super::reaction::{self, Asked, Reaction};
 use super::reason::Reason;
@@ -127,22 +128,22 @@ impl Fetcher {
 
     pub fn fetched(
         &mut self,
-        answer: Answer<impl IntoIterator<Item = Row>>,
+        response: LeaderResponse<impl IntoIterator<Item = Row>>,
         now: Timestamp,
         logs: &impl Logs,
         context: &mut Context,
     ) {
-        if self.in_flight != Some(answer.request) {
+        if self.in_flight != Some(response.request) {
             return;
         }
         let was_full = self.session.is_full();
-        self.session.answered(answer.error, answer.session_id);
-        if answer.error != code::NONE && was_full {
+        self.session.answered(response.error, response.session_id);
+        if response.error != code::NONE && was_full {
             return self.lost(now, &context.settings);
         }
-        self.begin_answer(now);
+        self.begin_response(now);
         let mut is_first = true;
-        for row in answer.rows.into_iter().filter(|_| answer.error == code::NONE) {
+        for row in response.rows.into_iter().filter(|_| response.error == code::NONE) {
             let key = row.key;
             let has_records = !row.records.is_empty();
             let replica = self.replicas.get(&key).filter(|it| it.phase == Phase::Fetching);
@@ -169,7 +170,7 @@ impl Fetcher {
         context: &mut Context,
     ) {
         let Some((key, asked)) = self.listed.filter(|_| self.in_flight == Some(id)) else { return };
-        self.begin_answer(now);
+        self.begin_response(now);
         if let Some(ends) = self.current(key, Some(asked), logs)
             && let Phase::Listing(bound) = self.replicas[&key].phase
         {
@@ -206,7 +207,7 @@ impl Fetcher {
 
     fn delay(&mut self, key: Key, why: Reason, now: Timestamp, context: &mut Context) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
-        context.refused_answers += u64::from(why.is_bad_answer());
+        context.refused_responses += u64::from(why.is_bad_response());
         let is_final = why.needs_new_epoch();
         let (delay_ms, report) = replica.fail(why, context.settings.backoff_ms);
         context.reports.extend(report.map(|reason| (key, reason)));
@@ -271,7 +272,7 @@ impl Fetcher {
             id,
             broker_epoch: moment.broker_epoch,
             wait_ms_max: limits.into_iter().flatten().fold(context.settings.wait_ms_max, i64::min),
-            bytes_max: context.answer_bytes_max,
+            bytes_max: context.response_bytes_max,
             session_id: self.session.id,
             session_epoch: self.session.epoch,
             partitions,
@@ -301,7 +302,7 @@ impl Fetcher {
             let wanted = self.wanted(key, moment.now, logs, context);
             self.session.set(key, wanted, &mut increment);
         }
-        // The leader fills the answer in this order. Within a session it rotates them itself.
+        // The leader fills the response in this order. Within a session it rotates them itself.
         if self.session.is_full() {
             increment.partitions.sort_by_key(|(key, _)| self.replicas[key].served);
         }
@@ -334,20 +335,20 @@ impl Fetcher {
         Some(ask)
     }
 
-    fn begin_answer(&mut self, now: Timestamp) {
+    fn begin_response(&mut self, now: Timestamp) {
         self.in_flight = None;
         self.failures = 0;
         self.not_before = None;
         self.tasks.await_until(after(now, STORE_WAIT_MS_MAX));
     }
 
-    /// Where a log stands, if an answer to `asked` is still an answer to what it would ask now. An
-    /// answer from an earlier leadership could truncate committed records (KAFKA-18991).
+    /// Where a log stands, if a response to `asked` is still a response to what it would ask now. A
+    /// response from an earlier leadership could truncate committed records (KAFKA-18991).
     fn current(&self, key: Key, asked: Option<Ask>, logs: &impl Logs) -> Option<Ends> {
         let replica = self.replicas.get(&key)?;
         let ends = replica.reliable(logs.ends(key)?);
         let ask = replica.ask(ends)?;
-        asked?.has_same_answer(ask).then_some(ends)
+        asked?.has_same_response(ask).then_some(ends)
     }
 
     fn obey(&mut self, key: Key, reaction: Reaction, now: Timestamp, context: &mut Context) {
@@ -384,9 +385,9 @@ impl Fetcher {
     }
 
     fn start(&mut self, key: Key, action: Action, context: &mut Context) {
-        let holds_answer = matches!(&action, Action::Append(it) if !it.batches.is_empty());
+        let holds_response = matches!(&action, Action::Append(it) if !it.batches.is_empty());
         let reads_bucket = matches!(action, Action::RestartFromBucket(_));
-        let ticket = Ticket { key, serial: context.next_serial(), holds_answer, reads_bucket };
+        let ticket = Ticket { key, serial: context.next_serial(), holds_response, reads_bucket };
         self.replicas.get_mut(&key).expect("a task is for a followed replica").task = Some(ticket);
         self.tasks.begin(ticket);
         self.changed.insert(key);

@@ -24,7 +24,7 @@ impl Follower {
     /// Keeps one link for each leader, and wakes them all. To be called after new facts.
     ///
     /// A link ends at once when its leader leads nothing here or has restarted, so that nothing
-    /// waits for an answer that may never come.
+    /// waits for a response that may never come.
     pub fn update_links<L: LeaderLink>(
         &mut self,
         links: &mut BTreeMap<BrokerId, L>,

@@ -89,7 +89,7 @@ pub struct Fetch {
     pub broker_epoch: i64,
     /// How long the leader may wait for records.
     pub wait_ms_max: i64,
-    /// Bound of the answer.
+    /// Bound of the response.
     pub bytes_max: ByteCount,
     /// 0 without a session.
     pub session_id: i32,
@@ -115,27 +115,27 @@ pub struct Ask {
 }
 
 impl Ask {
-    /// Whether an answer to one is an answer to the other. Retention may move the log start
+    /// Whether a response to one is a response to the other. Retention may move the log start
     /// meanwhile.
-    pub(super) fn has_same_answer(self, other: Ask) -> bool {
+    pub(super) fn has_same_response(self, other: Ask) -> bool {
         Ask { log_start: other.log_start, ..self } == other
     }
 }
 
-/// The answer to a Fetch request.
+/// The response to a Fetch request.
 #[derive(Clone, Debug)]
-pub struct Answer<Rows> {
+pub struct LeaderResponse<Rows> {
     /// [`Fetch::id`].
     pub request: RequestId,
     /// The error code of the whole request.
     pub error: i16,
     /// 0 if the leader keeps no session.
     pub session_id: i32,
-    /// In the answer's order.
+    /// In the response's order.
     pub rows: Rows,
 }
 
-/// What an answer says about one partition.
+/// What a response says about one partition.
 #[derive(Clone, Debug)]
 pub struct Row {
     /// The partition.
@@ -198,8 +198,8 @@ pub struct Ticket {
     /// The partition.
     pub key: Key,
     pub(super) serial: u64,
-    /// Whether the task has batches, which keep the whole answer in memory.
-    pub(super) holds_answer: bool,
+    /// Whether the task has batches, which keep the whole response in memory.
+    pub(super) holds_response: bool,
     /// Whether the task is an [`Action::RestartFromBucket`].
     pub(super) reads_bucket: bool,
 }
@@ -217,7 +217,7 @@ pub enum Action {
     RestartFromBucket(LeaderEpoch),
 }
 
-/// The usable part of an answer, to be applied in the order of the fields.
+/// The usable part of a response, to be applied in the order of the fields.
 #[derive(Debug)]
 pub struct Append {
     /// The log is empty and the first batch begins before it: begin anew at this offset.

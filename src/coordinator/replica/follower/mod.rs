@@ -1,4 +1,4 @@
-//! The follower: what to ask the leaders for, and what their answers mean.
+//! The follower: what to ask the leaders for, and what their responses mean.
 //!
 //! ```text
 //! update(key, facts)     the image or the health of a log has changed
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A fetch offset is the follower's acknowledgement of everything before it. So the follower keeps
-//! no offsets of its own: it looks at the log when it asks, and again when the answer arrives.
+//! no offsets of its own: it looks at the log when it asks, and again when the response arrives.
 //! A round costs work only for the partitions that changed, because the rest stay in the leader's
 //! fetch session.
 
@@ -37,21 +37,21 @@ use std::collections::{BTreeMap, VecDeque};
 pub use batches::{BadBatch, Selected, select};
 pub use links::LeaderLink;
 pub use messages::{
-    Action, Answer, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, Logs, Lookup, Next, RequestId,
-    Row, Task, Ticket, code,
+    Action, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, LeaderResponse, Logs, Lookup, Next,
+    RequestId, Row, Task, Ticket, code,
 };
 pub use reason::Reason;
 pub use replica::{Facts, Status};
-pub use tasks::{ANSWERS_HELD_MAX, STORE_WAIT_MS_MAX};
+pub use tasks::{RESPONSES_HELD_MAX, STORE_WAIT_MS_MAX};
 pub use throttle::Throttle;
 
 use crate::units::{BrokerId, ByteCount, Offset, Timestamp, u64_of};
 use fetcher::Fetcher;
 use replica::Replica;
 
-/// The bytes of all answers that one follower holds at a time. A leader exceeds its share only to
+/// The bytes of all responses that one follower holds at a time. A leader exceeds its share only to
 /// send one whole batch.
-pub const ANSWER_MEMORY_BYTES_MAX: ByteCount = ByteCount(128 << 20);
+pub const RESPONSE_MEMORY_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
 /// What the operator chooses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,7 +63,7 @@ pub struct Settings {
     /// `replica.fetch.backoff.ms`: the longest delay after an error.
     pub backoff_ms: i64,
     /// `replica.fetch.response.max.bytes`.
-    pub answer_bytes_max: ByteCount,
+    pub response_bytes_max: ByteCount,
 }
 
 /// What holds when a request is made.
@@ -86,7 +86,7 @@ pub struct Follower {
     leaders: BTreeMap<Key, BrokerId>,
     unfollowed: BTreeMap<Key, Replica>,
     context: Context,
-    /// The bytes of all answers that it holds at a time.
+    /// The bytes of all responses that it holds at a time.
     memory: ByteCount,
 }
 
@@ -95,12 +95,12 @@ pub struct Follower {
 struct Context {
     settings: Settings,
     /// A fetcher's share of the memory.
-    answer_bytes_max: ByteCount,
+    response_bytes_max: ByteCount,
     /// The last number that a request or a task got.
     serial: u64,
     tasks: VecDeque<Task>,
     reports: VecDeque<(Key, Reason)>,
-    refused_answers: u64,
+    refused_responses: u64,
 }
 
 impl Follower {
@@ -108,17 +108,17 @@ impl Follower {
     pub fn new(settings: Settings) -> Follower {
         let context = Context {
             settings,
-            answer_bytes_max: settings.answer_bytes_max,
+            response_bytes_max: settings.response_bytes_max,
             serial: 0,
             tasks: VecDeque::new(),
             reports: VecDeque::new(),
-            refused_answers: 0,
+            refused_responses: 0,
         };
         let (fetchers, leaders, unfollowed) = Default::default();
-        Follower { fetchers, leaders, unfollowed, context, memory: ANSWER_MEMORY_BYTES_MAX }
+        Follower { fetchers, leaders, unfollowed, context, memory: RESPONSE_MEMORY_BYTES_MAX }
     }
 
-    /// Lowers the bytes of all answers that it holds at a time.
+    /// Lowers the bytes of all responses that it holds at a time.
     #[must_use]
     pub fn within(self, memory: ByteCount) -> Follower {
         Follower { memory: memory.min(self.memory), ..self }
@@ -180,28 +180,28 @@ impl Follower {
     /// What to send to `leader`. After a request, one of [`Follower::fetched`],
     /// [`Follower::listed`] and [`Follower::lost`] has to follow. It may leave tasks.
     pub fn next(&mut self, leader: BrokerId, moment: Moment, logs: &impl Logs) -> Next {
-        let answers = u64_of(self.fetchers.len().max(1) * ANSWERS_HELD_MAX);
-        let share = ByteCount(self.memory.0 / answers);
-        self.context.answer_bytes_max = share.min(self.context.settings.answer_bytes_max);
+        let responses = u64_of(self.fetchers.len().max(1) * RESPONSES_HELD_MAX);
+        let share = ByteCount(self.memory.0 / responses);
+        self.context.response_bytes_max = share.min(self.context.settings.response_bytes_max);
         match self.fetchers.get_mut(&leader) {
             Some(fetcher) => fetcher.next(moment, logs, &mut self.context),
             None => Next::Wait(None),
         }
     }
 
-    /// Takes the answer to a [`Fetch`].
+    /// Takes the response to a [`Fetch`].
     pub fn fetched(
         &mut self,
-        answer: Answer<impl IntoIterator<Item = Row>>,
+        response: LeaderResponse<impl IntoIterator<Item = Row>>,
         now: Timestamp,
         logs: &impl Logs,
     ) {
-        if let Some(fetcher) = self.fetchers.get_mut(&answer.request.leader) {
-            fetcher.fetched(answer, now, logs, &mut self.context);
+        if let Some(fetcher) = self.fetchers.get_mut(&response.request.leader) {
+            fetcher.fetched(response, now, logs, &mut self.context);
         }
     }
 
-    /// Takes the answer to a [`Lookup`]: an offset or an error code.
+    /// Takes the response to a [`Lookup`]: an offset or an error code.
     pub fn listed(
         &mut self,
         id: RequestId,
@@ -258,9 +258,9 @@ impl Follower {
         }
     }
 
-    /// How often a leader's answer for a partition was damaged or impossible.
-    pub fn refused_answers(&self) -> u64 {
-        self.context.refused_answers
+    /// How often a leader's response for a partition was damaged or impossible.
+    pub fn refused_responses(&self) -> u64 {
+        self.context.refused_responses
     }
 
     fn fetcher_of(&mut self, key: Key) -> Option<&mut Fetcher> {

@@ -1,4 +1,5 @@
-//! How the follower reacts to a leader's answer for one partition, if the request is still current.
+//! How the follower reacts to a leader's response for one partition, if the request is still
+//! current.
 
 use super::batches::{self, BadBatch, Selected};
 use super::messages::{Action, Append, Bound, Ends, EpochEnd, Logs, Row, code};
@@ -27,7 +28,7 @@ pub(super) enum Reaction {
 pub(super) struct Asked {
     pub facts: Facts,
     pub ends: Ends,
-    /// Whether no earlier row of the answer has records, so that no limit of bytes holds for it.
+    /// Whether no earlier row of the response has records, so that no limit of bytes holds for it.
     pub is_first: bool,
     /// Whether the leader has sent records in its present epoch, and so found the logs to agree.
     pub is_matched: bool,

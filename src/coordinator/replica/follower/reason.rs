@@ -70,7 +70,7 @@ pub enum Reason {
         /// The fetch offset.
         next: Offset,
     },
-    /// The answer's batches.
+    /// The response's batches.
     #[error("the leader's answer is refused and will be fetched again: {0}")]
     Refused(BadBatch),
     /// The log takes no appends, or has not stored what it has.
@@ -110,7 +110,7 @@ impl Reason {
         )
     }
 
-    pub(super) fn is_bad_answer(&self) -> bool {
+    pub(super) fn is_bad_response(&self) -> bool {
         matches!(self, Reason::NoDivergence { .. } | Reason::Refused(_))
     }
 

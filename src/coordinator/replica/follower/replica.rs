@@ -34,7 +34,7 @@ pub struct Facts {
 /// How a replica fares, for monitoring.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// By how many offsets it was behind the leader's high watermark at the last answer.
+    /// By how many offsets it was behind the leader's high watermark at the last response.
     pub lag: Option<u64>,
     /// Why it makes no progress.
     pub reason: Option<Reason>,

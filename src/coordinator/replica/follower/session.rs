@@ -64,7 +64,7 @@ impl Session {
         }
     }
 
-    /// Takes the head of an answer.
+    /// Takes the head of a response.
     pub fn answered(&mut self, error: i16, id: i32) {
         (self.id, self.epoch) = match error {
             code::NONE if id == NO_SESSION => (NO_SESSION, FULL),

@@ -1,6 +1,6 @@
 //! The tasks that a fetcher has under way, and how long its next fetch waits for them.
 //!
-//! Waiting makes the next fetch acknowledge all of an answer at once, and what the leader takes in
+//! Waiting makes the next fetch acknowledge all of a response at once, and what the leader takes in
 //! meanwhile is stored with one write again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,18 +9,18 @@ use std::mem;
 use super::messages::{Key, Ticket};
 use crate::units::Timestamp;
 
-/// How long the next fetch waits for the tasks of an answer. After that it leaves without their
+/// How long the next fetch waits for the tasks of a response. After that it leaves without their
 /// partitions, so that a slow one does not hold up the others.
 pub const STORE_WAIT_MS_MAX: i64 = 100;
-/// Answers of one leader that are in flight or not stored yet.
-pub const ANSWERS_HELD_MAX: usize = 4;
+/// Responses of one leader that are in flight or not stored yet.
+pub const RESPONSES_HELD_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
     /// Those since the last fetch.
     awaited: BTreeMap<Key, Ticket>,
     awaited_until: Timestamp,
-    /// Appends that took longer, for each answer that has some.
+    /// Appends that took longer, for each response that has some.
     late: Vec<BTreeSet<Key>>,
     /// Truncations that took longer, restarts from the bucket, and tasks from another leader.
     others: BTreeSet<Key>,
@@ -62,7 +62,7 @@ impl Tasks {
         true
     }
 
-    /// Stops waiting for the last answer's tasks, if the time has come and memory allows it.
+    /// Stops waiting for the last response's tasks, if the time has come and memory allows it.
     ///
     /// # Errors
     /// Until when the fetch has to wait; `None` is until a task ends.
@@ -72,12 +72,12 @@ impl Tasks {
                 return Err(Some(self.awaited_until));
             }
             let awaited = mem::take(&mut self.awaited).into_values();
-            let (appends, others): (Vec<_>, Vec<_>) = awaited.partition(|it| it.holds_answer);
+            let (appends, others): (Vec<_>, Vec<_>) = awaited.partition(|it| it.holds_response);
             self.others.extend(others.iter().map(|it| it.key));
             if !appends.is_empty() {
                 self.late.push(appends.iter().map(|it| it.key).collect());
             }
         }
-        if self.late.len() < ANSWERS_HELD_MAX { Ok(()) } else { Err(None) }
+        if self.late.len() < RESPONSES_HELD_MAX { Ok(()) } else { Err(None) }
     }
 }

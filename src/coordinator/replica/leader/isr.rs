@@ -49,7 +49,7 @@ impl Leadership {
     /// Proposes to remove the followers that lag. To be called every half of the lag time.
     pub fn tick(&mut self, stored_end: Offset, now: Timestamp) {
         if let Some(pending) = &mut self.pending {
-            // No image follows if the answer came from a controller that was itself out of date.
+            // No image follows if the response came from a controller that was itself out of date.
             if pending.stage == ChangeProgress::AwaitingImage {
                 pending.stage = ChangeProgress::Unsent;
             }
@@ -76,7 +76,7 @@ impl Leadership {
         self.pending.is_some()
     }
 
-    /// Takes the controller's answer. It counts only if its change is still the pending one.
+    /// Takes the controller's response. It counts only if its change is still the pending one.
     pub fn settle(&mut self, outcome: &Outcome, now: Timestamp) -> IsrMoves {
         let Some(pending) = self.pending.as_mut().filter(|it| it.change == outcome.change) else {
             return IsrMoves::default();
@@ -144,7 +144,7 @@ impl Leadership {
         self.pending = Some(Pending { change, stage: ChangeProgress::Unsent });
     }
 
-    /// Whether an answer is a state of this leadership whose ISR is the maximal one.
+    /// Whether a response is a state of this leadership whose ISR is the maximal one.
     fn is_own_expansion(&self, state: &Committed) -> bool {
         (state.leader, state.leader_epoch) == (self.settings.broker, self.leader_epoch)
             && state.partition_epoch >= self.partition_epoch

@@ -165,7 +165,7 @@ pub struct Committed {
     pub isr: Vec<BrokerId>,
 }
 
-/// The controller's answer to a change, on its way to the leadership that asked.
+/// The controller's response to a change, on its way to the leadership that asked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
     /// What was asked.

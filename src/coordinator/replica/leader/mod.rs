@@ -55,7 +55,7 @@ pub struct Leadership {
     leader_epoch: LeaderEpoch,
     /// The log's next offset at the election. Earlier leaders have committed nothing beyond it.
     epoch_start: Offset,
-    /// The epoch of the known ISR. The controller's answer may put it ahead of the image.
+    /// The epoch of the known ISR. The controller's response may put it ahead of the image.
     partition_epoch: i32,
     min_isr: usize,
     /// The other replicas, in the image's order.

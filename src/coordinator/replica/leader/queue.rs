@@ -44,7 +44,7 @@ impl IsrQueue {
         Some(self.in_flight.values().cloned().collect())
     }
 
-    /// Takes the partitions of an answer that has no error as a whole. Returns what is decided,
+    /// Takes the partitions of a response that has no error as a whole. Returns what is decided,
     /// for [`Leadership::settle`](super::Leadership::settle). The rest is sent again.
     pub fn answered(
         &mut self,
@@ -71,7 +71,7 @@ impl IsrQueue {
         outcomes
     }
 
-    /// The request got no answer, or an error as a whole. Its changes are sent again.
+    /// The request got no response, or an error as a whole. Its changes are sent again.
     pub fn failed(&mut self, now_ms: u64) {
         while let Some((key, change)) = self.in_flight.pop_first() {
             self.waiting.entry(key).or_insert(change);

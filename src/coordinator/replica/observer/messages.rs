@@ -35,7 +35,7 @@ impl LogEnd {
 /// A request for a controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// Has to come back with the answer.
+    /// Has to come back with the response.
     pub number: u64,
     /// Host and port.
     pub address: String,
@@ -66,8 +66,8 @@ pub enum FetchTarget {
 
 /// The outcome of a [`Request`].
 #[derive(Clone, Debug)]
-pub enum Answer {
-    /// No answer, or an error that says nothing about the leader.
+pub enum ObserverResponse {
+    /// No response, or an error that says nothing about the leader.
     Failed,
     /// The controller doesn't lead in the request's epoch.
     NotLeader {
@@ -121,7 +121,7 @@ pub enum Action {
     Stop(Fault),
 }
 
-/// What is wrong with an answer.
+/// What is wrong with a response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Trouble {
     /// A controller lags, or has lost its data.

@@ -1,7 +1,7 @@
 //! Which controller an observer asks next, and when.
 //!
 //! It stays with a controller for as long as that one serves it. Otherwise it goes to the leader
-//! that an answer names, or to the next address. For a while after a leader has failed the others
+//! that a response names, or to the next address. For a while after a leader has failed the others
 //! still name it, so it is left out then: if it is only paused, each request costs a whole timeout.
 
 use super::messages::Settings;

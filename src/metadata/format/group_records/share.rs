@@ -68,7 +68,7 @@ pub struct ShareEpoch {
 pub struct ShareCurrent {
     /// The member's epoch.
     pub epoch: i32,
-    /// The epoch that a member still has if it missed the last answer.
+    /// The epoch that a member still has if it missed the last response.
     pub previous_epoch: i32,
     /// The member's partitions.
     pub assigned: ShareAssignment,

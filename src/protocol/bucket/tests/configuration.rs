@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::NamedTempFile;
 
-use super::mock::{Mock, answer, error, ok};
+use super::mock::{Mock, error, ok, response};
 use super::{KEYS, check_error, environment, open};
 use crate::bucket::web_identity::WebIdentity;
 
@@ -21,14 +21,14 @@ fn path(file: &NamedTempFile) -> &str {
     file.path().to_str().expect("a name in UTF-8")
 }
 
-/// The answer of STS with keys that last an hour.
+/// The response of STS with keys that last an hour.
 fn session(id: &str) -> String {
     let body = format!(
         "<R><Credentials><AccessKeyId>{id}</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
          <SessionToken>t</SessionToken><Expiration>2000-01-01T11:00:00Z</Expiration>\
          </Credentials></R>"
     );
-    answer(200, "date: Sat, 01 Jan 2000 10:00:00 GMT\r\n", &body)
+    response(200, "date: Sat, 01 Jan 2000 10:00:00 GMT\r\n", &body)
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_session_is_renewed_early_and_outlasts_a_failure_of_sts() {
     let environment = environment(&[("AWS_ROLE_ARN", "r"), ("AWS_ENDPOINT_URL", &sts.url)]);
     let settings = environment.settings().expect("there are no files");
     let identity = WebIdentity::new(&settings, token.path().into()).expect("valid settings");
-    sts.script(&[session("a"), answer(500, "", ""), session("b")]);
+    sts.script(&[session("a"), response(500, "", ""), session("b")]);
     let mut current = None;
     for (minute, expected) in [(0, "a"), (29, "a"), (30, "a"), (44, "a"), (45, "b")] {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(60 * minute);

@@ -44,7 +44,7 @@ fn all_pages_are_read_and_decoded() {
 #[test]
 fn a_doubtful_listing_is_an_error() {
     let mock = Mock::start(None);
-    for (answer, expected) in [
+    for (response, expected) in [
         (page(&[MORE], "a b+é/x", 1), "repeats itself"),
         (page(&["<IsTruncated>true</IsTruncated>"], "a b+é/x", 1), "neither an end"),
         (ok("<ListAllMyBucketsResult/>"), "neither an end"),
@@ -54,7 +54,7 @@ fn a_doubtful_listing_is_an_error() {
         (error(404, "", "NoSuchKey", ""), "remove the bucket's name from AWS_ENDPOINT_URL"),
         (ok(""), "no complete XML"),
     ] {
-        mock.script(&[answer.clone(), answer]);
+        mock.script(&[response.clone(), response]);
         check_error(mock.bucket(&[]).list(""), expected);
     }
 }

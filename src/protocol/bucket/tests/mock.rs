@@ -19,22 +19,22 @@ pub struct Mock {
 
 #[derive(Default)]
 pub struct State {
-    answers: VecDeque<String>,
+    responses: VecDeque<String>,
     pub requests: Vec<String>,
     pub connections: usize,
 }
 
-pub fn answer(status: u16, headers: &str, body: &str) -> String {
+pub fn response(status: u16, headers: &str, body: &str) -> String {
     format!("HTTP/1.1 {status} X\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
 }
 
 pub fn ok(body: &str) -> String {
-    answer(200, "", body)
+    response(200, "", body)
 }
 
 pub fn error(status: u16, headers: &str, code: &str, message: &str) -> String {
     let fields = format!("<Code>{code}</Code><Message>{message}</Message>");
-    answer(status, headers, &format!(" \n<?xml version=\"1.0\"?><Error>{fields}</Error>"))
+    response(status, headers, &format!(" \n<?xml version=\"1.0\"?><Error>{fields}</Error>"))
 }
 
 impl Mock {
@@ -58,9 +58,9 @@ impl Mock {
         mock
     }
 
-    /// Sets the next answers, and forgets the requests so far. An empty answer is a hang.
-    pub fn script(&self, answers: &[String]) {
-        *self.state() = State { answers: answers.to_vec().into(), ..State::default() };
+    /// Sets the next responses, and forgets the requests so far. An empty response is a hang.
+    pub fn script(&self, responses: &[String]) {
+        *self.state() = State { responses: responses.to_vec().into(), ..State::default() };
     }
 
     /// A client with two attempts, unless `variables` say otherwise.
@@ -92,13 +92,13 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>) -> Option<()> {
         while !request.ends_with("\r\n\r\n") {
             stream.read_line(&mut request).ok().filter(|bytes| *bytes != 0)?;
         }
-        let answer = state.lock().ok()?.answers.pop_front().unwrap_or_else(|| CLOSE.to_owned());
+        let response = state.lock().ok()?.responses.pop_front().unwrap_or_else(|| CLOSE.to_owned());
         let length = request.lines().find_map(|it| it.strip_prefix("content-length: "));
-        let length = length.filter(|_| !answer.contains(CLOSE)).and_then(|it| it.parse().ok());
+        let length = length.filter(|_| !response.contains(CLOSE)).and_then(|it| it.parse().ok());
         stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
         state.lock().ok()?.requests.push(request);
-        stream.get_mut().write_all(answer.as_bytes()).ok()?;
-        if answer.contains(CLOSE) {
+        stream.get_mut().write_all(response.as_bytes()).ok()?;
+        if response.contains(CLOSE) {
             return None;
         }
     }

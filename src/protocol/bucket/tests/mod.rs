@@ -1,4 +1,4 @@
-//! The client against a scripted store on loopback, for answers that a real store gives rarely.
+//! The client against a scripted store on loopback, for responses that a real store gives rarely.
 
 mod mock;
 

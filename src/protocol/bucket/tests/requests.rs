@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::check_error;
-use super::mock::{CLOSE, Mock, answer, error, ok};
+use super::mock::{CLOSE, Mock, error, ok, response};
 use crate::bucket::endpoint::may_follow;
 
 #[test]
@@ -25,9 +25,9 @@ fn a_refusal_is_named_without_secrets_and_not_retried() {
         (error(403, "", "QuotaExceeded", ""), "is full"),
         (error(403, "", "InvalidObjectState", ""), "archived"),
         (error(400, "", "HIDDEN-secret", "a\nb"), r#"(HTTP 400: "a\nb")"#),
-        (answer(404, "", "not found"), "does not answer as an S3 store"),
-        (answer(200, "content-type: text/html\r\n", "<html>"), "web console"),
-        (answer(307, "location: /other?HIDDEN\r\n", ""), "redirects to http://127.0.0.1"),
+        (response(404, "", "not found"), "does not answer as an S3 store"),
+        (response(200, "content-type: text/html\r\n", "<html>"), "web console"),
+        (response(307, "location: /other?HIDDEN\r\n", ""), "redirects to http://127.0.0.1"),
     ] {
         mock.script(&vec![refusal; 4]);
         check_error(bucket.put("k", b"x"), expected);
@@ -47,7 +47,7 @@ fn a_transient_failure_is_retried_up_to_the_limit() {
     for (failure, expected) in [
         (error(503, "", "SlowDown", ""), "raise AWS_MAX_ATTEMPTS (2 attempts)"),
         (error(200, "", "InternalError", ""), "HTTP 200 InternalError"),
-        (answer(502, "", "<html>"), "HTTP 502"),
+        (response(502, "", "<html>"), "HTTP 502"),
         (cut(""), "was cut"),
         (cut("content-length: 5\r\n\r\nwh"), "was cut"),
         (cut("transfer-encoding: chunked\r\n\r\n2\r\nwh\r\n"), "was cut"),
@@ -76,7 +76,7 @@ fn objects_are_absent_cut_or_whole() {
     let bucket = mock.bucket(&[]);
     let absent = error(404, "", "NoSuchKey", "");
     let text = "<Error><Code>X</Code></Error>";
-    mock.script(&[absent.clone(), absent, ok("12345"), answer(200, "etag: 1\r\n", text)]);
+    mock.script(&[absent.clone(), absent, ok("12345"), response(200, "etag: 1\r\n", text)]);
     assert_eq!(bucket.get("k", 0), Ok(None));
     assert_eq!(bucket.delete("k"), Ok(()));
     assert_eq!(bucket.get("k", 2), Ok(Some(b"123".to_vec())));
@@ -90,18 +90,18 @@ fn the_store_corrects_the_region_the_clock_and_the_url() {
     let moved = "location: /x/logs/a%20b%2B%C3%A9/k?a\r\n";
     let date = "date: Sat, 01 Jan 2000 10:30:00 GMT\r\n";
     for (correction, second, third) in [
-        (answer(301, "x-amz-bucket-region: eu-west-1\r\n", ""), region, region),
-        (answer(400, "", "<Error><Region>eu-west-1</Region></Error>"), region, region),
+        (response(301, "x-amz-bucket-region: eu-west-1\r\n", ""), region, region),
+        (response(400, "", "<Error><Region>eu-west-1</Region></Error>"), region, region),
         (error(400, "", "X", "'us-east-1' is wrong; expecting 'eu-west-1'"), region, region),
         (error(403, date, "AccessDenied", ""), "Date=20000101T10", "Date=20000101T10"),
-        (answer(307, moved, ""), "PUT /x/logs/", "PUT /logs/"),
+        (response(307, moved, ""), "PUT /x/logs/", "PUT /logs/"),
     ] {
         let bucket = mock.bucket(&[("AWS_MAX_ATTEMPTS", "1")]);
         mock.script(&[correction, ok(""), ok("")]);
         assert_eq!(bucket.put("k", b"abc").and(bucket.put("k", b"")), Ok(()));
         mock.check_requests(&["content-md5: kAFQmDzST7DWlj99KOF/cg==", second, third]);
     }
-    mock.script(&vec![answer(307, moved, ""); 9]);
+    mock.script(&vec![response(307, moved, ""); 9]);
     check_error(mock.bucket(&[]).delete("k"), "redirects");
     mock.check_requests(&["DELETE"; 6]);
 }

@@ -29,7 +29,7 @@ const ADMINISTRATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct ControllerClient {
     controllers: Arc<Controllers>,
     news: watch::Receiver<Option<ActiveController>>,
-    /// The connection that gave the last answer. It is taken out during a call, so that a call
+    /// The connection that gave the last response. It is taken out during a call, so that a call
     /// that is cancelled closes it.
     peer: Option<Peer>,
     /// The addresses left in this round. It outlasts a call, so that calls with short limits don't
@@ -62,7 +62,7 @@ impl ControllerClient {
     }
 
     /// Sends the request until the active controller answers it, for `limit` at most. It may
-    /// arrive more than once. The answer's error code is never NOT_CONTROLLER. Cancel-safe.
+    /// arrive more than once. The response's error code is never NOT_CONTROLLER. Cancel-safe.
     ///
     /// # Errors
     /// The most telling [`ControllerError`] that was met. One that
@@ -72,16 +72,16 @@ impl ControllerClient {
         &mut self,
         call: &C,
         limit: Duration,
-    ) -> Result<C::Answer, ControllerError> {
-        let mut answer = None;
-        let mut decode = |peer: &Peer, response: Response| {
-            Ok(C::is_misdirected(answer.insert(peer.decode::<C>(response)?)))
+    ) -> Result<C::Response, ControllerError> {
+        let mut response = None;
+        let mut decode = |peer: &Peer, raw_response: Response| {
+            Ok(C::is_misdirected(response.insert(peer.decode::<C>(raw_response)?)))
         };
         let encode = |peer: &Peer| peer.encode(call);
         let is_administrative = C::IS_ADMINISTRATIVE;
         let call = AnyCall { is_administrative, encode: &encode, decode: &mut decode };
         self.search_within(call, limit).await?;
-        Ok(answer.expect("a search succeeds only with a response"))
+        Ok(response.expect("a search succeeds only with a response"))
     }
 
     /// How long the next call may need before it can send: no time if it has a connection.
@@ -223,13 +223,13 @@ async fn connect(controllers: &Controllers, address: &str) -> Result<Peer, Contr
 async fn ask_who_is_active(controllers: &Controllers, peer: &Peer) -> Result<(), ControllerError> {
     let cluster_id = controllers.cluster_id.get().map(String::as_str);
     let fetch = ReplicaFetch { cluster_id, ..ReplicaFetch::WHO_IS_ACTIVE };
-    let answer = peer.call(&fetch, controllers.request_timeout()).await?;
-    if answer.error == ErrorCode::ClusterAuthorizationFailed {
+    let response = peer.call(&fetch, controllers.request_timeout()).await?;
+    if response.error == ErrorCode::ClusterAuthorizationFailed {
         return Err(ControllerError::not_authorized(peer.address()));
     }
-    if let (ErrorCode::InconsistentClusterId, Some(id)) = (answer.error, cluster_id) {
+    if let (ErrorCode::InconsistentClusterId, Some(id)) = (response.error, cluster_id) {
         return Err(ControllerError::other_cluster(peer.address(), id));
     }
-    controllers.note_leader(&answer);
+    controllers.note_leader(&response);
     Ok(())
 }

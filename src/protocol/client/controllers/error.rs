@@ -5,9 +5,9 @@ use crate::client::error::ClientError;
 /// The kinds of [`ControllerError`], from the one that says least to the one that says most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ControllerFault {
-    /// No connection, or no answer in time.
+    /// No connection, or no response in time.
     Unreachable,
-    /// An answer can't be read.
+    /// A response can't be read.
     Malformed,
     /// Controllers answer, but none of them is active.
     NoneActive,

@@ -1,7 +1,7 @@
 //! The controllers of a cluster, as its brokers reach them.
 //!
 //! [`Controllers`] is what a whole process knows of them. Each of its tasks that has requests for
-//! the active controller owns a [`ControllerClient`], so that none waits for another's answer.
+//! the active controller owns a [`ControllerClient`], so that none waits for another's response.
 
 mod client;
 mod error;
@@ -68,7 +68,7 @@ struct Learnt {
 
 impl Controllers {
     /// `bootstrap` has `host:port` of one controller or more. `request_timeout` limits connecting,
-    /// and the wait for one answer.
+    /// and the wait for one response.
     pub fn new(
         bootstrap: Vec<String>,
         security: Security,
@@ -138,10 +138,10 @@ impl Controllers {
         }
     }
 
-    /// Notes the active controller that an answer to a Fetch of the metadata log names, if any.
-    pub fn note_leader(&self, answer: &ReplicaFetched) -> Option<ActiveController> {
-        let leader = answer.partitions.first()?.leader?;
-        let node = answer.nodes.iter().find(|it| it.id == leader.id);
+    /// Notes the active controller that a response to a Fetch of the metadata log names, if any.
+    pub fn note_leader(&self, response: &ReplicaFetched) -> Option<ActiveController> {
+        let leader = response.partitions.first()?.leader?;
+        let node = response.nodes.iter().find(|it| it.id == leader.id);
         let advertised = node.map(|it| self.note_endpoint(it));
         let address = self.voters.get(&leader.id).cloned().or(advertised)?;
         let named = ActiveController { id: leader.id, epoch: leader.epoch, address };

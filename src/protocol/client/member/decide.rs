@@ -10,7 +10,7 @@ pub enum Reaction {
     Fine,
     /// Join again; id and partitions stay.
     Rejoin,
-    /// Join again with the id that came with the answer.
+    /// Join again with the id that came with the response.
     RejoinAs,
     /// Join again: the partitions are somebody else's by now. The id stays.
     Lost,

@@ -55,17 +55,17 @@ impl Epochs {
     /// One heartbeat and what comes of it; how long to wait before the next one.
     async fn beat(&mut self) -> Result<Duration, ClientError> {
         let connection = self.link.coordinator().await?;
-        let answer = connection.ask(&self.request(self.epoch)).await?;
-        match verdict(answer.error_code) {
-            Reaction::Fine => return self.take(answer).await,
+        let response = connection.ask(&self.request(self.epoch)).await?;
+        match verdict(response.error_code) {
+            Reaction::Fine => return self.take(response).await,
             Reaction::Rejoin | Reaction::RejoinAs => {}
             Reaction::Lost | Reaction::Forgotten => self.join_again().await,
             Reaction::Elsewhere => self.link.forget_coordinator(),
             Reaction::Wait => {}
             Reaction::Fatal => {
                 let what = || format!("keep alive in group {:?}", self.link.options.group);
-                let message = answer.error_message.as_deref();
-                ClientError::check_message(answer.error_code, message, what)?;
+                let message = response.error_message.as_deref();
+                ClientError::check_message(response.error_code, message, what)?;
             }
         }
         self.is_whole = true;
@@ -76,15 +76,15 @@ impl Epochs {
     /// wait for it.
     async fn take(
         &mut self,
-        answer: ConsumerGroupHeartbeatResponse,
+        response: ConsumerGroupHeartbeatResponse,
     ) -> Result<Duration, ClientError> {
         self.is_whole = false;
-        self.epoch = answer.member_epoch;
+        self.epoch = response.member_epoch;
         let identity = Identity { member_id: self.member_id.clone(), generation: self.epoch };
         self.link.is_now(identity);
-        let pause = u64::try_from(answer.heartbeat_interval_ms).unwrap_or_default();
+        let pause = u64::try_from(response.heartbeat_interval_ms).unwrap_or_default();
         let pause = self.paced(RETRY_PAUSE.max(Duration::from_millis(pause)));
-        let assigned = match answer.assignment {
+        let assigned = match response.assignment {
             Some(assignment) => self.named(&assignment).await?,
             None if self.is_told => return Ok(pause),
             None => Vec::new(),
@@ -211,9 +211,9 @@ impl Task for Epochs {
             None => LEAVING,
         };
         let connection = self.link.coordinator().await?;
-        let answer = connection.ask(&self.request(epoch)).await?;
-        let message = answer.error_message.as_deref();
+        let response = connection.ask(&self.request(epoch)).await?;
+        let message = response.error_message.as_deref();
         let what = || format!("leave group {:?}", self.link.options.group);
-        ClientError::check_message(answer.error_code, message, what)
+        ClientError::check_message(response.error_code, message, what)
     }
 }

@@ -2,7 +2,7 @@
 //! rebalanced, leave. By the classic protocol (`rounds`) or by that of KIP-848 (`epochs`).
 //!
 //! A task of its own does that, over connections of its own: a JoinGroup that waits for others
-//! would hold up every answer behind it. The reader of the partitions hears from it through
+//! would hold up every response behind it. The reader of the partitions hears from it through
 //! [`Member::next`] and stops, commits and goes on accordingly. Decisions are made in [`decide`]
 //! and [`assign`], messages written in `protocol`; here they are carried out.
 

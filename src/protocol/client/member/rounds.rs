@@ -90,7 +90,7 @@ impl Rounds {
         Ok(Some(assigned))
     }
 
-    /// Acts upon an answer's code; whether what was asked for is done.
+    /// Acts upon a response's code; whether what was asked for is done.
     async fn goes_on(&mut self, code: i16, what: &str) -> Result<bool, ClientError> {
         let verdict = verdict(code);
         match verdict {
@@ -279,8 +279,8 @@ impl Task for Rounds {
             0..=2 => request.with_member_id(member),
             _ => request.with_members(vec![MemberIdentity::default().with_member_id(member)]),
         };
-        let answer = connection.ask_with(header, &request).await?;
-        ClientError::check(answer.error_code, || {
+        let response = connection.ask_with(header, &request).await?;
+        ClientError::check(response.error_code, || {
             format!("leave group {:?}", self.link.options.group)
         })
     }

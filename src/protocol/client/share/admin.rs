@@ -33,8 +33,8 @@ impl Client {
     ) -> Result<Vec<PartitionOffset>, ClientError> {
         let attempt = move || async move {
             let connection = self.try_coordinator(group).await?;
-            let answer = call(&connection, &DescribeOffsets(&[group])).await?;
-            let found = only(&connection, answer, "groups")?;
+            let response = call(&connection, &DescribeOffsets(&[group])).await?;
+            let found = only(&connection, response, "groups")?;
             let own =
                 found.partitions.iter().filter(|it| is_needed(&it.topic)).map(|it| &it.status);
             for status in std::iter::once(&found.status).chain(own) {
@@ -113,8 +113,8 @@ async fn describe(
     coordinator: &Connection,
     groups: &[&str],
 ) -> Result<Vec<Result<GroupDescription, ClientError>>, ClientError> {
-    let answer = call(coordinator, &DescribeGroups(groups)).await?;
-    Ok(Vec::from_iter(answer.iter().map(|group| {
+    let response = call(coordinator, &DescribeGroups(groups)).await?;
+    Ok(Vec::from_iter(response.iter().map(|group| {
         check(&group.status, "describe", &group.id)?;
         Ok(GroupDescription {
             id: group.id.to_string(),

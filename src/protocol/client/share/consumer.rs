@@ -204,10 +204,10 @@ impl ShareConsumer {
                 session.insert(Session::new(session_id, connection, &self.group, &self.member))
             }
         };
-        let answer = session.fetch(partitions, records_max, wait).await?;
-        let lock_ms = u64::try_from(answer.lock_duration_ms).unwrap_or(0);
+        let response = session.fetch(partitions, records_max, wait).await?;
+        let lock_ms = u64::try_from(response.lock_duration_ms).unwrap_or(0);
         let lock_duration = Duration::from_millis(lock_ms);
-        Ok(Acquired { session: session.id, lock_duration, partitions: answer.partitions })
+        Ok(Acquired { session: session.id, lock_duration, partitions: response.partitions })
     }
 
     /// Finds the leaders, and notes in `errors` why a topic or partition cannot be read yet.

@@ -64,11 +64,11 @@ impl ShareMember {
         let group = self.group.as_str();
         let request = &Heartbeat { group, member: &self.id, epoch, topics: &self.topics };
         let attempt = move || async move {
-            let answer = call(&client.try_coordinator(group).await?, request).await?;
-            check(&answer.status, action, group).map(|()| answer)
+            let response = call(&client.try_coordinator(group).await?, request).await?;
+            check(&response.status, action, group).map(|()| response)
         };
-        let answer = client.retried(format!("{action} share group {group:?}"), attempt).await?;
-        self.epoch = answer.epoch;
-        Ok(Duration::from_millis(u64::try_from(answer.interval_ms).unwrap_or(0)))
+        let response = client.retried(format!("{action} share group {group:?}"), attempt).await?;
+        self.epoch = response.epoch;
+        Ok(Duration::from_millis(u64::try_from(response.interval_ms).unwrap_or(0)))
     }
 }

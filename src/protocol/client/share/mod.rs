@@ -23,7 +23,7 @@ use crate::wire::versions::ApiRange;
 /// The type of a share group, as ListGroups names it.
 pub const SHARE: &str = "share";
 
-async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Answer, ClientError> {
+async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Response, ClientError> {
     let version = version(connection, &C::API)?;
     let header = connection.header_in(C::API.key, version);
     let frame = cluster::encode(&header, request).map_err(ClientError::Encode)?;

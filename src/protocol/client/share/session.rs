@@ -6,10 +6,10 @@ use super::{call, check};
 use crate::client::cluster_admin::milliseconds;
 use crate::client::{ClientError, Connection};
 use crate::wire::share_client::{
-    Acknowledge, Acknowledgement, Fetch, FetchAnswer, PartitionKey, SessionStep,
+    Acknowledge, Acknowledgement, Fetch, FetchResponse, PartitionKey, SessionStep,
 };
 
-/// Bytes of one answer, unless its first batch is larger.
+/// Bytes of one response, unless its first batch is larger.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const CLOSING: i32 = -1;
 
@@ -41,7 +41,7 @@ impl Session {
         wanted: &[PartitionKey],
         records_max: usize,
         wait: Duration,
-    ) -> Result<FetchAnswer, ClientError> {
+    ) -> Result<FetchResponse, ClientError> {
         let before = std::mem::replace(&mut self.partitions, wanted.to_vec());
         let epoch = self.take_epoch();
         let request = Fetch {
@@ -52,8 +52,8 @@ impl Session {
             added: &without(wanted, &before),
             forgotten: &without(&before, wanted),
         };
-        let answer = call(&self.connection, &request).await?;
-        check(&answer.status, "fetch for", &self.group).map(|()| answer)
+        let response = call(&self.connection, &request).await?;
+        check(&response.status, "fetch for", &self.group).map(|()| response)
     }
 
     pub(super) async fn acknowledge(
@@ -77,7 +77,7 @@ impl Session {
         self.connection.close("its share session has failed");
     }
 
-    /// The epoch rises before the answer comes, so a request may follow one that was given up.
+    /// The epoch rises before the response comes, so a request may follow one that was given up.
     fn take_epoch(&mut self) -> i32 {
         let next = self.epoch.checked_add(1).unwrap_or(1);
         std::mem::replace(&mut self.epoch, next)

@@ -11,7 +11,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-use super::early_answer::EarlyAnswer;
+use super::early_response::EarlyResponse;
 
 /// A TLS record's largest payload.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -29,7 +29,7 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
         tcp: Option<Tcp>,
     ) -> Result<Option<Self::Out>, Error> {
         let tcp: Box<dyn Transport> =
-            Box::new(EarlyAnswer::new(tcp.ok_or(Error::ConnectionFailed)?));
+            Box::new(EarlyResponse::new(tcp.ok_or(Error::ConnectionFailed)?));
         let Some(config) = self.0.clone() else { return Ok(Some(tcp)) };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
@@ -71,7 +71,7 @@ impl Transport for Encrypted {
     }
 
     fn is_open(&mut self) -> bool {
-        // The peer's `close_notify` may have been read already, together with the last answer.
+        // The peer's `close_notify` may have been read already, together with the last response.
         let socket = self.stream.sock.get_mut();
         self.stream.conn.wants_read() && socket.buffers().input().is_empty() && socket.is_open()
     }

@@ -54,11 +54,11 @@ pub type AlteredPartition = ((TopicId, PartitionId), Result<AlteredIsr, ErrorCod
 pub type Altered = Result<Vec<AlteredPartition>, ErrorCode>;
 
 impl Call for AlterPartition<'_> {
-    type Answer = Altered;
+    type Response = Altered;
     /// Before version 3 the controller can't tell a follower from its earlier incarnation.
     const API: ApiRange = api(56, "AlterPartition", 3, 3);
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -102,8 +102,8 @@ impl Call for AlterPartition<'_> {
 
     /// A controller that is no longer active says so for the partitions that are ahead of it
     /// (KAFKA-14154).
-    fn is_misdirected(answer: &Altered) -> bool {
-        match answer {
+    fn is_misdirected(response: &Altered) -> bool {
+        match response {
             Ok(all) => all.iter().any(|(_, it)| *it == Err(ErrorCode::NotController)),
             Err(code) => *code == ErrorCode::NotController,
         }

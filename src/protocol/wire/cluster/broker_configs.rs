@@ -39,7 +39,7 @@ pub struct BrokerSetting {
 pub struct ValidateDefaults<'a>(pub &'a [ConfigChange]);
 
 impl Call for DescribeBroker<'_> {
-    type Answer = Result<Vec<BrokerSetting>, ErrorCode>;
+    type Response = Result<Vec<BrokerSetting>, ErrorCode>;
     const API: ApiRange = api(DESCRIBE_CONFIGS, "DescribeConfigs", 4, 4);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -56,7 +56,7 @@ impl Call for DescribeBroker<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         body.i32("throttle time")?;
         let mut results = body.list("results", 1, |body| {
             let (error, _) = outcome(body)?;
@@ -68,7 +68,7 @@ impl Call for DescribeBroker<'_> {
 }
 
 impl Call for ValidateDefaults<'_> {
-    type Answer = (ErrorCode, StrBytes);
+    type Response = (ErrorCode, StrBytes);
     const API: ApiRange = api(INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", 1, 1);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -86,7 +86,7 @@ impl Call for ValidateDefaults<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         body.i32("throttle time")?;
         let only = body.list("resources", 1, outcome)?.pop();
         Ok(only.unwrap_or((ErrorCode::UnknownServerError, StrBytes::default())))

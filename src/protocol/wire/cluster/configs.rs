@@ -10,7 +10,7 @@ use crate::wire::versions::ApiRange;
 use crate::wire::versions::api::{ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
 use crate::wire::write::Writer;
 
-/// These two versions differ only in the operation of a config, and have the same answer.
+/// These two versions differ only in the operation of a config, and have the same response.
 const WHOLE: ApiRange = api(ALTER_CONFIGS, "AlterConfigs", 2, 2);
 const INCREMENTAL: ApiRange = api(INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", 1, 1);
 
@@ -53,11 +53,11 @@ pub struct ConfigsOutcome {
 }
 
 impl Call for AlterConfigs<'_> {
-    type Answer = Result<Vec<ConfigsOutcome>, ErrorCode>;
+    type Response = Result<Vec<ConfigsOutcome>, ErrorCode>;
     const API: ApiRange = Envelope::API;
     const IS_ADMINISTRATIVE: bool = true;
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -80,7 +80,7 @@ impl Call for AlterConfigs<'_> {
         });
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         enclosed(body, |inner| {
             inner.i32("throttle time")?;
             inner.list("resources", REQUEST_ELEMENTS_MAX, |body| {
@@ -92,8 +92,8 @@ impl Call for AlterConfigs<'_> {
         })
     }
 
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        match answer {
+    fn is_misdirected(response: &Self::Response) -> bool {
+        match response {
             Ok(outcomes) => outcomes.iter().any(|it| it.error == ErrorCode::NotController),
             Err(error) => *error == ErrorCode::NotController,
         }

@@ -41,10 +41,10 @@ impl AssignReplicasToDirs<'_> {
 }
 
 impl Call for AssignReplicasToDirs<'_> {
-    type Answer = Assigned;
+    type Response = Assigned;
     const API: ApiRange = api(73, "AssignReplicasToDirs", 0, 0);
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -85,7 +85,7 @@ impl Call for AssignReplicasToDirs<'_> {
         Ok(if error.is_none() { Ok(outcomes) } else { Err(error) })
     }
 
-    fn is_misdirected(answer: &Assigned) -> bool {
-        *answer == Err(ErrorCode::NotController)
+    fn is_misdirected(response: &Assigned) -> bool {
+        *response == Err(ErrorCode::NotController)
     }
 }

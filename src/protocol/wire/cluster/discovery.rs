@@ -17,7 +17,7 @@ const FENCED_FROM: i16 = 2;
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeControllers;
 
-/// The answer to [`DescribeControllers`].
+/// The response to [`DescribeControllers`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterFacts {
     /// The cluster id.
@@ -27,7 +27,7 @@ pub struct ClusterFacts {
 }
 
 impl Call for DescribeControllers {
-    type Answer = Result<ClusterFacts, ErrorCode>;
+    type Response = Result<ClusterFacts, ErrorCode>;
     const API: ApiRange = api(DESCRIBE_CLUSTER, "DescribeCluster", 1, 2);
 
     fn encode(&self, writer: &mut Writer, version: i16) {
@@ -41,7 +41,7 @@ impl Call for DescribeControllers {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
         let error = body.throttle_and_error()?;
         body.nullable_text("error message")?;
         body.i8("endpoint type")?;
@@ -64,7 +64,7 @@ impl Call for DescribeControllers {
 pub struct DescribeVoters;
 
 impl Call for DescribeVoters {
-    type Answer = Vec<BrokerId>;
+    type Response = Vec<BrokerId>;
     const API: ApiRange = api(DESCRIBE_QUORUM, "DescribeQuorum", 0, 0);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -92,7 +92,7 @@ pub struct DescribeVotersAs<'a>(pub Origin<'a>);
 
 impl Call for DescribeVotersAs<'_> {
     /// The request's error, or the envelope's own.
-    type Answer = Result<ErrorCode, ErrorCode>;
+    type Response = Result<ErrorCode, ErrorCode>;
     const API: ApiRange = Envelope::API;
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -100,12 +100,12 @@ impl Call for DescribeVotersAs<'_> {
         self.0.enclose(writer, &api, |inner| DescribeVoters.encode(inner, api.max));
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         enclosed(body, |inner| inner.error_code())
     }
 
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        matches!(answer, Ok(ErrorCode::NotController) | Err(ErrorCode::NotController))
+    fn is_misdirected(response: &Self::Response) -> bool {
+        matches!(response, Ok(ErrorCode::NotController) | Err(ErrorCode::NotController))
     }
 }
 

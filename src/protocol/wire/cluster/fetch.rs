@@ -15,7 +15,7 @@ use crate::wire::topics::{CurrentLeader, NodeEndpoint};
 use crate::wire::versions::{ApiRange, api::FETCH};
 use crate::wire::write::Writer;
 
-/// What a leader's answer may have beyond the bytes asked for: a first batch always comes whole,
+/// What a leader's response may have beyond the bytes asked for: a first batch always comes whole,
 /// and a cluster may allow larger ones than Kafka's default limit of a request.
 const EXCESS_BYTES_MAX: i32 = 512 << 20;
 
@@ -73,7 +73,7 @@ pub struct WantedPartition {
     pub high_watermark: Option<i64>,
 }
 
-/// The answer to a [`ReplicaFetch`].
+/// The response to a [`ReplicaFetch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaFetched {
     /// An error of the whole request.
@@ -145,7 +145,7 @@ impl WantedPartition {
 }
 
 impl ReplicaFetch<'static> {
-    /// Any controller refuses this at once, and names the active one in its answer.
+    /// Any controller refuses this at once, and names the active one in its response.
     pub const WHO_IS_ACTIVE: ReplicaFetch<'static> = ReplicaFetch {
         metadata_version: None,
         cluster_id: None,
@@ -175,7 +175,7 @@ impl ReplicaFetch<'_> {
 }
 
 impl Call for ReplicaFetch<'_> {
-    type Answer = ReplicaFetched;
+    type Response = ReplicaFetched;
     const API: ApiRange = api(FETCH, "Fetch", 15, 18);
 
     /// As `MetadataVersion.fetchRequestVersion`.
@@ -188,7 +188,7 @@ impl Call for ReplicaFetch<'_> {
         }
     }
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         let excess = self.metadata_version.map_or(FRAME_BYTES_MAX, |_| EXCESS_BYTES_MAX);
         self.bytes_max.saturating_add(excess)
     }

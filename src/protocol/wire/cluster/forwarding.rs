@@ -33,15 +33,15 @@ pub struct Envelope<'a> {
     pub origin: Origin<'a>,
 }
 
-/// The answer's header and body without the size prefix, or the envelope's own error.
-pub type EnvelopeAnswer = Result<Bytes, ErrorCode>;
+/// The response's header and body without the size prefix, or the envelope's own error.
+pub type EnvelopeResponse = Result<Bytes, ErrorCode>;
 
 impl Call for Envelope<'_> {
-    type Answer = EnvelopeAnswer;
+    type Response = EnvelopeResponse;
     const API: ApiRange = api(58, "Envelope", 0, 0);
     const IS_ADMINISTRATIVE: bool = true;
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -55,29 +55,29 @@ impl Call for Envelope<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<EnvelopeAnswer, WireError> {
-        let answer = body.records("answer")?;
+    fn decode(body: &mut Body, _: i16) -> Result<EnvelopeResponse, WireError> {
+        let response = body.records("answer")?;
         let error = body.error_code()?;
         body.skip_tags("tagged fields")?;
         if !error.is_none() {
             return Ok(Err(error));
         }
-        Reader::new(&answer[..], true).need(size_of::<i32>(), "correlation id")?;
-        Ok(Ok(answer.freeze()))
+        Reader::new(&response[..], true).need(size_of::<i32>(), "correlation id")?;
+        Ok(Ok(response.freeze()))
     }
 
-    fn is_misdirected(answer: &EnvelopeAnswer) -> bool {
-        *answer == Err(ErrorCode::NotController)
+    fn is_misdirected(response: &EnvelopeResponse) -> bool {
+        *response == Err(ErrorCode::NotController)
     }
 }
 
-/// Reads the answer to a request that [`Origin::enclose`] has written.
+/// Reads the response to a request that [`Origin::enclose`] has written.
 pub(super) fn enclosed<T>(
     body: &mut Body,
     read: impl FnOnce(&mut Body) -> Result<T, WireError>,
 ) -> Result<Result<T, ErrorCode>, WireError> {
     let mut inner = match Envelope::decode(body, Envelope::API.max)? {
-        Ok(answer) => Reader::new(BytesMut::from(answer), true),
+        Ok(response) => Reader::new(BytesMut::from(response), true),
         Err(error) => return Ok(Err(error)),
     };
     inner.i32("correlation id")?;
@@ -150,11 +150,11 @@ pub struct CreatedTopic {
 }
 
 impl Call for CreateTopics<'_> {
-    type Answer = Vec<CreatedTopic>;
+    type Response = Vec<CreatedTopic>;
     const API: ApiRange = api(CREATE_TOPICS, "CreateTopics", 7, 7);
     const IS_ADMINISTRATIVE: bool = true;
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -183,8 +183,8 @@ impl Call for CreateTopics<'_> {
         Ok(topics)
     }
 
-    fn is_misdirected(answer: &Vec<CreatedTopic>) -> bool {
-        answer.iter().any(|it| it.error == ErrorCode::NotController)
+    fn is_misdirected(response: &Vec<CreatedTopic>) -> bool {
+        response.iter().any(|it| it.error == ErrorCode::NotController)
     }
 }
 
@@ -214,11 +214,11 @@ pub struct OnBehalf<'a> {
 }
 
 impl Call for OnBehalf<'_> {
-    type Answer = Result<Vec<CreatedTopic>, ErrorCode>;
+    type Response = Result<Vec<CreatedTopic>, ErrorCode>;
     const API: ApiRange = Envelope::API;
     const IS_ADMINISTRATIVE: bool = true;
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         FRAME_BYTES_MAX
     }
 
@@ -227,12 +227,12 @@ impl Call for OnBehalf<'_> {
         self.origin.enclose(writer, &api, |inner| self.request.encode(inner, api.max));
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         enclosed(body, |inner| CreateTopics::decode(inner, CreateTopics::API.max))
     }
 
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        answer
+    fn is_misdirected(response: &Self::Response) -> bool {
+        response
             .as_ref()
             .map_or_else(|it| *it == ErrorCode::NotController, CreateTopics::is_misdirected)
     }

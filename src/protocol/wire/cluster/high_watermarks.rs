@@ -1,7 +1,7 @@
 //! ListOffsets as a consumer: the high watermarks of many partitions.
 
 use super::list_offsets::{ListedOffset, decode_offset};
-use super::{Body, Call, SMALL_ANSWER_BYTES_MAX, api};
+use super::{Body, Call, SMALL_RESPONSE_BYTES_MAX, api};
 use crate::units::PartitionId;
 use crate::wire::error::WireError;
 use crate::wire::guard::LIST_ELEMENTS_MAX;
@@ -13,7 +13,7 @@ const READ_UNCOMMITTED: i8 = 0;
 const ANY_LEADER_EPOCH: i32 = -1;
 const LATEST: i64 = -1;
 
-/// A bound on a partition in the answer, and on a topic without its name.
+/// A bound on a partition in the response, and on a topic without its name.
 const ENTRY_BYTES_MAX: usize = 32;
 
 /// Asks a leader for the high watermarks of its partitions.
@@ -33,13 +33,13 @@ impl ListHighWatermarks {
 }
 
 impl Call for ListHighWatermarks {
-    type Answer = Vec<(String, Vec<(PartitionId, ListedOffset)>)>;
+    type Response = Vec<(String, Vec<(PartitionId, ListedOffset)>)>;
     const API: ApiRange = api(LIST_OFFSETS, "ListOffsets", 6, 9);
 
-    fn answer_bytes_max(&self) -> i32 {
+    fn response_bytes_max(&self) -> i32 {
         let sizes = self.topics.iter().map(|it| it.0.len() + ENTRY_BYTES_MAX * (1 + it.1.len()));
         let bytes = i32::try_from(sizes.sum::<usize>()).unwrap_or(i32::MAX);
-        bytes.saturating_add(SMALL_ANSWER_BYTES_MAX)
+        bytes.saturating_add(SMALL_RESPONSE_BYTES_MAX)
     }
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -60,7 +60,7 @@ impl Call for ListHighWatermarks {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         body.i32("throttle time")?;
         let partition = |body: &mut Body| Ok((body.partition_id()?, decode_offset(body)?));
         let topics = body.list("topics", LIST_ELEMENTS_MAX, |body| {

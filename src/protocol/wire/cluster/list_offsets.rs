@@ -51,7 +51,7 @@ pub struct EpochOffset {
 pub type ListedOffset = Result<EpochOffset, ErrorCode>;
 
 impl Call for ReplicaListOffsets<'_> {
-    type Answer = ListedOffset;
+    type Response = ListedOffset;
     const API: ApiRange = api(LIST_OFFSETS, "ListOffsets", 6, 11);
 
     fn encode(&self, writer: &mut Writer, version: i16) {

@@ -1,4 +1,4 @@
-//! What a broker of a cluster sends to controllers and to leaders, and their answers.
+//! What a broker of a cluster sends to controllers and to leaders, and their responses.
 //!
 //! All of it is handwritten and in flexible versions. [`Reader`] checks every length against the
 //! bytes left before anything is allocated, and no list grows ahead of its elements.
@@ -27,13 +27,13 @@ pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
 pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters, DescribeVotersAs};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
 pub use forwarding::{
-    CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,
+    CreateTopics, CreatedTopic, Envelope, EnvelopeResponse, OnBehalf, Origin, WantedTopic,
 };
 pub use high_watermarks::ListHighWatermarks;
 pub use list_offsets::{EpochOffset, ListedOffset, LogEdge, ReplicaListOffsets};
 pub use quorum::{DescribeQuorum, DescribedQuorum, QuorumReplica};
 pub use registration::{
-    AllocateProducerIds, BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener,
+    AllocateProducerIds, BrokerHeartbeat, BrokerRegistration, HeartbeatResponse, Listener,
     ProducerIdBlock, Registered, SupportedFeature,
 };
 pub use share_state::StateCall;
@@ -50,22 +50,22 @@ use super::write::Writer;
 use crate::format::properties::DirectoryId;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, u64_of};
 
-/// Limit of an answer that has no records and no list of partitions.
-pub const SMALL_ANSWER_BYTES_MAX: i32 = 1 << 20;
+/// Limit of a response that has no records and no list of partitions.
+pub const SMALL_RESPONSE_BYTES_MAX: i32 = 1 << 20;
 
-/// Controllers or leaders that one answer may name.
+/// Controllers or leaders that one response may name.
 const NAMES_MAX: u64 = 10_000;
 
-/// Tagged fields of one answer: each of its partitions may have three.
+/// Tagged fields of one response: each of its partitions may have three.
 const TAGS_MAX: u64 = 4 * LIST_ELEMENTS_MAX;
 
-/// The body of an answer, being read.
+/// The body of a response, being read.
 pub type Body = Reader<BytesMut>;
 
-/// A request with its answer.
+/// A request with its response.
 pub trait Call: Sync {
     /// What comes back.
-    type Answer: Send;
+    type Response: Send;
 
     /// The API, with the versions that are sent.
     const API: ApiRange;
@@ -78,23 +78,23 @@ pub trait Call: Sync {
         Self::API.max
     }
 
-    /// A larger answer ends the connection before it is read.
-    fn answer_bytes_max(&self) -> i32 {
-        SMALL_ANSWER_BYTES_MAX
+    /// A larger response ends the connection before it is read.
+    fn response_bytes_max(&self) -> i32 {
+        SMALL_RESPONSE_BYTES_MAX
     }
 
     /// Writes the request's body.
     fn encode(&self, writer: &mut Writer, version: i16);
 
-    /// Reads the answer's body.
+    /// Reads the response's body.
     ///
     /// # Errors
     /// [`WireError`]: a length or a number that doesn't fit.
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError>;
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError>;
 
-    /// Whether the answer says that the request belongs to another controller.
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        let _ = answer;
+    /// Whether the response says that the request belongs to another controller.
+    fn is_misdirected(response: &Self::Response) -> bool {
+        let _ = response;
         false
     }
 }
@@ -102,7 +102,7 @@ pub trait Call: Sync {
 /// A request's whole frame, size prefix included.
 ///
 /// # Errors
-/// [`WireError::AnswerTooLarge`] from 2^31 bytes on.
+/// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
 pub fn encode<C: Call>(header: &RequestHeader, call: &C) -> Result<Bytes, WireError> {
     const USUAL_BODY_BYTES: usize = 256;
     let mut writer = header.start(&C::API, USUAL_BODY_BYTES);
@@ -110,11 +110,11 @@ pub fn encode<C: Call>(header: &RequestHeader, call: &C) -> Result<Bytes, WireEr
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
-/// Reads the body of an answer to `C`.
+/// Reads the body of a response to `C`.
 ///
 /// # Errors
 /// As [`Call::decode`].
-pub fn decode<C: Call>(body: BytesMut, version: i16) -> Result<C::Answer, WireError> {
+pub fn decode<C: Call>(body: BytesMut, version: i16) -> Result<C::Response, WireError> {
     C::decode(&mut Reader::new(body, true).with_tags_max(TAGS_MAX), version)
 }
 

@@ -17,7 +17,7 @@ const DIRECTORIES_FROM: i16 = 2;
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeQuorum;
 
-/// The answer to [`DescribeQuorum`].
+/// The response to [`DescribeQuorum`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedQuorum {
     /// The active controller.
@@ -31,7 +31,7 @@ pub struct DescribedQuorum {
 }
 
 /// A replica of the metadata log. Its offset and times are `None` until it has fetched from this
-/// leader. The times are by the leader's clock, and the leader's own are the time of the answer.
+/// leader. The times are by the leader's clock, and the leader's own are the time of the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QuorumReplica {
     /// The node id.
@@ -47,14 +47,14 @@ pub struct QuorumReplica {
 }
 
 impl Call for DescribeQuorum {
-    type Answer = Result<DescribedQuorum, ErrorCode>;
+    type Response = Result<DescribedQuorum, ErrorCode>;
     const API: ApiRange = api(DESCRIBE_QUORUM, "DescribeQuorum", 0, 2);
 
     fn encode(&self, writer: &mut Writer, version: i16) {
         DescribeVoters.encode(writer, version);
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
         let error = error(body, version)?;
         let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
@@ -72,8 +72,8 @@ impl Call for DescribeQuorum {
         })
     }
 
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        matches!(answer, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::NotController))
+    fn is_misdirected(response: &Self::Response) -> bool {
+        matches!(response, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::NotController))
     }
 }
 

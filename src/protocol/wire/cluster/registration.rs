@@ -60,7 +60,7 @@ pub struct SupportedFeature {
 pub type Registered = Result<i64, ErrorCode>;
 
 impl Call for BrokerRegistration {
-    type Answer = Registered;
+    type Response = Registered;
     /// Before version 4 no feature may have 0 as its lowest level.
     const API: ApiRange = api(62, "BrokerRegistration", 4, 4);
 
@@ -100,8 +100,8 @@ impl Call for BrokerRegistration {
         }
     }
 
-    fn is_misdirected(answer: &Registered) -> bool {
-        *answer == Err(ErrorCode::NotController)
+    fn is_misdirected(response: &Registered) -> bool {
+        *response == Err(ErrorCode::NotController)
     }
 }
 
@@ -127,7 +127,7 @@ pub struct BrokerHeartbeat {
 
 /// What the controller makes of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatResponse {
     /// The broker has applied its own registration.
     pub is_caught_up: bool,
     /// The broker is fenced.
@@ -137,7 +137,7 @@ pub struct HeartbeatAnswer {
 }
 
 impl Call for BrokerHeartbeat {
-    type Answer = Result<HeartbeatAnswer, ErrorCode>;
+    type Response = Result<HeartbeatResponse, ErrorCode>;
     const API: ApiRange = api(63, "BrokerHeartbeat", 1, 2);
 
     fn encode(&self, writer: &mut Writer, version: i16) {
@@ -156,19 +156,19 @@ impl Call for BrokerHeartbeat {
         }
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         let error = body.throttle_and_error()?;
-        let answer = HeartbeatAnswer {
+        let response = HeartbeatResponse {
             is_caught_up: body.flag("is caught up")?,
             is_fenced: body.flag("is fenced")?,
             should_shut_down: body.flag("should shut down")?,
         };
         body.skip_tags("tagged fields")?;
-        Ok(if error.is_none() { Ok(answer) } else { Err(error) })
+        Ok(if error.is_none() { Ok(response) } else { Err(error) })
     }
 
-    fn is_misdirected(answer: &Self::Answer) -> bool {
-        *answer == Err(ErrorCode::NotController)
+    fn is_misdirected(response: &Self::Response) -> bool {
+        *response == Err(ErrorCode::NotController)
     }
 }
 
@@ -185,7 +185,7 @@ pub struct AllocateProducerIds {
 pub type ProducerIdBlock = Result<Range<i64>, ErrorCode>;
 
 impl Call for AllocateProducerIds {
-    type Answer = ProducerIdBlock;
+    type Response = ProducerIdBlock;
     const API: ApiRange = api(67, "AllocateProducerIds", 0, 0);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -206,7 +206,7 @@ impl Call for AllocateProducerIds {
         }
     }
 
-    fn is_misdirected(answer: &ProducerIdBlock) -> bool {
-        *answer == Err(ErrorCode::NotController)
+    fn is_misdirected(response: &ProducerIdBlock) -> bool {
+        *response == Err(ErrorCode::NotController)
     }
 }

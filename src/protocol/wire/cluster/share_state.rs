@@ -6,15 +6,15 @@ use crate::wire::share_state::{self, Item, ShareStateRequest, StateOutcome};
 use crate::wire::versions::{ADVERTISED, ApiRange};
 use crate::wire::write::Writer;
 
-/// An answer may have the whole state of several share-partitions.
-const ANSWER_BYTES_MAX: i32 = 16 << 20;
+/// A response may have the whole state of several share-partitions.
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
 /// A request whose operations belong to the API `KEY`.
 #[derive(Clone, Copy, Debug)]
 pub struct StateCall<'a, const KEY: i16>(pub &'a ShareStateRequest);
 
 impl<const KEY: i16> Call for StateCall<'_, KEY> {
-    type Answer = Vec<Item<StateOutcome>>;
+    type Response = Vec<Item<StateOutcome>>;
 
     /// A broker sends the versions that it serves.
     const API: ApiRange = {
@@ -25,15 +25,15 @@ impl<const KEY: i16> Call for StateCall<'_, KEY> {
         ADVERTISED[at]
     };
 
-    fn answer_bytes_max(&self) -> i32 {
-        ANSWER_BYTES_MAX
+    fn response_bytes_max(&self) -> i32 {
+        RESPONSE_BYTES_MAX
     }
 
     fn encode(&self, writer: &mut Writer, version: i16) {
         self.0.encode(writer, version);
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
-        share_state::decode_answer(body, KEY, version)
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
+        share_state::decode_response(body, KEY, version)
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::{Body, Call, SMALL_ANSWER_BYTES_MAX, api};
+use super::{Body, Call, SMALL_RESPONSE_BYTES_MAX, api};
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
@@ -30,7 +30,7 @@ pub struct FetchSnapshot<'a> {
     pub bytes_max: i32,
 }
 
-/// The answer to [`FetchSnapshot`]. Its numbers are as the controller says them.
+/// The response to [`FetchSnapshot`]. Its numbers are as the controller says them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotPiece {
     /// The error of the request, or else of the partition.
@@ -46,11 +46,11 @@ pub struct SnapshotPiece {
 }
 
 impl Call for FetchSnapshot<'_> {
-    type Answer = SnapshotPiece;
+    type Response = SnapshotPiece;
     const API: ApiRange = api(59, "FetchSnapshot", 1, 1);
 
-    fn answer_bytes_max(&self) -> i32 {
-        self.bytes_max.saturating_add(SMALL_ANSWER_BYTES_MAX)
+    fn response_bytes_max(&self) -> i32 {
+        self.bytes_max.saturating_add(SMALL_RESPONSE_BYTES_MAX)
     }
 
     fn encode(&self, writer: &mut Writer, _: i16) {

@@ -23,18 +23,18 @@ const TRANSACTION_VERSION_FROM: i16 = 2;
 /// The level of `transaction.version` at which every marker raises the epoch (KIP-890).
 const EPOCH_RAISING_LEVEL: i8 = 2;
 
-/// An answer repeats the ids and topic names of its request.
-const ANSWER_BYTES_MAX: i32 = 16 << 20;
+/// A response repeats the ids and topic names of its request.
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
 /// One transaction's part of a request.
 pub trait TxnEntry: Sync {
-    /// What the answer knows it by. A request has each key once.
+    /// What the response knows it by. A request has each key once.
     type Key: Ord + Send;
 
     /// The API, with the versions that are sent.
     const API: ApiRange;
 
-    /// Whether the answer begins with a throttle time and an error of the whole request.
+    /// Whether the response begins with a throttle time and an error of the whole request.
     const HAS_COMMON_ERROR: bool;
 
     /// Its key.
@@ -46,7 +46,7 @@ pub trait TxnEntry: Sync {
     /// Writes its fields.
     fn encode(&self, writer: &mut Writer, version: i16);
 
-    /// Reads a key from the answer.
+    /// Reads a key from the response.
     ///
     /// # Errors
     /// [`WireError`]: it is cut short, or no text.
@@ -57,7 +57,7 @@ pub trait TxnEntry: Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct TxnRequest<'a, E>(pub &'a [E]);
 
-/// The error code of each partition that an answer names for one transaction.
+/// The error code of each partition that a response names for one transaction.
 pub type PartitionErrors = BTreeMap<(StrBytes, PartitionId), ErrorCode>;
 
 /// The marker of one transaction, for partitions that one broker leads (WriteTxnMarkers).
@@ -85,11 +85,11 @@ pub struct AdditionEntry {
 }
 
 impl<E: TxnEntry> Call for TxnRequest<'_, E> {
-    type Answer = Result<BTreeMap<E::Key, PartitionErrors>, ErrorCode>;
+    type Response = Result<BTreeMap<E::Key, PartitionErrors>, ErrorCode>;
     const API: ApiRange = E::API;
 
-    fn answer_bytes_max(&self) -> i32 {
-        ANSWER_BYTES_MAX
+    fn response_bytes_max(&self) -> i32 {
+        RESPONSE_BYTES_MAX
     }
 
     fn encode(&self, writer: &mut Writer, version: i16) {
@@ -97,7 +97,7 @@ impl<E: TxnEntry> Call for TxnRequest<'_, E> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         let error = if E::HAS_COMMON_ERROR { body.throttle_and_error()? } else { ErrorCode::None };
         let mut transactions = BTreeMap::new();
         let mut count = 0;
@@ -175,7 +175,7 @@ fn encode_topics(writer: &mut Writer, partitions: &[TopicPartition]) {
     writer.runs(partitions, |it| it.topic.clone(), topic);
 }
 
-/// `count` is the number of partitions in the whole answer so far.
+/// `count` is the number of partitions in the whole response so far.
 fn decode_topics(
     body: &mut Body,
     errors: &mut PartitionErrors,

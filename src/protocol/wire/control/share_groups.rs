@@ -1,4 +1,4 @@
-//! The requests to the coordinator of a share group, and their answers.
+//! The requests to the coordinator of a share group, and their responses.
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
     ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use super::{Answer, decode_body};
+use super::{ControlResponse, decode_body};
 use crate::wire::error::WireError;
 use crate::wire::versions::api;
 
@@ -44,18 +44,18 @@ pub(super) fn decode(
     })
 }
 
-impl Answer for ShareGroupHeartbeatResponse {
+impl ControlResponse for ShareGroupHeartbeatResponse {
     const API: i16 = api::SHARE_GROUP_HEARTBEAT;
 }
 
-impl Answer for ShareGroupDescribeResponse {
+impl ControlResponse for ShareGroupDescribeResponse {
     const API: i16 = api::SHARE_GROUP_DESCRIBE;
 }
 
-impl Answer for AlterShareGroupOffsetsResponse {
+impl ControlResponse for AlterShareGroupOffsetsResponse {
     const API: i16 = api::ALTER_SHARE_GROUP_OFFSETS;
 }
 
-impl Answer for DeleteShareGroupOffsetsResponse {
+impl ControlResponse for DeleteShareGroupOffsetsResponse {
     const API: i16 = api::DELETE_SHARE_GROUP_OFFSETS;
 }

@@ -1,4 +1,4 @@
-//! The requests of transactions, and their answers.
+//! The requests of transactions, and their responses.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     TxnOffsetCommitResponse, WriteTxnMarkersResponse,
 };
 
-use super::{Answer, decode_body};
+use super::{ControlResponse, decode_body};
 use crate::wire::error::WireError;
 use crate::wire::txn_markers::WriteTxnMarkersRequest;
 use crate::wire::versions::api;
@@ -74,15 +74,15 @@ pub(super) fn decode(
     })
 }
 
-impl Answer for AddPartitionsToTxnResponse {
+impl ControlResponse for AddPartitionsToTxnResponse {
     const API: i16 = api::ADD_PARTITIONS_TO_TXN;
 }
 
-impl Answer for AddOffsetsToTxnResponse {
+impl ControlResponse for AddOffsetsToTxnResponse {
     const API: i16 = api::ADD_OFFSETS_TO_TXN;
 }
 
-impl Answer for EndTxnResponse {
+impl ControlResponse for EndTxnResponse {
     const API: i16 = api::END_TXN;
 
     fn fit(&mut self, version: i16) {
@@ -93,22 +93,22 @@ impl Answer for EndTxnResponse {
     }
 }
 
-impl Answer for TxnOffsetCommitResponse {
+impl ControlResponse for TxnOffsetCommitResponse {
     const API: i16 = api::TXN_OFFSET_COMMIT;
 }
 
-impl Answer for WriteTxnMarkersResponse {
+impl ControlResponse for WriteTxnMarkersResponse {
     const API: i16 = api::WRITE_TXN_MARKERS;
 }
 
-impl Answer for DescribeTransactionsResponse {
+impl ControlResponse for DescribeTransactionsResponse {
     const API: i16 = api::DESCRIBE_TRANSACTIONS;
 }
 
-impl Answer for ListTransactionsResponse {
+impl ControlResponse for ListTransactionsResponse {
     const API: i16 = api::LIST_TRANSACTIONS;
 }
 
-impl Answer for DescribeProducersResponse {
+impl ControlResponse for DescribeProducersResponse {
     const API: i16 = api::DESCRIBE_PRODUCERS;
 }

@@ -1,12 +1,12 @@
 //! Fetch: requests in versions 4 to 18, and answers with holes where record bytes go.
 
-mod answer;
 mod request;
+mod response;
 
-pub use answer::{
-    AbortedTransaction, EpochEnd, FetchAnswer, Part, PartitionAnswer, Parts, Records, SlicePart,
-};
 pub use request::{FetchPartition, FetchRequest, ForgottenTopic};
+pub use response::{
+    AbortedTransaction, EpochEnd, FetchResponse, Part, PartitionResponse, Parts, Records, SlicePart,
+};
 
 const SESSION_FROM: i16 = 7;
 const LOG_START_FROM: i16 = 5;

@@ -40,7 +40,7 @@ pub struct FetchRequest {
     pub wait_max_ms: i32,
     /// Answer as soon as there are so many bytes.
     pub bytes_min: i32,
-    /// Bound of the whole answer, but for a first batch that is larger.
+    /// Bound of the whole response, but for a first batch that is larger.
     pub bytes_max: i32,
     /// 1: only what committed transactions wrote.
     pub isolation_level: i8,

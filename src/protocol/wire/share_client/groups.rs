@@ -14,15 +14,15 @@ pub struct Heartbeat<'a> {
     pub topics: &'a [String],
 }
 
-/// The answer without its assignment, which this client does not follow.
-pub struct HeartbeatAnswer {
+/// The response without its assignment, which this client does not follow.
+pub struct HeartbeatResponse {
     pub status: Status,
     pub epoch: i32,
     pub interval_ms: i32,
 }
 
 impl Call for Heartbeat<'_> {
-    type Answer = HeartbeatAnswer;
+    type Response = HeartbeatResponse;
     const API: ApiRange = api(76, "ShareGroupHeartbeat", 1, 1);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -36,11 +36,11 @@ impl Call for Heartbeat<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<HeartbeatAnswer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<HeartbeatResponse, WireError> {
         let status = Status::after_throttle(body)?;
         body.nullable_text("member id")?;
         let epoch = body.i32("member epoch")?;
-        Ok(HeartbeatAnswer { status, epoch, interval_ms: body.i32("heartbeat interval")? })
+        Ok(HeartbeatResponse { status, epoch, interval_ms: body.i32("heartbeat interval")? })
     }
 }
 
@@ -63,7 +63,7 @@ pub struct DescribedMember {
 }
 
 impl Call for DescribeGroups<'_> {
-    type Answer = Vec<DescribedGroup>;
+    type Response = Vec<DescribedGroup>;
     const API: ApiRange = api(77, "ShareGroupDescribe", 1, 1);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -74,7 +74,7 @@ impl Call for DescribeGroups<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         let mut groups = Vec::new();
         body.i32("throttle time")?;
         structs(body, "groups", &mut |body| {
@@ -135,7 +135,7 @@ pub struct PartitionOffset {
 }
 
 impl Call for DescribeOffsets<'_> {
-    type Answer = Vec<DescribedOffsets>;
+    type Response = Vec<DescribedOffsets>;
     const API: ApiRange = api(90, "DescribeShareGroupOffsets", 0, 1);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -146,7 +146,7 @@ impl Call for DescribeOffsets<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
         let mut groups = Vec::new();
         body.i32("throttle time")?;
         structs(body, "groups", &mut |body| {
@@ -193,7 +193,7 @@ pub struct AlterOffsets<'a> {
 
 impl<'a> Call for AlterOffsets<'a> {
     /// The first error of the request or of a partition.
-    type Answer = Status;
+    type Response = Status;
     const API: ApiRange = api(91, "AlterShareGroupOffsets", 0, 0);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -230,7 +230,7 @@ pub struct DeleteOffsets<'a> {
 
 impl Call for DeleteOffsets<'_> {
     /// The first error of the request or of a topic.
-    type Answer = Status;
+    type Response = Status;
     const API: ApiRange = api(92, "DeleteShareGroupOffsets", 0, 0);
 
     fn encode(&self, writer: &mut Writer, _: i16) {

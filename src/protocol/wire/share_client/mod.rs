@@ -1,4 +1,4 @@
-//! The requests of a share consumer and of the group commands, with their answers.
+//! The requests of a share consumer and of the group commands, with their responses.
 //!
 //! They are handwritten, because `kafka-protocol` lacks the versions that have an exact record
 //! limit, renewal and lag.
@@ -14,7 +14,7 @@ pub use groups::{
     NewStart, PartitionOffset,
 };
 pub use records::{
-    Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchAnswer,
+    Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchResponse,
     PartitionKey, SessionStep, Verdict,
 };
 

@@ -41,7 +41,7 @@ pub struct Fetch<'a> {
     pub forgotten: &'a [PartitionKey],
 }
 
-pub struct FetchAnswer {
+pub struct FetchResponse {
     pub status: Status,
     pub lock_duration_ms: i32,
     pub partitions: Vec<AcquiredPartition>,
@@ -63,7 +63,7 @@ pub struct AcquiredRange {
 }
 
 impl Call for Fetch<'_> {
-    type Answer = FetchAnswer;
+    type Response = FetchResponse;
     const API: ApiRange = api(78, "ShareFetch", 2, 2);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
@@ -93,7 +93,7 @@ impl Call for Fetch<'_> {
         writer.no_tags();
     }
 
-    fn decode(body: &mut Body, _: i16) -> Result<FetchAnswer, WireError> {
+    fn decode(body: &mut Body, _: i16) -> Result<FetchResponse, WireError> {
         let status = Status::after_throttle(body)?;
         let lock_duration_ms = body.i32("lock duration")?;
         let mut partitions = Vec::new();
@@ -104,7 +104,7 @@ impl Call for Fetch<'_> {
                 Ok(())
             })
         })?;
-        Ok(FetchAnswer { status, lock_duration_ms, partitions })
+        Ok(FetchResponse { status, lock_duration_ms, partitions })
     }
 }
 
@@ -156,7 +156,7 @@ pub struct Acknowledge<'a> {
 
 impl Call for Acknowledge<'_> {
     /// The first error of the request or of a partition.
-    type Answer = Status;
+    type Response = Status;
     const API: ApiRange = api(79, "ShareAcknowledge", 2, 2);
 
     fn encode(&self, writer: &mut Writer, _: i16) {

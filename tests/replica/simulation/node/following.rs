@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use uringlog::replica::follower::{
-    Action, Answer, Ask, Fetch, Key, LeaderLink, Moment, Next, RequestId, Row, Task, Ticket,
+    Action, Ask, Fetch, Key, LeaderLink, LeaderResponse, Moment, Next, RequestId, Row, Task, Ticket,
 };
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
@@ -59,9 +59,9 @@ impl Node {
         Some(next).filter(|it| !matches!(it, Next::Wait(_)))
     }
 
-    pub fn fetched(&mut self, answer: Answer<Vec<Row>>, now: Timestamp) {
-        self.answered(answer.request);
-        self.follower.fetched(answer, now, &self.stores);
+    pub fn fetched(&mut self, response: LeaderResponse<Vec<Row>>, now: Timestamp) {
+        self.answered(response.request);
+        self.follower.fetched(response, now, &self.stores);
         self.start_tasks(now);
     }
 

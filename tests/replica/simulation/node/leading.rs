@@ -53,7 +53,7 @@ impl Node {
         self.outcomes.extend(self.isr_changes.answered(rows, ms(now)));
     }
 
-    /// The shard takes one answer of the controller.
+    /// The shard takes one response of the controller.
     pub fn settle_outcome(&mut self, now: Timestamp) {
         if let Some(outcome) = self.outcomes.pop_front() {
             self.change_leadership(outcome.change.key, now, |it| it.settle(&outcome, now));

@@ -173,8 +173,9 @@ impl Node {
     pub fn new(id: BrokerId, durability: Durability) -> Node {
         let mut throttle = Throttle::default();
         throttle.set_rate(Some(THROTTLE_RATE), Timestamp(0));
-        let answer_bytes_max = ByteCount(1 << 20);
-        let settings = Settings { broker: id, wait_ms_max: 500, backoff_ms: 100, answer_bytes_max };
+        let response_bytes_max = ByteCount(1 << 20);
+        let settings =
+            Settings { broker: id, wait_ms_max: 500, backoff_ms: 100, response_bytes_max };
         Node {
             id,
             broker_epoch: None,

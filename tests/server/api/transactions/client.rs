@@ -102,10 +102,10 @@ impl Cluster {
             .with_producer_epoch(-1);
         let mut client = self.coordinator(name);
         wait::for_some("a producer id", || {
-            let answer = client.call(&request, 5);
-            let code = answer.error_code;
+            let response = client.call(&request, 5);
+            let code = response.error_code;
             assert!(code == 0 || AGAIN.contains(&code), "InitProducerId for {name}: {code}");
-            (code == 0).then_some((answer.producer_id.0, answer.producer_epoch))
+            (code == 0).then_some((response.producer_id.0, response.producer_epoch))
         })
     }
 
@@ -140,8 +140,8 @@ impl Cluster {
             .with_v3_and_below_topics(vec![topic]);
         let mut client = self.coordinator(name);
         wait::for_some("partitions are added", || {
-            let mut answer = client.call(&request, 3);
-            let added = answer.results_by_topic_v3_and_below.remove(0).results_by_partition;
+            let mut response = client.call(&request, 3);
+            let added = response.results_by_topic_v3_and_below.remove(0).results_by_partition;
             let codes: Vec<i16> = added.iter().map(|it| it.partition_error_code).collect();
             codes.iter().all(|code| !AGAIN.contains(code)).then_some(codes)
         })
@@ -159,14 +159,14 @@ impl Cluster {
             .with_verify_only(true)
             .with_topics(vec![topic]);
         let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
-        let mut answer = self.coordinator(name).call(&request, 4);
-        let mut of_transaction = answer.results_by_transaction.remove(0);
+        let mut response = self.coordinator(name).call(&request, 4);
+        let mut of_transaction = response.results_by_transaction.remove(0);
         assert_eq!(of_transaction.transactional_id, named(name));
         let mut of_topic = of_transaction.topic_results.remove(0);
         of_topic.results_by_partition.remove(0).partition_error_code
     }
 
-    /// EndTxn: the producer that the answer names, or the error code.
+    /// EndTxn: the producer that the response names, or the error code.
     pub fn end(
         &self,
         name: &str,
@@ -181,9 +181,9 @@ impl Cluster {
             .with_committed(commits);
         let mut client = self.coordinator(name);
         wait::for_some("the end of a transaction", || {
-            let answer = client.call(&request, version);
-            match answer.error_code {
-                0 => Some(Ok((answer.producer_id.0, answer.producer_epoch))),
+            let response = client.call(&request, version);
+            match response.error_code {
+                0 => Some(Ok((response.producer_id.0, response.producer_epoch))),
                 code if AGAIN.contains(&code) => None,
                 code => Some(Err(code)),
             }
@@ -205,9 +205,9 @@ impl Cluster {
     pub fn list(&self, states: &[&str]) -> Vec<String> {
         let states = states.iter().map(|it| text(it)).collect();
         let request = ListTransactionsRequest::default().with_state_filters(states);
-        let answer = self.broker.connect().call(&request, 0);
-        assert_eq!(answer.error_code, 0);
-        let ids = answer.transaction_states.iter();
+        let response = self.broker.connect().call(&request, 0);
+        assert_eq!(response.error_code, 0);
+        let ids = response.transaction_states.iter();
         let mut found: Vec<_> = ids.map(|it| it.transactional_id.to_string()).collect();
         found.sort();
         found
@@ -219,8 +219,8 @@ impl Cluster {
             .with_name(topic_name(topic))
             .with_partition_indexes(vec![partition]);
         let request = DescribeProducersRequest::default().with_topics(vec![wanted]);
-        let mut answer = self.leads(topic, partition).call(&request, 0);
-        let found = answer.topics.remove(0).partitions.remove(0);
+        let mut response = self.leads(topic, partition).call(&request, 0);
+        let found = response.topics.remove(0).partitions.remove(0);
         assert_eq!(found.error_code, 0);
         found.active_producers
     }
@@ -243,15 +243,15 @@ impl Cluster {
             .with_coordinator_epoch(0)
             .with_topics(vec![wanted]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let mut answer = self.leader(topic, 0).call(&request, 1);
-        answer.markers.remove(0).topics.remove(0).partitions.remove(0).error_code
+        let mut response = self.leader(topic, 0).call(&request, 1);
+        response.markers.remove(0).topics.remove(0).partitions.remove(0).error_code
     }
 
     /// Last stable offset, where readers of committed records stop.
     pub fn stable(&self, topic: &str, partition: i32) -> i64 {
         let request = fetch_request(topic, partition, 0, 1 << 20).with_isolation_level(1);
-        let mut answer = self.leads(topic, partition).call(&request, FETCH);
-        answer.responses.remove(0).partitions.remove(0).last_stable_offset
+        let mut response = self.leads(topic, partition).call(&request, FETCH);
+        response.responses.remove(0).partitions.remove(0).last_stable_offset
     }
 
     /// Waits until no transaction is open on a partition.
@@ -264,8 +264,8 @@ impl Cluster {
     /// What a reader of committed records sees of a partition.
     pub fn committed(&self, topic: &str, partition: i32) -> Vec<String> {
         let request = fetch_request(topic, partition, 0, 8 << 20).with_isolation_level(1);
-        let mut answer = self.leads(topic, partition).call(&request, FETCH);
-        let found = answer.responses.remove(0).partitions.remove(0);
+        let mut response = self.leads(topic, partition).call(&request, FETCH);
+        let found = response.responses.remove(0).partitions.remove(0);
         assert_eq!(found.error_code, 0);
         let aborted = found.aborted_transactions.unwrap_or_default();
         let aborted: Vec<_> =
@@ -311,8 +311,8 @@ impl Cluster {
             .with_topics(vec![topic]);
         let mut client = self.coordinator_of(GROUPS, group);
         wait::for_some("offsets are committed", || {
-            let mut answer = client.call(&request, version);
-            let code = answer.topics.remove(0).partitions.remove(0).error_code;
+            let mut response = client.call(&request, version);
+            let code = response.topics.remove(0).partitions.remove(0).error_code;
             (!AGAIN.contains(&code)).then_some(code)
         })
     }
@@ -326,8 +326,8 @@ impl Cluster {
             .with_group_id(GroupId(text(group)))
             .with_require_stable(stable)
             .with_topics(Some(vec![wanted]));
-        let mut answer = self.coordinator_of(GROUPS, group).call(&request, 7);
-        let found = answer.topics.remove(0).partitions.remove(0);
+        let mut response = self.coordinator_of(GROUPS, group).call(&request, 7);
+        let found = response.topics.remove(0).partitions.remove(0);
         (found.error_code, found.committed_offset)
     }
 }

@@ -1,5 +1,5 @@
 //! What a client can learn of a server. Like a real one it tries again after an error, checks
-//! checksums and offsets, and leaves out aborted records by what each answer says.
+//! checksums and offsets, and leaves out aborted records by what each response says.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 const FROM_TOPIC: i8 = 1;
 const ABORT_KEY: &[u8] = &[0; 4];
 
-/// One answer to a fetch.
+/// One response to a fetch.
 pub struct Page {
     pub records: Vec<Record>,
     /// Where the consumer goes on. At the end it stays where it was.
@@ -82,8 +82,8 @@ pub fn offset_at(client: &mut Client, topic: &str, time: i64) -> CheckResult<i64
 
 pub fn append(client: &mut Client, topic: &str, batch: &[u8]) -> CheckResult<i64> {
     patiently(|| match client.produce(topic, 0, batch.to_vec()) {
-        answer if answer.error_code == 0 => Ok(answer.base_offset),
-        answer => Err(format!("{topic}: Produce gets error {}", answer.error_code)),
+        response if response.error_code == 0 => Ok(response.base_offset),
+        response => Err(format!("{topic}: Produce gets error {}", response.error_code)),
     })
 }
 
@@ -98,9 +98,9 @@ pub fn committed_offset(client: &mut Client, group: &str) -> CheckResult<i64> {
         .with_topics(Some(vec![topic]));
     patiently(|| {
         find_coordinator(client, 0, group);
-        let answer = client.call(&request, 7);
-        let partition = answer.topics.first().and_then(|it| it.partitions.first());
-        match (answer.error_code, partition.map(|it| (it.error_code, it.committed_offset))) {
+        let response = client.call(&request, 7);
+        let partition = response.topics.first().and_then(|it| it.partitions.first());
+        match (response.error_code, partition.map(|it| (it.error_code, it.committed_offset))) {
             (0, Some((0, offset))) => Ok(offset),
             errors => Err(format!("{group}: OffsetFetch gets {errors:?}")),
         }
@@ -135,9 +135,9 @@ pub fn fetch(
     let is_committed = isolation == Isolation::Committed;
     let request = fetch_request(topic, 0, from, 1 << 20).with_isolation_level(is_committed.into());
     let page = patiently(|| {
-        let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
-        let end = if is_committed { answer.last_stable_offset } else { answer.high_watermark };
-        match (answer.error_code, decode(&answer, from)) {
+        let response = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
+        let end = if is_committed { response.last_stable_offset } else { response.high_watermark };
+        match (response.error_code, decode(&response, from)) {
             (0, Ok(page)) if page.next == from && from < end => Err("no progress".to_owned()),
             (0, page) => Ok(page),
             (OFFSET_OUT_OF_RANGE, _) => Ok(Err("out of range".to_owned())),
@@ -147,9 +147,9 @@ pub fn fetch(
     page.flatten().map_err(|it| format!("{topic}: a fetch from {from}, {isolation:?}: {it}"))
 }
 
-fn decode(answer: &PartitionData, from: i64) -> CheckResult<Page> {
-    let mut announced: Vec<_> = answer.aborted_transactions.iter().flatten().collect();
-    let mut bytes = answer.records.as_deref().unwrap_or_default();
+fn decode(response: &PartitionData, from: i64) -> CheckResult<Page> {
+    let mut announced: Vec<_> = response.aborted_transactions.iter().flatten().collect();
+    let mut bytes = response.records.as_deref().unwrap_or_default();
     let mut records = Vec::new();
     let mut next = 0;
     let mut aborting = BTreeSet::new();
@@ -160,7 +160,7 @@ fn decode(answer: &PartitionData, from: i64) -> CheckResult<Page> {
         let producer = header.producer_id.0;
         check_crc(&header, batch).map_err(|it| format!("the batch at {base}: {it}"))?;
         let end = base.saturating_add(i64::from(header.last_offset_delta) + 1);
-        if base < next || answer.high_watermark < end {
+        if base < next || response.high_watermark < end {
             return Err(format!("a batch at {base} follows one that ends at {next}"));
         }
         bytes = rest;

@@ -212,7 +212,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// The answer may be a marker, or a record that compaction has yet to remove.
+    /// The response may be a marker, or a record that compaction has yet to remove.
     fn lookup(&mut self, topic: &Topic, time: i64) -> CheckResult {
         let found = consumer::offset_at(&mut self.client, topic.name, time)?;
         let fault = || format!("{}: a lookup of the time {time} finds {found}", topic.name);

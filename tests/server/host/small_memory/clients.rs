@@ -34,8 +34,8 @@ fn produce_against_a_stall(batch: Vec<u8>, producers: i32, requests: i64) {
     let produce = |mut client: Client, frame: &[u8]| {
         (0..requests).for_each(|_| client.send(frame).expect("it is sent"));
         for _ in 0..requests {
-            let answer = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
-            assert_eq!(only(answer).error_code, 0);
+            let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
+            assert_eq!(only(response).error_code, 0);
         }
     };
     std::thread::scope(|scope| {
@@ -85,8 +85,8 @@ fn consumers_that_do_not_read_leave_memory_for_the_others() {
         }));
         assert_eq!(client.accepted("topic", 0, batch.clone()), BATCHES);
         for mut consumer in stalled.into_iter().step_by(133) {
-            let mut answer = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
-            let records = answer.responses.remove(0).partitions.remove(0).records;
+            let mut response = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
+            let records = response.responses.remove(0).partitions.remove(0).records;
             let read = batch::records(&records.expect("it has records"));
             assert_eq!(read.len(), 8, "{engine}");
             assert!(read.iter().all(|(_, value)| batch.ends_with(&[value, &[0][..]].concat())));
@@ -190,8 +190,8 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
     assert!(problems(&broker).contains("Consumers get new records late"));
     client.accepted("topic", PARTITIONS - 1, batch::of(&["value"]));
     let mut has_record = |consumer: &mut Client| {
-        let mut answer = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
-        let last = answer.responses.remove(0).partitions.pop().expect("it has partitions");
+        let mut response = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
+        let last = response.responses.remove(0).partitions.pop().expect("it has partitions");
         last.records.is_some_and(|it| batch::records(&it) == [(0, b"value".to_vec())])
     };
     assert!(2 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());

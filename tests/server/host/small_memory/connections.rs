@@ -68,8 +68,8 @@ fn tls_producers_wait_in_the_middle_of_their_requests() {
         producer.write_all(last).expect("it is sent");
     }
     for producer in &mut producers {
-        let answer = acknowledgement(producer).expect("it is open").expect("an answer");
-        assert_eq!(only(answer).error_code, 0);
+        let response = acknowledgement(producer).expect("it is open").expect("an answer");
+        assert_eq!(only(response).error_code, 0);
     }
     assert_eq!(usize::try_from(small.witness.end("topic", 0)), Ok(producers.len()));
 }

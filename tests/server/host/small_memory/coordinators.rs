@@ -68,10 +68,10 @@ impl Commits {
         for number in 0..groups {
             let request =
                 OffsetFetchRequest::default().with_group_id(self.group(number)).with_topics(None);
-            let answer = wait::for_some("the group is loaded", || {
-                Some(client.call(&request, 3)).filter(|answer| answer.error_code == 0)
+            let response = wait::for_some("the group is loaded", || {
+                Some(client.call(&request, 3)).filter(|response| response.error_code == 0)
             });
-            assert_eq!(Ok(answer.topics[0].partitions.len()), self.partitions.try_into());
+            assert_eq!(Ok(response.topics[0].partitions.len()), self.partitions.try_into());
         }
     }
 }
@@ -105,7 +105,7 @@ fn init_producer(client: &mut Client, id: &str) -> InitProducerIdResponse {
         .with_transaction_timeout_ms(600_000);
     wait::for_some("the coordinator answers", || {
         client.call(&find, 1);
-        Some(client.call(&request, 1)).filter(|answer| !(14..=16).contains(&answer.error_code))
+        Some(client.call(&request, 1)).filter(|response| !(14..=16).contains(&response.error_code))
     })
 }
 
@@ -263,8 +263,8 @@ fn commits_are_repeated_later_while_too_many_wait_for_the_disk() {
     broker.connect().end("topic", 0);
     drop(stall);
     let codes = Vec::from_iter(clients.iter_mut().map(|client| {
-        let answer = client.collect::<OffsetCommitRequest>(COMMIT).expect("an answer");
-        answer.topics[0].partitions[0].error_code
+        let response = client.collect::<OffsetCommitRequest>(COMMIT).expect("an answer");
+        response.topics[0].partitions[0].error_code
     }));
     assert!(codes.iter().all(|code| [0, NOT_AVAILABLE].contains(code)), "{codes:?}");
     assert!(codes.contains(&NOT_AVAILABLE), "{codes:?}");

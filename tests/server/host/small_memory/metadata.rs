@@ -53,7 +53,7 @@ fn add_users(client: &mut Client, number: usize) -> i16 {
         .with_salted_password(Bytes::from_static(&[7; 32]));
     let users = names(number).map(|name| user.clone().with_name(name));
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(users.collect());
-    worst(client.call(&request, 0).results.iter().map(|answer| answer.error_code))
+    worst(client.call(&request, 0).results.iter().map(|response| response.error_code))
 }
 
 fn add_quotas(client: &mut Client, number: usize) -> i16 {
@@ -64,7 +64,7 @@ fn add_quotas(client: &mut Client, number: usize) -> i16 {
         EntryData::default().with_entity(vec![entity]).with_ops(vec![quota.clone()])
     });
     let request = AlterClientQuotasRequest::default().with_entries(entries.collect());
-    worst(client.call(&request, 1).entries.iter().map(|answer| answer.error_code))
+    worst(client.call(&request, 1).entries.iter().map(|response| response.error_code))
 }
 
 fn add_group_configs(client: &mut Client, number: usize) -> i16 {
@@ -78,7 +78,7 @@ fn add_group_configs(client: &mut Client, number: usize) -> i16 {
             .with_configs(vec![config.clone()])
     });
     let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
-    worst(client.call(&request, 1).responses.iter().map(|answer| answer.error_code))
+    worst(client.call(&request, 1).responses.iter().map(|response| response.error_code))
 }
 
 #[test]

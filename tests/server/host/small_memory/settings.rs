@@ -22,8 +22,8 @@ fn described(broker: &Broker, name: &str) -> usize {
         .with_resource_name(text("1"))
         .with_configuration_keys(Some(vec![text(name)]));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let answer = broker.connect().call(&request, 4);
-    let value = answer.results[0].configs[0].value.as_ref().expect("it has a value");
+    let response = broker.connect().call(&request, 4);
+    let value = response.results[0].configs[0].value.as_ref().expect("it has a value");
     value.parse().expect("it is a number")
 }
 

@@ -77,8 +77,8 @@ fn append_to_all(client: &mut Client, batch: &[u8], partitions: i32, times: i64)
     let data = &mut request.topic_data[0].partition_data;
     *data = (0..partitions).map(|index| data[0].clone().with_index(index)).collect();
     for _ in 0..times {
-        let answer = client.call::<ProduceRequest>(&request, PRODUCE);
-        assert!(answer.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
+        let response = client.call::<ProduceRequest>(&request, PRODUCE);
+        assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
     }
 }
 

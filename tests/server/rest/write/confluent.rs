@@ -19,13 +19,13 @@ fn v2_answers_each_record_with_its_place() {
     let partitions = [2, 1, 2, 2, 2, 1, 2, 2, 2, 2];
     let record = |it: i32| if it == 1 { json!({ "value": 7 }) } else { json!({ "partition": it }) };
     let body = json!({ "records": partitions.map(record), "value_schema_id": null });
-    let answer = server.post("/topics/t/partitions/1", V2_JSON, body.to_string());
-    assert_ok(&answer);
-    assert_eq!(answer.header("content-type"), Some("application/vnd.kafka.v2+json"));
+    let response = server.post("/topics/t/partitions/1", V2_JSON, body.to_string());
+    assert_ok(&response);
+    assert_eq!(response.header("content-type"), Some("application/vnd.kafka.v2+json"));
     let places = partitions.into_iter().zip([0, 0, 1, 2, 3, 1, 4, 5, 6, 7]);
     let offsets = Vec::from_iter(places.map(|(partition, offset)| entry(partition, offset)));
     let expected = json!({ "offsets": offsets, "key_schema_id": null, "value_schema_id": null });
-    assert_eq!(answer.json(), expected);
+    assert_eq!(response.json(), expected);
     assert_eq!(server.values("t", 1), ["7", "7"]);
     let nulls = server.records("t", 2);
     assert_eq!(nulls.iter().filter(|it| it.key.is_none() && it.value.is_none()).count(), 8);
@@ -86,8 +86,8 @@ fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
 fn a_v2_body_that_is_sent_as_plain_json_gets_a_warning() {
     let server = Server::start(&[]);
     for (path, warns) in [("/topics/t", true), ("/topics/t?format=json", false)] {
-        let answer = server.post(path, JSON, r#"{"records":[{"value":1}]}"#);
-        assert_eq!((answer.status, answer.text().contains(V2_JSON)), (200, warns));
+        let response = server.post(path, JSON, r#"{"records":[{"value":1}]}"#);
+        assert_eq!((response.status, response.text().contains(V2_JSON)), (200, warns));
     }
 }
 
@@ -147,9 +147,9 @@ fn v3_answers_each_record_with_an_object() {
         "schema_id": null, "schema_version": null, "schema": null,
     });
     let second = json!({ "partition_id": 1, "key": null, "value": text });
-    let answer = server.post(V3, JSON, format!("{first}{second}"));
-    assert_ok(&answer);
-    let objects = serde_json::Deserializer::from_slice(&answer.body).into_iter::<Value>();
+    let response = server.post(V3, JSON, format!("{first}{second}"));
+    assert_ok(&response);
+    let objects = serde_json::Deserializer::from_slice(&response.body).into_iter::<Value>();
     let objects = Vec::from_iter(objects.map(|it| it.expect("JSON")));
     let cluster = server.kafka.try_metadata(None).expect("metadata").cluster_id.expect("an id");
     let expected = json!({
@@ -190,8 +190,12 @@ fn topics_and_partitions_are_listed_and_none_is_created_by_that() {
         ("t/partitions/2/offsets", 40402),
     ];
     for (path, code) in missing {
-        let answer = get(&format!("/topics/{path}"));
-        assert_eq!((answer.status, &answer.json()["error_code"]), (404, &json!(code)), "{path}");
+        let response = get(&format!("/topics/{path}"));
+        assert_eq!(
+            (response.status, &response.json()["error_code"]),
+            (404, &json!(code)),
+            "{path}"
+        );
     }
     assert_eq!(server.topics(), json!(["t"]));
 }

@@ -1,4 +1,4 @@
-//! A disk that is full, fails or hangs: the answer is 503, and 200 only for what is stored.
+//! A disk that is full, fails or hangs: the response is 503, and 200 only for what is stored.
 
 use super::{NDJSON, Server, TEXT, V2_JSON, assert_ok, assert_refused};
 use crate::support::faulty_disk::FaultyDisk;
@@ -16,9 +16,9 @@ fn a_full_disk_is_503_until_there_is_space() {
     let line = "x".repeat(900_000);
     let mut acknowledged = 0;
     let refusal = wait::for_some("the disk is full", || {
-        let answer = server.post("/topics/t", TEXT, &line);
-        acknowledged += i64::from(answer.status == 200);
-        (answer.status != 200).then_some(answer)
+        let response = server.post("/topics/t", TEXT, &line);
+        acknowledged += i64::from(response.status == 200);
+        (response.status != 200).then_some(response)
     });
     assert_refused(&refusal, 503, &["space"]);
     assert_eq!(server.kafka.end("t", 0), acknowledged);

@@ -1,4 +1,4 @@
-//! Damaged bodies: each is stored as its answer says, or refused with nothing stored.
+//! Damaged bodies: each is stored as its response says, or refused with nothing stored.
 
 use serde_json::Value;
 
@@ -73,10 +73,10 @@ fn damaged_bodies_are_stored_whole_or_refused() {
             let mut body = seed.clone();
             (0..round.min(1 + round % 3)).for_each(|_| random.damage(&mut body));
             let headers = [("Content-Type", *kind), ("Content-Encoding", *encoding)];
-            let answer = http.call("POST", path, &headers, &body);
-            let what = format!("{kind} {encoding} {}: {}", body.escape_ascii(), answer.text());
-            match answer.status {
-                200 => stored += count(&answer.body),
+            let response = http.call("POST", path, &headers, &body);
+            let what = format!("{kind} {encoding} {}: {}", body.escape_ascii(), response.text());
+            match response.status {
+                200 => stored += count(&response.body),
                 400 | 404 | 413 | 415 | 422 if round != 0 => {}
                 status => panic!("{status} for {what}"),
             }

@@ -28,9 +28,9 @@ fn check(server: &mut Server, shape: &Shape, cases: &[(&str, &str)]) -> String {
         let dead_end = server.kafka.end("dead", 0);
         for policy in ["skip_invalid=true", DEAD] {
             let path = format!("{}{policy}", shape.path);
-            let answer = server.post(&path, shape.kind, shape.body.replace('@', bad));
-            assert_ok(&answer);
-            last = answer.text();
+            let response = server.post(&path, shape.kind, shape.body.replace('@', bad));
+            assert_ok(&response);
+            last = response.text();
             assert!(last.contains(word), "{word} in {last}");
         }
         assert_eq!(server.kafka.end("t", 0), end + 4, "{bad}");
@@ -127,8 +127,8 @@ fn a_dead_letter_is_cut_to_fit_even_if_compression_enlarges_it() {
     let noise = Vec::from_iter(states.take(5000).map(|it| it.to_be_bytes()[0]));
     // The first value fits into `t` until it is compressed.
     for (offset, size) in [(0, 928), (1, 5000)] {
-        let answer = server.post(&format!("/topics/t?{DEAD}"), BINARY, &noise[..size]).json();
-        assert_eq!(json!([answer["records"], answer["invalid"]]), json!([0, 1]), "{answer}");
+        let response = server.post(&format!("/topics/t?{DEAD}"), BINARY, &noise[..size]).json();
+        assert_eq!(json!([response["records"], response["invalid"]]), json!([0, 1]), "{response}");
         let letter = server.records_from("dead", 0, offset).remove(0);
         assert_eq!(header(&letter, "error.truncated").as_deref(), Some("true"));
         assert!(letter.value.is_some_and(|it| 400 < it.len() && noise.starts_with(&it)));
@@ -149,8 +149,8 @@ fn a_wrong_dead_letter_topic_is_refused_even_if_every_record_is_valid() {
         ("__consumer_offsets", 400, "internal"),
         ("a+b", 400, "invalid"),
     ] {
-        let answer = server.post(&format!("/topics/t?dead_letter_topic={name}"), TEXT, "x");
-        assert_refused(&answer, status, &["dead_letter_topic", word]);
+        let response = server.post(&format!("/topics/t?dead_letter_topic={name}"), TEXT, "x");
+        assert_refused(&response, status, &["dead_letter_topic", word]);
     }
     assert_eq!(server.kafka.end("t", 0), 0);
 }
@@ -169,8 +169,11 @@ fn many_invalid_records_get_a_short_response_or_a_refusal_that_stores_nothing() 
     let bad = format!(r#"{{"{}":1}},"#, r#"\u0001\""#.repeat(300));
     let body = format!(r#"{{"records":[{}{{}}]}}"#, bad.repeat(30));
     let headers = [("User-Agent", "Fluent-Bit"), ("Content-Type", V2_JSON)];
-    let answer = server.send(&path, &headers, body.as_bytes());
-    assert!(answer.body.len() < 3000 && answer.json()["errors"][0]["record"] == 1, "{answer:?}");
+    let response = server.send(&path, &headers, body.as_bytes());
+    assert!(
+        response.body.len() < 3000 && response.json()["errors"][0]["record"] == 1,
+        "{response:?}"
+    );
     assert_eq!(["t", "dead"].map(|it| server.kafka.end(it, 0)), [1, 30]);
     wait::until("the memory is free", || server.broker.gauge("rest_in_flight_bytes") == 0);
 }

@@ -36,7 +36,7 @@ fn a_body_has_a_limit_as_sent_and_decompressed() {
     let mut server = Server::start(&limits);
     assert_ok(&server.post("/topics/t", BINARY, [0; 10_000]));
     let sent = ["10000 bytes", "uringlog.rest.body.bytes.max"];
-    assert_refused(&begin(connect(&server), 10_001, b"").answer(), 413, &sent);
+    assert_refused(&begin(connect(&server), 10_001, b"").response(), 413, &sent);
     assert_refused(&server.post("/topics/t", BINARY, vec![0; 8 * MIB]), 413, &sent);
     let headers = [("Content-Type", BINARY), ("Transfer-Encoding", "chunked")];
     assert_refused(&server.send("/topics/t", &headers, &chunked(&[0; 10_001], 999)), 413, &sent);
@@ -51,8 +51,8 @@ fn a_body_has_a_limit_as_sent_and_decompressed() {
     for (encoding, pack) in packers {
         let headers = [("Content-Type", BINARY), ("Content-Encoding", encoding)];
         assert_ok(&server.send("/topics/t", &headers, &pack(&[0; 100_000])));
-        let answer = server.send("/topics/t", &headers, &pack(&[0; 100_001]));
-        assert_refused(&answer, 413, &["100000 bytes", "uringlog.rest.decoded.bytes.max"]);
+        let response = server.send("/topics/t", &headers, &pack(&[0; 100_001]));
+        assert_refused(&response, 413, &["100000 bytes", "uringlog.rest.decoded.bytes.max"]);
     }
     assert_eq!(server.kafka.end("t", 0), 6);
 }
@@ -79,7 +79,7 @@ fn small_bodies_that_expand_are_refused_under_a_cap_on_memory() {
         server.post(&format!("/topics/t?header=h:{long}"), NDJSON, &rows),
         server.post("/topics/t", "text/csv", format!("{long}\n{rows}")),
     ];
-    expanding.iter().for_each(|answer| assert_refused(answer, 413, &[IN_FLIGHT]));
+    expanding.iter().for_each(|response| assert_refused(response, 413, &[IN_FLIGHT]));
     assert!(server.broker.memory_kib("VmHWM") < before_kib + (64 << 10));
     assert_eq!(server.kafka.end("t", 0), 1);
     await_in_flight(&server, |bytes| bytes == 0);
@@ -119,14 +119,14 @@ fn senders_hold_memory_for_what_they_have_sent_and_store_nothing_if_they_leave()
     let lines = b"one\n".repeat(224_999);
     let mut leaving = begin(stream.try_clone().expect("a socket"), 900_000, &lines);
     await_in_flight(&server, |bytes| 899_996 <= bytes);
-    let answer = server.post("/topics/t", TEXT, &line);
-    assert_refused(&answer, 503, &[IN_FLIGHT]);
-    assert_eq!(answer.header("retry-after"), Some("1"));
+    let response = server.post("/topics/t", TEXT, &line);
+    assert_refused(&response, 503, &[IN_FLIGHT]);
+    assert_eq!(response.header("retry-after"), Some("1"));
     server.kafka.create("empty", 1, &[]);
     assert_eq!(crate::support::rest::get(server.port, "/topics/empty/records").status, 200);
 
     stream.shutdown(Shutdown::Write).expect("it is connected");
-    assert_refused(&leaving.answer(), 400, &["broke off"]);
+    assert_refused(&leaving.response(), 400, &["broke off"]);
     drop(idle);
     await_in_flight(&server, |bytes| bytes == 0);
     assert_eq!(server.kafka.end("t", 0), 1);
@@ -137,7 +137,7 @@ fn a_sender_that_stalls_is_cut_off() {
     let mut server = Server::start(&["uringlog.rest.receive.timeout.ms=500"]);
     server.kafka.create("t", 1, &[]);
     let mut stalled = begin(connect(&server), 100, b"one\n");
-    assert_refused(&stalled.answer(), 503, &["uringlog.rest.receive.timeout.ms"]);
+    assert_refused(&stalled.response(), 503, &["uringlog.rest.receive.timeout.ms"]);
     assert_eq!(stalled.rest(), b"");
     assert_eq!(server.kafka.end("t", 0), 0);
 }

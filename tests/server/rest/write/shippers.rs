@@ -67,11 +67,11 @@ fn fluent_bit_gets_an_answer_that_fits_its_buffer() {
     let v2 = ("/topics/t", V2_JSON, json!({ "records": records }));
     for (path, kind, body) in [v2, ("/topics/t?key_field=key", JSON, json!(records))] {
         let headers = [("User-Agent", "Fluent-Bit"), ("Content-Type", kind)];
-        let answer = server.send(path, &headers, body.to_string().as_bytes());
-        assert_ok(&answer);
-        let head: usize = answer.headers.iter().map(|it| it.0.len() + it.1.len() + 4).sum();
-        assert!(head + answer.body.len() < 3900, "{}", answer.text());
-        assert_eq!(answer.json()["offsets"].as_array().map(Vec::len), Some(32));
+        let response = server.send(path, &headers, body.to_string().as_bytes());
+        assert_ok(&response);
+        let head: usize = response.headers.iter().map(|it| it.0.len() + it.1.len() + 4).sum();
+        assert!(head + response.body.len() < 3900, "{}", response.text());
+        assert_eq!(response.json()["offsets"].as_array().map(Vec::len), Some(32));
     }
     assert_eq!((0..100).map(|it| server.kafka.end("t", it)).sum::<i64>(), 1000);
 }

@@ -87,8 +87,8 @@ fn a_server_that_starts_allows_nothing_before_it_has_its_acls() {
         .expect("sent");
     let mut write = || writing.produce("t", 0, batch::of(&["a"])).error_code;
     assert_eq!(wait::for_some("it leads", || Some(write()).filter(|it| *it != 6)), TOPIC_DENIED);
-    let answer = asking.collect::<CreateAclsRequest>(3).expect("it is answered");
-    assert_eq!(answer.results[0].error_code, CLUSTER_DENIED);
+    let response = asking.collect::<CreateAclsRequest>(3).expect("it is answered");
+    assert_eq!(response.results[0].error_code, CLUSTER_DENIED);
 }
 
 #[test]

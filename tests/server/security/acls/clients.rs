@@ -42,8 +42,8 @@ pub fn commit(admin: &mut Client, group: &str, topic: &str) {
 
 /// The error of the first partition, and whether it has records.
 fn fetched(client: &mut Client) -> (i16, bool) {
-    let answer = client.collect::<FetchRequest>(FETCH).expect("it is answered");
-    let partition = &answer.responses[0].partitions[0];
+    let response = client.collect::<FetchRequest>(FETCH).expect("it is answered");
+    let partition = &response.responses[0].partitions[0];
     (partition.error_code, partition.records.as_ref().is_some_and(|it| !it.is_empty()))
 }
 
@@ -118,8 +118,8 @@ fn the_first_acl_of_a_topic_locks_others_out_and_acks_0_closes() {
     create(&mut admin, [allow(ADMIN, (Read, Topic, "t"))]);
     let to = |topic| produce_request(topic, 0, batch::of(&["a"]).into(), 1);
     let both = to("t").with_topic_data([to("t").topic_data, to("open").topic_data].concat());
-    let answer = guest.call(&both, PRODUCE).responses;
-    assert_eq!([0, 1].map(|at| answer[at].partition_responses[0].error_code), [TOPIC_DENIED, 0]);
+    let response = guest.call(&both, PRODUCE).responses;
+    assert_eq!([0, 1].map(|at| response[at].partition_responses[0].error_code), [TOPIC_DENIED, 0]);
     assert_eq!(guest.outcome(&encode(&to("t").with_acks(0), PRODUCE, 9)), Outcome::Closed);
     assert_eq!(admin.end("t", 0), 0);
 }

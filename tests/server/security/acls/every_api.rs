@@ -19,7 +19,7 @@ use super::{
 use crate::support::client::{Client, frame};
 use crate::wire::samples::{Sample, requests};
 
-/// What a request needs, and how the errors of its answer are read.
+/// What a request needs, and how the errors of its response are read.
 struct Row {
     rights: Vec<Right<'static>>,
     denials: fn(Bytes, i16) -> Vec<i16>,
@@ -147,7 +147,7 @@ fn alternative(key: i16) -> Option<Right<'static>> {
     }
 }
 
-/// The errors of authorization anywhere in an answer, each once. Versions that the codec lacks
+/// The errors of authorization anywhere in a response, each once. Versions that the codec lacks
 /// begin as its newest.
 fn denials<A: Decodable + Message + Debug>(mut body: Bytes, version: i16) -> Vec<i16> {
     if version == 1 && type_name::<A>() == type_name::<ReadShareGroupStateSummaryResponse>() {
@@ -158,8 +158,8 @@ fn denials<A: Decodable + Message + Debug>(mut body: Bytes, version: i16) -> Vec
         // The codec lacks the lock duration, which follows the error and its null message.
         body = [&body[..7], &body[11..]].concat().into();
     }
-    let answer = A::decode(&mut body, version.min(A::VERSIONS.max)).expect("it is an answer");
-    let fields = format!("{answer:#?}");
+    let response = A::decode(&mut body, version.min(A::VERSIONS.max)).expect("it is an answer");
+    let fields = format!("{response:#?}");
     let all = [TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, ID_DENIED].into_iter();
     all.filter(|code| fields.contains(&format!("error_code: {code},"))).collect()
 }
@@ -179,8 +179,8 @@ fn send(client: &mut Client, sample: &Sample) -> Bytes {
     client
         .send(&frame(range.key, version, range.is_flexible(version), &sample.body))
         .expect("sent");
-    let answer = client.receive().unwrap_or_else(|it| panic!("{} {version}: {it}", range.name));
-    answer.slice(4 + usize::from(range.answer_header_has_tags(version))..)
+    let response = client.receive().unwrap_or_else(|it| panic!("{} {version}: {it}", range.name));
+    response.slice(4 + usize::from(range.response_header_has_tags(version))..)
 }
 
 /// Three samples name something twice, which is refused before rights are looked at.

@@ -45,7 +45,7 @@ fn heartbeat() -> ShareGroupHeartbeatRequest {
         .with_subscribed_topic_names(Some(vec![name("topic"), name("other")]))
 }
 
-/// Version 1 asks for all topics, because the crate cannot read a partition of its answer.
+/// Version 1 asks for all topics, because the crate cannot read a partition of its response.
 fn offsets(version: i16) -> DescribeShareGroupOffsetsRequest {
     let topic = DescribeShareGroupOffsetsRequestTopic::default()
         .with_topic_name(name("topic"))

@@ -138,7 +138,7 @@ async fn until_end(
         }
         Reading::AtTail => {
             let measured = drive(plan.clone(), &mut |_, _| context.check()).await?.whole()?;
-            let produced = measured.tally.answers() * u64_of(plan.request_batches);
+            let produced = measured.tally.responses() * u64_of(plan.request_batches);
             let expected = produced * u64::from(load.consumers.unsigned_abs());
             let limit = Instant::now() + DRAIN;
             let batches = || consumed.borrow().batches;

@@ -1,4 +1,4 @@
-//! Many connections that all read: each has one request under way, and asks again when its answer
+//! Many connections that all read: each has one request under way, and asks again when its response
 //! is there.
 
 use std::cell::{Cell, RefCell};
@@ -28,7 +28,7 @@ pub struct Many {
     pub mode: Mode,
     pub connections: u32,
     /// A multiple of eight, and not above `file_bytes`.
-    pub answer_bytes: u64,
+    pub response_bytes: u64,
     pub file_bytes: u64,
     /// Whether each part of the file is read once at most.
     pub is_once: bool,
@@ -56,7 +56,7 @@ fn word(number: u64) -> [u8; size_of::<u64>()] {
 
 impl Many {
     fn slots(&self) -> u64 {
-        self.file_bytes / self.answer_bytes
+        self.file_bytes / self.response_bytes
     }
 
     /// All over the file: the stride has no divisor in common with the number of slots.
@@ -67,7 +67,7 @@ impl Many {
         while 1 < greatest_common_divisor(stride, slots) {
             stride += 1;
         }
-        number % slots * stride % slots * self.answer_bytes
+        number % slots * stride % slots * self.response_bytes
     }
 }
 
@@ -77,13 +77,13 @@ fn greatest_common_divisor(one: u64, other: u64) -> u64 {
 
 /// A server of the file, and its readers: the cost, and how often the server entered its ring.
 ///
-/// A latency lasts from the request to the last byte of its answer. CPU time is that of the server
-/// and its kernel workers, which are counted every few milliseconds.
+/// A latency lasts from the request to the last byte of its response. CPU time is that of the
+/// server and its kernel workers, which are counted every few milliseconds.
 ///
 /// # Errors
-/// Whatever fails, and an answer with other bytes than the file.
+/// Whatever fails, and a response with other bytes than the file.
 pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), ExperimentError> {
-    assert!(many.answer_bytes.is_multiple_of(WORD_BYTES));
+    assert!(many.response_bytes.is_multiple_of(WORD_BYTES));
     assert!(0 < many.slots());
     let file = file.try_clone().doing("share the served file")?;
     let ends: std::io::Result<(Vec<_>, Vec<_>)> =
@@ -107,15 +107,15 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), ExperimentEr
     let own = measure::thread_cpu() - own;
     drop(idle);
     let Served { enters, traced } = join(server)?;
-    let Readers { latency, answers, wall, cpu } = outcome?;
+    let Readers { latency, responses, wall, cpu } = outcome?;
     let cpu = all.saturating_sub(cpu + own);
-    let bytes = answers * many.answer_bytes;
-    Ok((Cost { operations: answers, bytes, wall, cpu, traced, workers, latency }, enters))
+    let bytes = responses * many.response_bytes;
+    Ok((Cost { operations: responses, bytes, wall, cpu, traced, workers, latency }, enters))
 }
 
 struct Readers {
     latency: Latency,
-    answers: u64,
+    responses: u64,
     wall: Duration,
     cpu: Duration,
 }
@@ -146,45 +146,45 @@ fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Experimen
         });
         let each = |stream| tokio::task::spawn_local(keep_reading(stream, Rc::clone(&shared)));
         let tasks: Vec<_> = streams.into_iter().map(each).collect();
-        let mut answers = 0;
+        let mut responses = 0;
         for task in tasks {
             let outcome = task.await;
-            answers +=
+            responses +=
                 outcome.map_err(|_| ExperimentError::Wrong("a reader panicked".to_owned()))??;
         }
         let wall = started.elapsed();
         let cpu = measure::thread_cpu() - cpu;
         let latency = shared.latency.take();
-        Ok(Readers { latency, answers, wall, cpu })
+        Ok(Readers { latency, responses, wall, cpu })
     })
 }
 
 async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, ExperimentError> {
     let many = shared.many;
-    let mut bytes = vec![0; usize_of(WORD_BYTES + many.answer_bytes)];
-    let mut answers = 0;
+    let mut bytes = vec![0; usize_of(WORD_BYTES + many.response_bytes)];
+    let mut responses = 0;
     loop {
         let number = shared.next.get();
         let is_spent = many.is_once && many.slots() <= number;
         if is_spent || shared.until <= Instant::now() {
-            return Ok(answers);
+            return Ok(responses);
         }
         shared.next.set(number + 1);
         let at = many.position(number);
         let mut request = at.to_le_bytes().to_vec();
-        request.extend(many.answer_bytes.to_le_bytes());
+        request.extend(many.response_bytes.to_le_bytes());
         let asked = Instant::now();
         stream.write_all(&request).await.doing("ask")?;
         stream.read_exact(&mut bytes).await.doing("read an answer")?;
         shared.latency.borrow_mut().record(asked.elapsed());
-        check(&bytes, at, many.answer_bytes)?;
-        answers += 1;
+        check(&bytes, at, many.response_bytes)?;
+        responses += 1;
     }
 }
 
 /// Length, first and last bytes are those of the file there.
-fn check(answer: &[u8], at: u64, length: u64) -> Result<(), ExperimentError> {
-    let (header, range) = answer.split_first_chunk::<8>().expect("an answer has a header");
+fn check(response: &[u8], at: u64, length: u64) -> Result<(), ExperimentError> {
+    let (header, range) = response.split_first_chunk::<8>().expect("an answer has a header");
     let first = at / WORD_BYTES;
     let last = (at + length) / WORD_BYTES - 1;
     let is_right = u64::from_le_bytes(*header) == u64_of(range.len())
@@ -206,7 +206,7 @@ mod tests {
         Many {
             mode,
             connections: 3,
-            answer_bytes: 40_000,
+            response_bytes: 40_000,
             file_bytes: 1 << 20,
             is_once: true,
             time: Duration::from_secs(20),
@@ -235,7 +235,7 @@ mod tests {
             let many = Many { file_bytes, ..many(Mode::Mapped) };
             let mut seen: Vec<u64> = (0..many.slots()).map(|it| many.position(it)).collect();
             seen.sort_unstable();
-            let expected: Vec<u64> = (0..many.slots()).map(|it| it * many.answer_bytes).collect();
+            let expected: Vec<u64> = (0..many.slots()).map(|it| it * many.response_bytes).collect();
             assert_eq!(seen, expected);
         }
     }

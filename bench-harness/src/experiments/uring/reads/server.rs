@@ -1,6 +1,6 @@
 //! The server's thread: one ring, many sockets, ranges of one file.
 //!
-//! A request is two numbers of eight bytes: position and length. The answer is its length in
+//! A request is two numbers of eight bytes: position and length. The response is its length in
 //! eight bytes, then the range. A receive waits on every socket all the time, also while the
 //! socket is spliced to. Sockets stay open until the server ends, so every completion finds its
 //! connection.
@@ -191,10 +191,10 @@ impl Server {
         }
         let is_idle = matches!(connection.phase, Phase::Idle);
         self.receive(index, buffer)?;
-        if is_idle { self.next_answer(index) } else { Ok(()) }
+        if is_idle { self.next_response(index) } else { Ok(()) }
     }
 
-    fn next_answer(&mut self, index: usize) -> Result<(), ExperimentError> {
+    fn next_response(&mut self, index: usize) -> Result<(), ExperimentError> {
         let connection = &mut self.connections[index];
         let Some(range) = connection.requests.pop_front() else {
             connection.phase = Phase::Idle;
@@ -217,7 +217,7 @@ impl Server {
     /// Goes on with a range, or with the next request when it is whole.
     fn go_on(&mut self, index: usize) -> Result<(), ExperimentError> {
         if self.connections[index].range.left == 0 {
-            return self.next_answer(index);
+            return self.next_response(index);
         }
         match self.mode {
             Mode::Splice => self.splice(index),
@@ -311,7 +311,7 @@ impl Server {
         self.start(index, vec![Op::PollWritable { socket }])
     }
 
-    /// Ends a connection after an error in the middle of an answer.
+    /// Ends a connection after an error in the middle of a response.
     fn fail(&mut self, index: usize, pipe: Option<Pipe>) -> Result<(), ExperimentError> {
         if let Some(pipe) = pipe {
             self.pipes.give_back(pipe);

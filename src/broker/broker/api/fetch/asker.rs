@@ -10,10 +10,10 @@ use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::clients::sessions::{Context, NONE};
 use crate::broker::state::BrokerShard;
 use crate::internals::EngineInternals;
-use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::net::{ConnectionInfo, Response, ResponsePart};
 use crate::units::byte_count;
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer};
+use crate::wire::fetch::{FetchRequest, FetchResponse, Part, PartitionResponse};
 use crate::wire::frame::RequestHeader;
 
 /// First version whose clients know KAFKA_STORAGE_ERROR.
@@ -22,9 +22,9 @@ const STORAGE_ERROR_FROM: i16 = 6;
 /// First version whose topics are named by id.
 const BY_ID_FROM: i16 = 13;
 
-/// Bytes of an answer besides its partitions, and of a partition besides its records; byte rates
+/// Bytes of a response besides its partitions, and of a partition besides its records; byte rates
 /// are not that exact.
-const ANSWER_BYTES: u64 = 40;
+const RESPONSE_BYTES: u64 = 40;
 const PARTITION_BYTES: u64 = 50;
 
 /// A request's sender.
@@ -36,11 +36,11 @@ pub struct Asker<'a> {
     pub follower: Option<Follower>,
 }
 
-/// The partitions that an answer names.
+/// The partitions that a response names.
 struct Named {
-    answers: Vec<PartitionAnswer>,
+    responses: Vec<PartitionResponse>,
     /// The records of those that have any, in the same order.
-    records: Vec<AnswerPart>,
+    records: Vec<ResponsePart>,
 }
 
 impl Asker<'_> {
@@ -79,34 +79,34 @@ impl Asker<'_> {
         told.filter(|(place, told)| *told < request.partitions[*place].offset).collect()
     }
 
-    /// Makes the answer of what was read.
+    /// Makes the response of what was read.
     pub fn end(
         &self,
         request: &mut FetchRequest,
         context: Context,
         mut readings: Readings,
-    ) -> Answer {
+    ) -> Response {
         let copies = Vec::from_iter(
             readings.news.iter_mut().filter_map(|(_, it)| Some((it.meter.take()?, it.length()))),
         );
-        let Named { mut answers, records } = match self.select(request, context, readings) {
+        let Named { mut responses, records } = match self.select(request, context, readings) {
             Ok(named) => named,
             Err(error) => return self.refuse(error),
         };
-        self.translate_errors(request, &mut answers);
-        let bytes: u64 = answers.iter().map(|it| PARTITION_BYTES + it.records.length().0).sum();
+        self.translate_errors(request, &mut responses);
+        let bytes: u64 = responses.iter().map(|it| PARTITION_BYTES + it.records.length().0).sum();
         let throttle_ms = match self.follower {
             None => {
-                throttle::fetched(self.broker, self.header, ANSWER_BYTES + bytes, self.connection)
+                throttle::fetched(self.broker, self.header, RESPONSE_BYTES + bytes, self.connection)
             }
             Some(follower) => {
-                follower.count_sent(self.broker, request, &answers);
+                follower.count_sent(self.broker, request, &responses);
                 0
             }
         };
         if throttle_ms != 0 {
             let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
-            return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
+            return join(&FetchResponse { session_id, throttle_ms, ..self.empty() }, Vec::new());
         }
         for (meter, length) in copies {
             meter.fetch_add(length.0, Ordering::Relaxed);
@@ -118,13 +118,13 @@ impl Asker<'_> {
         let by_id = self.by_id();
         let now_ms = self.broker.uptime_ms();
         let session_id =
-            sessions.borrow_mut().commit(context, request, &answers, new_id, by_id, now_ms);
+            sessions.borrow_mut().commit(context, request, &responses, new_id, by_id, now_ms);
         self.connection.session().set(session_id);
         let topics = &request.topics;
         let hints = Hints::of(self.broker, self.connection);
-        let nodes = &hints.for_fetch(self.broker, topics, self.header.version, &mut answers);
-        let partitions = &answers;
-        join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
+        let nodes = &hints.for_fetch(self.broker, topics, self.header.version, &mut responses);
+        let partitions = &responses;
+        join(&FetchResponse { session_id, topics, partitions, nodes, ..self.empty() }, records)
     }
 
     /// Leaves out what the client knows from its session, and reduces the request's topics to the
@@ -140,37 +140,37 @@ impl Asker<'_> {
         let is_incremental = matches!(context, Context::Incremental { .. });
         let is_committed = self.follower.is_none() && request.isolation_level == READ_COMMITTED;
         let count = if is_incremental { readings.news.len() } else { readings.seen.len() };
-        let mut answers = Vec::with_capacity(count);
+        let mut responses = Vec::with_capacity(count);
         let mut records = Vec::with_capacity(readings.news.len());
         let mut news = readings.news.into_iter();
         let mut partitions = readings.seen.iter().zip(&request.partitions).enumerate();
         for group in &mut request.topics {
-            let before = answers.len();
+            let before = responses.len();
             for (place, (seen, asked)) in partitions.by_ref().take(group.partitions) {
-                let answer = if seen.is_quiet {
-                    seen.answer(asked.index, is_committed)
+                let response = if seen.is_quiet {
+                    seen.respond(asked.index, is_committed)
                 } else {
                     let (at, reading) = news.next().expect("a partition is quiet or was read");
                     assert_eq!(at, place);
                     records.extend(reading.records.filter(|it| it.length() != 0));
-                    reading.answer
+                    reading.response
                 };
-                if last_told.next().is_none_or(|told| told.must_tell(&answer)) {
-                    answers.push(answer);
+                if last_told.next().is_none_or(|told| told.must_tell(&response)) {
+                    responses.push(response);
                 }
             }
-            group.partitions = answers.len() - before;
+            group.partitions = responses.len() - before;
         }
         if is_incremental {
             request.topics.retain(|group| group.partitions != 0);
         }
-        Ok(Named { answers, records })
+        Ok(Named { responses, records })
     }
 
     /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.
-    fn translate_errors(&self, request: &FetchRequest, answers: &mut [PartitionAnswer]) {
+    fn translate_errors(&self, request: &FetchRequest, responses: &mut [PartitionResponse]) {
         let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
-        for (PartitionAnswer { error, .. }, key) in answers.iter_mut().zip(keys) {
+        for (PartitionResponse { error, .. }, key) in responses.iter_mut().zip(keys) {
             if *error == ErrorCode::KafkaStorageError && self.header.version < STORAGE_ERROR_FROM {
                 *error = ErrorCode::NotLeaderOrFollower;
             } else if *error == ErrorCode::UnknownTopicOrPartition && self.by_id() {
@@ -179,7 +179,7 @@ impl Asker<'_> {
         }
     }
 
-    pub fn refuse(&self, error: ErrorCode) -> Answer {
+    pub fn refuse(&self, error: ErrorCode) -> Response {
         match error {
             // Sessions end with a restart, and their epochs part when a connection is lost.
             ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => {
@@ -187,11 +187,11 @@ impl Asker<'_> {
             }
             _ => self.broker.complain(|| format!("Fetch: {error}")),
         }
-        join(&FetchAnswer { error, ..self.empty() }, Vec::new())
+        join(&FetchResponse { error, ..self.empty() }, Vec::new())
     }
 
-    fn empty(&self) -> FetchAnswer<'static> {
-        FetchAnswer {
+    fn empty(&self) -> FetchResponse<'static> {
+        FetchResponse {
             version: self.header.version,
             correlation_id: self.header.correlation_id,
             throttle_ms: 0,
@@ -204,22 +204,22 @@ impl Asker<'_> {
     }
 }
 
-/// Encodes the answer and puts the records into its holes.
-fn join(answer: &FetchAnswer<'_>, records: Vec<AnswerPart>) -> Answer {
-    let parts = match answer.encode() {
+/// Encodes the response and puts the records into its holes.
+fn join(response: &FetchResponse<'_>, records: Vec<ResponsePart>) -> Response {
+    let parts = match response.encode() {
         Ok(parts) => parts,
-        Err(error) => return Answer::Close(format!("Fetch: {error}")),
+        Err(error) => return Response::Close(format!("Fetch: {error}")),
     };
     let mut records = records.into_iter();
     let fill = |part| match part {
-        Part::Bytes(bytes) => AnswerPart::Bytes(bytes),
+        Part::Bytes(bytes) => ResponsePart::Bytes(bytes),
         Part::Slice(hole) => {
             let part = records.next().expect("every hole has its records");
             assert_eq!(byte_count(part.length()), hole.length);
             part
         }
     };
-    Answer::Parts(parts.into_iter().map(fill).collect())
+    Response::Parts(parts.into_iter().map(fill).collect())
 }
 
 /// A session id that nobody can guess.

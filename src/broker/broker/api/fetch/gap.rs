@@ -6,7 +6,7 @@ use super::part::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::internals::PartitionInternals;
 use crate::log::PartitionLog;
-use crate::net::AnswerPart;
+use crate::net::ResponsePart;
 use crate::shard::Partition;
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, byte_count,
@@ -25,7 +25,7 @@ pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool
 }
 
 /// Answers with a batch without records at the last offset, as compaction leaves one there.
-pub fn bridge(reading: &mut Reading<AnswerPart>) {
+pub fn bridge(reading: &mut Reading<ResponsePart>) {
     let Some(end) = reading.lost_to else { return };
     let header = BatchHeader {
         base_offset: end.to_wire() - 1,
@@ -41,6 +41,6 @@ pub fn bridge(reading: &mut Reading<AnswerPart>) {
         base_sequence: Sequence(-1),
         record_count: 0,
     };
-    reading.answer.records = Records::Slice(header.size);
-    reading.records = Some(AnswerPart::Bytes(batch::encode(&header, &[]).freeze()));
+    reading.response.records = Records::Slice(header.size);
+    reading.records = Some(ResponsePart::Bytes(batch::encode(&header, &[]).freeze()));
 }

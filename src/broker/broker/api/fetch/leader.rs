@@ -21,7 +21,7 @@ use crate::replica::leader::{FetchDecision, FollowerFetch};
 use crate::shard::{Partition, ReadSlice};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{EpochEnd, FetchPartition, FetchRequest, PartitionAnswer};
+use crate::wire::fetch::{EpochEnd, FetchPartition, FetchRequest, PartitionResponse};
 
 /// Only a fetch keeps a follower in the ISR, so its requests visit even the parked partitions so
 /// many times within the lag that is allowed.
@@ -93,7 +93,7 @@ impl Follower {
         let decision = broker.check_follower_fetch(*location, &fetch)?;
         let mut reading = Reading::empty(asked.index, &partition, partition.stored_end());
         if let FetchDecision::Diverging(end) = decision {
-            reading.answer.diverging =
+            reading.response.diverging =
                 Some(EpochEnd { epoch: end.epoch, end_offset: end.end.to_wire() });
             return Ok(Reading { is_final: true, ..reading });
         }
@@ -117,18 +117,23 @@ impl Follower {
     }
 
     /// Charges the throttle with what is sent of the partitions that it lists, in sync or not.
-    pub fn count_sent(self, broker: &BrokerShard, request: &FetchRequest, all: &[PartitionAnswer]) {
+    pub fn count_sent(
+        self,
+        broker: &BrokerShard,
+        request: &FetchRequest,
+        all: &[PartitionResponse],
+    ) {
         let cluster = broker.shared.cluster.as_ref();
         let Some(cluster) = cluster.filter(|_| self.is_rate_exceeded.is_some()) else { return };
         let config = broker.config();
         let configs = TopicConfigs::new(&config);
         let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
         let mut bytes = ByteCount(0);
-        for (answer, key) in all.iter().zip(keys).filter(|it| it.0.records.length().0 != 0) {
-            let number = PartitionId(answer.index.cast_unsigned());
+        for (response, key) in all.iter().zip(keys).filter(|it| it.0.records.length().0 != 0) {
+            let number = PartitionId(response.index.cast_unsigned());
             if broker.topic(key).is_ok_and(|it| configs.is_leader_throttled(&it.overrides, number))
             {
-                bytes += answer.records.length();
+                bytes += response.records.length();
             }
         }
         cluster.leader_throttle().record(bytes, uptime(broker));

@@ -1,4 +1,4 @@
-//! The byte limits of a Fetch, and the rule for when its answer is due.
+//! The byte limits of a Fetch, and the rule for when its response is due.
 
 use super::part::Reading;
 use crate::units::ByteCount;
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
     use crate::units::LeaderEpoch;
     use crate::wire::error::ErrorCode;
-    use crate::wire::fetch::{PartitionAnswer, Records};
+    use crate::wire::fetch::{PartitionResponse, Records};
 
     const WANTED: FetchPartition = FetchPartition {
         index: 0,
@@ -74,8 +74,8 @@ mod tests {
         let refused = || Reading::<()>::refused(0, ErrorCode::OffsetOutOfRange);
         let found = |bytes| {
             let records = Records::Slice(ByteCount(bytes));
-            let answer = PartitionAnswer { records, ..refused().answer };
-            Reading { answer, records: Some(()), is_final: false, ..refused() }
+            let response = PartitionResponse { records, ..refused().response };
+            Reading { response, records: Some(()), is_final: false, ..refused() }
         };
         assert!(!limits.is_due(&[(0, found(60)), (1, found(39))]));
         assert!(limits.is_due(&[(0, found(60)), (1, found(40))]));

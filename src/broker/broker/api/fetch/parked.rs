@@ -41,8 +41,8 @@ impl Asker<'_> {
         for Subscribed { place, subscription } in readings.subscribed.drain(..) {
             let seen = readings.seen[place];
             if seen.is_quiet {
-                let answer = seen.answer(request.partitions[place].index, false);
-                sessions.park(context, place, &answer, subscription);
+                let response = seen.respond(request.partitions[place].index, false);
+                sessions.park(context, place, &response, subscription);
             }
         }
     }

@@ -18,13 +18,15 @@ use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
-use crate::net::AnswerPart;
+use crate::net::ResponsePart;
 use crate::shard::{Feed, Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Progress;
 use crate::tiered::reader::RemoteRead;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{AbortedTransaction, EpochEnd, FetchPartition, PartitionAnswer, Records};
+use crate::wire::fetch::{
+    AbortedTransaction, EpochEnd, FetchPartition, PartitionResponse, Records,
+};
 
 /// How long a follower waits for partitions that are being made. Producers of all its other
 /// partitions wait with it; but an error makes Apache Kafka leave a partition out for a second.
@@ -74,8 +76,8 @@ pub struct RequestedPartition {
 
 /// What a partition gives.
 pub struct Reading<R> {
-    pub answer: PartitionAnswer,
-    /// `None` also where the answer names a length that was only counted.
+    pub response: PartitionResponse,
+    /// `None` also where the response names a length that was only counted.
     pub records: Option<R>,
     /// Where the partition ends for this reader; a wait is for more than that.
     pub end: Offset,
@@ -100,7 +102,7 @@ impl Part {
         &self,
         broker: &BrokerShard,
         seen: Option<Vec<Seen>>,
-    ) -> PartReadings<AnswerPart> {
+    ) -> PartReadings<ResponsePart> {
         let known = match seen {
             Some(seen) => self.changed(broker, seen).await,
             None => None,
@@ -161,7 +163,7 @@ impl Part {
         broker: &BrokerShard,
         wanted: &RequestedPartition,
         limit: ReadLimit,
-    ) -> Result<Reading<AnswerPart>, ErrorCode> {
+    ) -> Result<Reading<ResponsePart>, ErrorCode> {
         match &self.reader {
             Reader::Consumer(consumer) => consumer.read(broker, wanted, limit).await,
             Reader::Follower(follower) => {
@@ -176,7 +178,7 @@ impl Part {
         &self,
         broker: &BrokerShard,
         wanted: &RequestedPartition,
-        mut reading: Reading<AnswerPart>,
+        mut reading: Reading<ResponsePart>,
         copies: &mut Limits,
     ) -> Result<Reading<Transfer>, ErrorCode> {
         // Other answers may have taken their copies since this one began.
@@ -193,8 +195,8 @@ impl Part {
         }
         let Some(slice) = reading.slice() else {
             return Ok(reading.map(|part| match part {
-                AnswerPart::Remote(slice) => Some(Transfer::Remote(slice)),
-                AnswerPart::Bytes(_) | AnswerPart::Slice(_) => None,
+                ResponsePart::Remote(slice) => Some(Transfer::Remote(slice)),
+                ResponsePart::Bytes(_) | ResponsePart::Slice(_) => None,
             }));
         };
         copies.take(slice.length);
@@ -214,7 +216,7 @@ impl Consumer {
         broker: &BrokerShard,
         RequestedPartition { location, asked, .. }: &RequestedPartition,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
-    ) -> Result<Reading<AnswerPart>, ErrorCode> {
+    ) -> Result<Reading<ResponsePart>, ErrorCode> {
         let partition = broker.partition(*location)?;
         if !self.may_follow && partition.leadership().is_none() {
             check_epoch(asked.leader_epoch, partition.leader_epoch())?;
@@ -228,14 +230,14 @@ impl Consumer {
         let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
         let mut offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
         let mut reading = Reading::empty(asked.index, &partition, end);
-        reading.answer.aborted = self.is_committed.then(Vec::new);
-        reading.answer.diverging = diverging?;
-        if reading.answer.diverging.is_some() {
+        reading.response.aborted = self.is_committed.then(Vec::new);
+        reading.response.diverging = diverging?;
+        if reading.response.diverging.is_some() {
             return Ok(Reading { is_final: true, ..reading });
         }
         if let Some(nearer) = leader::preferred_replica(broker, *location, offset, &self.nearer) {
-            reading.answer.preferred_replica = nearer.0;
-            reading.answer.aborted = None;
+            reading.response.preferred_replica = nearer.0;
+            reading.response.aborted = None;
             return Ok(Reading { is_final: true, ..reading });
         }
         if bytes_max.0 == 0 && !at_least_one {
@@ -271,8 +273,8 @@ impl Consumer {
         let slice = located.map_err(|error| unreadable(broker, *location, error))?;
         // The search may have found damage, and passed over it.
         follower::check_sound(broker, *location, &partition)?;
-        if let Some((aborted, slice)) = reading.answer.aborted.as_mut().zip(slice.as_ref()) {
-            aborted.extend(partition.aborted_in(offset, slice).into_iter().map(aborted_answer));
+        if let Some((aborted, slice)) = reading.response.aborted.as_mut().zip(slice.as_ref()) {
+            aborted.extend(partition.aborted_in(offset, slice).into_iter().map(aborted_response));
         }
         if slice.is_none() && Box::pin(gap::is_lost(&partition, offset, end)).await {
             return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
@@ -282,9 +284,9 @@ impl Consumer {
     }
 }
 
-impl Reading<AnswerPart> {
+impl Reading<ResponsePart> {
     fn slice(&self) -> Option<&ReadSlice> {
-        if let Some(AnswerPart::Slice(slice)) = &self.records { Some(slice) } else { None }
+        if let Some(ResponsePart::Slice(slice)) = &self.records { Some(slice) } else { None }
     }
 }
 
@@ -292,14 +294,14 @@ impl<R: From<ReadSlice>> Reading<R> {
     /// Where a partition stands, without records.
     pub fn empty(index: i32, partition: &Partition, end: Offset) -> Reading<R> {
         let cursors = partition.cursors();
-        let answer = PartitionAnswer {
+        let response = PartitionResponse {
             high_watermark: cursors.high_watermark.to_wire(),
             last_stable: partition.last_stable().to_wire(),
             log_start: cursors.log_start.to_wire(),
-            ..PartitionAnswer::refused(index, ErrorCode::None)
+            ..PartitionResponse::refused(index, ErrorCode::None)
         };
         Reading {
-            answer,
+            response,
             records: None,
             end,
             is_final: false,
@@ -311,7 +313,8 @@ impl<R: From<ReadSlice>> Reading<R> {
 
     /// Adds the records that were found.
     pub fn take(&mut self, slice: Option<ReadSlice>) {
-        self.answer.records = slice.as_ref().map_or(Records::Empty, |it| Records::Slice(it.length));
+        self.response.records =
+            slice.as_ref().map_or(Records::Empty, |it| Records::Slice(it.length));
         self.is_final = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
         self.records = slice.map(R::from);
     }
@@ -323,9 +326,9 @@ impl<R> Reading<R> {
         let is_unknown =
             matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
-        let answer = PartitionAnswer { aborted, ..PartitionAnswer::refused(index, code) };
+        let response = PartitionResponse { aborted, ..PartitionResponse::refused(index, code) };
         Reading {
-            answer,
+            response,
             records: None,
             end: Offset(0),
             is_final: true,
@@ -336,13 +339,13 @@ impl<R> Reading<R> {
     }
 
     pub fn length(&self) -> ByteCount {
-        self.answer.records.length()
+        self.response.records.length()
     }
 
     /// With its records in another form.
     pub fn map<T>(self, form: impl FnOnce(R) -> Option<T>) -> Reading<T> {
         Reading {
-            answer: self.answer,
+            response: self.response,
             records: self.records.and_then(form),
             end: self.end,
             is_final: self.is_final,
@@ -406,7 +409,7 @@ pub fn diverging(
     Ok(departs.then_some(EpochEnd { epoch, end_offset: end }))
 }
 
-pub fn aborted_answer(ended: Ended) -> AbortedTransaction {
+pub fn aborted_response(ended: Ended) -> AbortedTransaction {
     AbortedTransaction {
         producer_id: ended.producer_id.0,
         first_offset: ended.first_offset.to_wire(),

@@ -20,7 +20,7 @@ use crate::shard::{Partition, ReaderEnd, Watch};
 use crate::tiered::downloads::Progress;
 use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::PartitionAnswer;
+use crate::wire::fetch::PartitionResponse;
 
 /// The result of reading a part, or a whole request.
 pub struct PartReadings<R> {
@@ -76,20 +76,20 @@ impl Seen {
     }
 
     pub fn of<R>(reading: &Reading<R>) -> Seen {
-        let PartitionAnswer { high_watermark, last_stable, log_start, .. } = reading.answer;
+        let PartitionResponse { high_watermark, last_stable, log_start, .. } = reading.response;
         let download = reading.download;
         let end = reading.end;
         Seen { is_quiet: false, download, high_watermark, last_stable, log_start, end }
     }
 
-    /// The answer for a quiet partition. Readers of committed records get a list of aborts.
-    pub fn answer(&self, index: i32, is_committed: bool) -> PartitionAnswer {
-        PartitionAnswer {
+    /// The response for a quiet partition. Readers of committed records get a list of aborts.
+    pub fn respond(&self, index: i32, is_committed: bool) -> PartitionResponse {
+        PartitionResponse {
             high_watermark: self.high_watermark,
             last_stable: self.last_stable,
             log_start: self.log_start,
             aborted: is_committed.then(Vec::new),
-            ..PartitionAnswer::refused(index, ErrorCode::None)
+            ..PartitionResponse::refused(index, ErrorCode::None)
         }
     }
 }
@@ -163,7 +163,7 @@ impl Part {
             None => watch.wait().await,
         }
         watch.moved().for_each(|at| seen[at].is_quiet = false);
-        // A follower's answer also carries the high watermarks, whose moves do not wake it.
+        // A follower's response also carries the high watermarks, whose moves do not wake it.
         matches!(self.reader, Reader::Consumer(_)).then_some(seen)
     }
 }

@@ -1,10 +1,10 @@
 //! A consumer's read of offsets that only the bucket has. The partition gives no records until
 //! their download is there, so the request's other partitions never wait for the store.
 
-use super::part::{Reading, aborted_answer};
+use super::part::{Reading, aborted_response};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
-use crate::net::AnswerPart;
+use crate::net::ResponsePart;
 use crate::shard::Partition;
 use crate::tiered::downloads::{Miss, Progress};
 use crate::tiered::reader::{RemoteRead, RemoteReader, RemoteRecords};
@@ -17,7 +17,7 @@ pub async fn read(
     broker: &BrokerShard,
     partition: &Partition,
     wanted: RemoteRead,
-    reading: &mut Reading<AnswerPart>,
+    reading: &mut Reading<ResponsePart>,
 ) -> Option<Offset> {
     let is_readable = partition.cell().log().check_readable().is_ok() && !partition.refuses_reads();
     let Some(tier) = broker.shared.tier.as_ref().filter(|_| is_readable) else {
@@ -31,10 +31,10 @@ pub async fn read(
         Ok(None) => return Some(reader.offsets.end),
         Ok(Some(RemoteRecords { slice, .. })) if slice.length() == 0 => {}
         Ok(Some(RemoteRecords { slice, aborted })) => {
-            let aborted = aborted.into_iter().map(aborted_answer);
-            reading.answer.aborted = wanted.is_committed.then(|| aborted.collect());
-            reading.answer.records = Records::Slice(byte_count(slice.length()));
-            reading.records = Some(AnswerPart::Remote(Box::new(slice)));
+            let aborted = aborted.into_iter().map(aborted_response);
+            reading.response.aborted = wanted.is_committed.then(|| aborted.collect());
+            reading.response.records = Records::Slice(byte_count(slice.length()));
+            reading.records = Some(ResponsePart::Remote(Box::new(slice)));
             reading.meter = Some(partition.cell().meter.bytes_out.clone());
             reading.is_final = true;
         }
@@ -46,7 +46,7 @@ pub async fn read(
 
 /// OFFSET_OUT_OF_RANGE would make the consumer skip. The error waits like a miss, because some
 /// clients repeat a failed request without a pause.
-fn fail(reading: &mut Reading<AnswerPart>, seen: Progress) {
-    let refused = Reading::refused(reading.answer.index, ErrorCode::KafkaStorageError);
+fn fail(reading: &mut Reading<ResponsePart>, seen: Progress) {
+    let refused = Reading::refused(reading.response.index, ErrorCode::KafkaStorageError);
     *reading = Reading { end: reading.end, is_final: false, download: Some(seen), ..refused };
 }

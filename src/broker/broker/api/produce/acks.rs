@@ -1,4 +1,4 @@
-//! What the answer to a batch waits for.
+//! What the response to a batch waits for.
 //!
 //! | acks | the batch has to be | refused with |
 //! |---|---|---|
@@ -10,7 +10,7 @@
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::wire::error::ErrorCode;
-use crate::wire::produce::PartitionAnswer;
+use crate::wire::produce::PartitionResponse;
 
 const ALL: i16 = -1;
 
@@ -35,15 +35,15 @@ impl Acks {
     }
 }
 
-/// The answer to a batch that [`Acks::check`] has refused.
-pub fn refusal(broker: &BrokerShard, location: Location, code: ErrorCode) -> PartitionAnswer {
+/// The response to a batch that [`Acks::check`] has refused.
+pub fn refusal(broker: &BrokerShard, location: Location, code: ErrorCode) -> PartitionResponse {
     let message = broker.with_leadership(location, |it| {
         let size = it.isr().count();
         let least = it.min_isr();
         format!("replicas in sync: {size}, and acks=all needs {least} (min.insync.replicas)")
     });
-    PartitionAnswer {
+    PartitionResponse {
         message,
-        ..PartitionAnswer::refused(location.partition.0.cast_signed(), code)
+        ..PartitionResponse::refused(location.partition.0.cast_signed(), code)
     }
 }

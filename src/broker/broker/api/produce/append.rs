@@ -2,9 +2,9 @@
 
 use super::acks::{self, Acks};
 use super::advice;
-use super::answers::{accepted, failed, out_of_segments, timed_out, with_log_start};
 use super::gaps;
 use super::pending::{Due, Pending};
+use super::responses::{accepted, failed, out_of_segments, timed_out, with_log_start};
 use crate::broker::api::transactions::VerificationGuard;
 use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::state::BrokerShard;
@@ -13,7 +13,7 @@ use crate::format::batch::RecordBatch;
 use crate::internals::Clocks;
 use crate::internals::PartitionInternals;
 use crate::log::{AppendError, AppendOrigin};
-use crate::wire::produce::PartitionAnswer;
+use crate::wire::produce::PartitionResponse;
 
 /// A batch whose CRC was checked where it arrived; it is still a slice of its frame.
 pub struct PartitionAppend {
@@ -35,9 +35,9 @@ impl PartitionAppend {
         if !broker.is_pending(self.location.topic, self.location.partition) {
             return self.append_now(broker, now);
         }
-        let answer = timed_out(self.index);
+        let response = timed_out(self.index);
         let opened = broker.when_open(self.location, |it| self.append_now(it, Clocks::read()));
-        Pending { answer, due: Due::Opened(opened) }
+        Pending { response, due: Due::Opened(opened) }
     }
 
     fn append_now(self, broker: &BrokerShard, now: Clocks) -> Pending {
@@ -53,7 +53,7 @@ impl PartitionAppend {
         let PartitionAppend { index, location, batch, guard, follows_gap, acks } = self;
         let partition = match broker.partition(location) {
             Ok(partition) => partition,
-            Err(code) => return PartitionAnswer::refused(index, code).into(),
+            Err(code) => return PartitionResponse::refused(index, code).into(),
         };
         if let Err(code) = acks.check(broker, location) {
             return with_log_start(&partition, acks::refusal(broker, location, code)).into();
@@ -78,12 +78,12 @@ impl PartitionAppend {
         match (appended, acks) {
             (Ok(appended), Acks::Stored) => {
                 let due = Due::Stored(partition.wait_until_stored(appended.due));
-                Pending { answer: accepted(index, &appended), due }
+                Pending { response: accepted(index, &appended), due }
             }
             (Ok(appended), Acks::Replicated) => {
                 let due =
                     Due::Replicated(partition.wait_for_high_watermark(appended.due), location);
-                Pending { answer: accepted(index, &appended), due }
+                Pending { response: accepted(index, &appended), due }
             }
             (Err(error), _) if error.is_not_leader() => failed(broker, index, &error).into(),
             (Err(error), _) => {

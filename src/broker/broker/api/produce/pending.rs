@@ -17,12 +17,12 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::answers::{failed, timed_out};
+use super::responses::{failed, timed_out};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::shard::{HighWatermarkWait, StoredWait, Watchdog};
 use crate::wire::error::ErrorCode;
-use crate::wire::produce::PartitionAnswer;
+use crate::wire::produce::PartitionResponse;
 
 /// Many clients send one batch in a request.
 pub type Pendings = SmallVec<[Pending; 1]>;
@@ -30,19 +30,19 @@ pub type Pendings = SmallVec<[Pending; 1]>;
 /// How long a request waits.
 #[derive(Clone, Copy)]
 pub struct Patience {
-    /// The limits count from here: the answers before it may have waited for the same shard.
+    /// The limits count from here: the responses before it may have waited for the same shard.
     pub arrival: Instant,
     /// The timeout in the request.
     pub timeout: Duration,
 }
 
-/// A partition's part of the answer, and what has to happen before that may be told.
+/// A partition's part of the response, and what has to happen before that may be told.
 pub struct Pending {
-    pub answer: PartitionAnswer,
+    pub response: PartitionResponse,
     pub due: Due,
 }
 
-/// The event that an answer waits for.
+/// The event that a response waits for.
 pub enum Due {
     Now,
     Stored(StoredWait),
@@ -150,12 +150,13 @@ async fn until<F: Future + Unpin>(deadline: Option<Instant>, mut wait: F) -> Opt
 }
 
 impl Pending {
-    /// The answer as of now. A batch that isn't due has timed out, and may be durable all the same.
-    pub fn answer(&self) -> PartitionAnswer {
+    /// The response as of now. A batch that isn't due has timed out, and may be durable all the
+    /// same.
+    pub fn response(&self) -> PartitionResponse {
         if matches!(self.due, Due::Now) {
-            self.answer.clone()
+            self.response.clone()
         } else {
-            timed_out(self.answer.index)
+            timed_out(self.response.index)
         }
     }
 
@@ -163,7 +164,7 @@ impl Pending {
     pub fn will_be_sent_again(&self) -> bool {
         matches!(self.due, Due::Now)
             && matches!(
-                self.answer.error,
+                self.response.error,
                 ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::UnknownTopicId
                     | ErrorCode::NotLeaderOrFollower
@@ -195,7 +196,7 @@ impl Pending {
                 Due::Stored(stored) => break ready!(Pin::new(stored).poll(context)),
                 Due::Replicated(committed, location) if awaits_followers => {
                     let outcome = ready!(Pin::new(committed).poll(context));
-                    self.answer.error =
+                    self.response.error =
                         broker.check_replicated(*location).err().unwrap_or(ErrorCode::None);
                     break outcome;
                 }
@@ -206,15 +207,15 @@ impl Pending {
             }
         };
         if let Err(error) = outcome {
-            self.answer = failed(broker, self.answer.index, &error);
+            self.response = failed(broker, self.response.index, &error);
         }
         self.due = Due::Now;
         Poll::Ready(())
     }
 }
 
-impl From<PartitionAnswer> for Pending {
-    fn from(answer: PartitionAnswer) -> Pending {
-        Pending { answer, due: Due::Now }
+impl From<PartitionResponse> for Pending {
+    fn from(response: PartitionResponse) -> Pending {
+        Pending { response, due: Due::Now }
     }
 }

@@ -9,14 +9,14 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-use super::answers::timed_out;
 use super::append::PartitionAppend;
 use super::pending::{self, Due, Patience, Pending, Pendings};
+use super::responses::timed_out;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::Asked;
 use crate::internals::Clocks;
 use crate::shard::runtime;
-use crate::wire::produce::PartitionAnswer;
+use crate::wire::produce::PartitionResponse;
 
 /// One request's batches for other shards, grouped by shard.
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct ShardBatches {
 }
 
 struct Outcome {
-    answers: SmallVec<[PartitionAnswer; 1]>,
+    responses: SmallVec<[PartitionResponse; 1]>,
     /// After a timeout, this is told when the batches take no more memory.
     late: Option<oneshot::Receiver<()>>,
 }
@@ -47,9 +47,9 @@ impl BatchesByShard {
         count: usize,
     ) -> Pending {
         let shard = append.location.shard;
-        let answer = timed_out(append.index);
+        let response = timed_out(append.index);
         if broker.peers.is_unresponsive(shard) {
-            return answer.into();
+            return response.into();
         }
         let at = self.0.iter().position(|it| it.shard == shard).unwrap_or_else(|| {
             let room = (2 * count).div_ceil(broker.shared.shards);
@@ -60,7 +60,7 @@ impl BatchesByShard {
         });
         self.0[at].places.push(place);
         self.0[at].unsent.push(append);
-        Pending { answer, due: Due::Elsewhere }
+        Pending { response, due: Due::Elsewhere }
     }
 
     /// Hands each shard its batches, after those of earlier requests.
@@ -72,15 +72,15 @@ impl BatchesByShard {
         }
     }
 
-    /// Puts the other shards' answers in their places. Returns whether none of them is late.
+    /// Puts the other shards' responses in their places. Returns whether none of them is late.
     pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
         for batches in &mut self.0 {
             let outcome = batches.asked.take().expect("the shares were sent").await;
             // The batches of an unresponsive shard have timed out.
-            let Ok(Outcome { answers, late }) = outcome else { continue };
+            let Ok(Outcome { responses, late }) = outcome else { continue };
             batches.late = late;
-            for (place, answer) in batches.places.iter().zip(answers) {
-                pendings[*place] = answer.into();
+            for (place, response) in batches.places.iter().zip(responses) {
+                pendings[*place] = response.into();
             }
         }
         self.0.iter().all(|it| it.late.is_none())
@@ -112,7 +112,7 @@ fn append(
     }
     async move {
         let is_due = pending::wait(&broker, &mut pendings, patience).await;
-        let answers = pendings.iter().map(Pending::answer).collect();
+        let responses = pendings.iter().map(Pending::response).collect();
         let late = (!is_due).then(|| {
             let (tell, told) = oneshot::channel();
             runtime::spawn(async move {
@@ -122,6 +122,6 @@ fn append(
             });
             told
         });
-        Outcome { answers, late }
+        Outcome { responses, late }
     }
 }

@@ -6,8 +6,8 @@
 //!   2); before that clients have added it themselves, and it is only looked up.
 //! - While the transaction before is still being ended the question is put again for a while
 //!   (`add.partitions.to.txn.retry.backoff.max.ms`).
-//! - Between the answer and the append the transaction may be ended, by its timeout: then the
-//!   partition has a marker that it hadn't before, and the answer counts no longer
+//! - Between the response and the append the transaction may be ended, by its timeout: then the
+//!   partition has a marker that it hadn't before, and the response counts no longer
 //!   ([`VerificationGuard`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,9 +142,9 @@ impl Question {
         if names.is_empty() {
             return Verified { words, unrouted };
         }
-        let answer = members(broker, &id, producer, &names, joining).await;
+        let response = members(broker, &id, producer, &names, joining).await;
         for name in names {
-            let code = match &answer {
+            let code = match &response {
                 Ok(verified) if verified.contains(&name) => continue,
                 Ok(_) => ErrorCode::TransactionAbortable,
                 Err(code) => *code,

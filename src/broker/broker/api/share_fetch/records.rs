@@ -19,7 +19,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::coordinator::share::{Demand, NamedPartition, SPAN_MAX};
 use crate::format::acl::Operation;
-use crate::net::AnswerPart;
+use crate::net::ResponsePart;
 use crate::units::byte_count;
 use crate::wire::share_fetch::ShareLimits;
 
@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The pause of a request that has found too few bytes, or that has no memory to wait with.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// A request without records waits so much longer for share-partitions that are being loaded. Its
-/// answer then means that the start offset is fixed.
+/// response then means that the start offset is fixed.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The fields of a request that concern its fetch.
@@ -70,7 +70,8 @@ impl Call<'_> {
             drop(room);
 
             let is_loading = visits.iter().any(|visit| visit.is_loading);
-            let has_error = self.answer.partitions.values().any(|answer| answer.error.is_some());
+            let has_error =
+                self.response.partitions.values().any(|response| response.error.is_some());
             let deadline =
                 if is_loading { options.deadline + LOAD_WAIT_MAX } else { options.deadline };
             let is_over = deadline <= now || visits.is_empty() || (has_error && !is_loading);
@@ -101,7 +102,7 @@ impl Call<'_> {
 
     /// Charges the client's quota, and remembers which partition had the last turn.
     fn finish_fetch(&self) {
-        let bytes = self.answer.records_length().0;
+        let bytes = self.response.records_length().0;
         throttle::delivered(self.broker, self.header, bytes, self.caller.connection);
         if !self.batches.is_empty() {
             self.broker.shared.share_sessions().note_last_served(&self.key, &self.session);
@@ -115,7 +116,7 @@ impl Call<'_> {
         let is_open = broker.shared.share_sessions().is_open(&self.key, self.session.number);
         let may_read = self.caller.may(Operation::Read, Resource::Group(&self.key.group));
         let member = Member::new(broker, self.key.clone(), self.session.number);
-        self.answer.lock_duration_ms = member.config.lock_duration_ms;
+        self.response.lock_duration_ms = member.config.lock_duration_ms;
 
         let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, self.header, connection);
         let bytes_max = options.limits.bytes_max.min(quota.unwrap_or(i32::MAX));
@@ -126,7 +127,7 @@ impl Call<'_> {
         if wait_ms != 0 && records_left != 0 {
             // A client that fetches ahead still holds locks, which must outlast the pause.
             let lock_ms = u64::from(member.config.lock_duration_ms.unsigned_abs());
-            self.answer.throttle_ms = throttle::mute(connection, wait_ms.min(lock_ms / 4));
+            self.response.throttle_ms = throttle::mute(connection, wait_ms.min(lock_ms / 4));
             records_left = 0;
         }
 
@@ -149,7 +150,7 @@ impl Call<'_> {
         })
     }
 
-    /// Plans the visits to the session's partitions. New and unavailable ones enter the answer.
+    /// Plans the visits to the session's partitions. New and unavailable ones enter the response.
     fn visits(&mut self) -> Vec<ShardPartitions> {
         let added = std::mem::take(&mut self.added);
         let mut located = Vec::new();
@@ -157,7 +158,7 @@ impl Call<'_> {
             let location = self.locate(name);
             let is_new = added.binary_search(&name).is_ok();
             if is_new || location.is_err() {
-                self.answer.partitions.entry(name).or_default().error = location.err();
+                self.response.partitions.entry(name).or_default().error = location.err();
             }
             if let Ok(location) = location {
                 located.push(PartitionToFetch { location, is_new });
@@ -182,7 +183,7 @@ impl Call<'_> {
         let Ok((outcomes, returned)) = self.broker.peers.ask(visit.shard, call).await else {
             for partition in visit.partitions.iter() {
                 let name = name_of(partition.location);
-                self.answer.partitions.entry(name).or_default().error = Some(UNRESPONSIVE);
+                self.response.partitions.entry(name).or_default().error = Some(UNRESPONSIVE);
             }
             return;
         };
@@ -192,7 +193,7 @@ impl Call<'_> {
             let name = name_of(location);
             match outcome {
                 Ok(delivery) => self.deliver(name, delivery),
-                Err(code) => self.answer.partitions.entry(name).or_default().error = Some(code),
+                Err(code) => self.response.partitions.entry(name).or_default().error = Some(code),
             }
         }
     }
@@ -200,10 +201,10 @@ impl Call<'_> {
     fn deliver(&mut self, name: NamedPartition, delivery: Delivery) {
         let batches = delivery.batches.into_iter();
         let parts: Vec<_> = batches.map(|batch| batch.receive(&self.broker.engine)).collect();
-        let answer = self.answer.partitions.entry(name).or_default();
-        answer.error = None;
-        answer.records_length = byte_count(parts.iter().map(AnswerPart::length).sum());
-        answer.acquired = delivery.acquired;
+        let response = self.response.partitions.entry(name).or_default();
+        response.error = None;
+        response.records_length = byte_count(parts.iter().map(ResponsePart::length).sum());
+        response.acquired = delivery.acquired;
         self.batches.insert(name, parts);
         self.session.last_served = Some(name);
     }

@@ -2,7 +2,7 @@
 //!
 //! - With a negative offset, the leader chooses one by `share.auto.offset.reset`.
 //! - Unlike Kafka, a reset raises the group epoch, so that a leader's older writes are fenced.
-//! - Unlike Kafka, the answer does not give away the id of a topic that the client may not read.
+//! - Unlike Kafka, the response does not give away the id of a topic that the client may not read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,23 +19,23 @@ use crate::broker::api::caller::Caller;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::existing;
-use crate::coordinator::group::share::{ShareAnswer, ShareRequest, StartOffset};
+use crate::coordinator::group::share::{ShareRequest, ShareResponse, StartOffset};
 use crate::coordinator::share::ShareKey;
 use crate::format::acl::Operation;
 use crate::units::Offset;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let answer = AlterShareGroupOffsetsResponse::default();
+    let response = AlterShareGroupOffsetsResponse::default();
     match reset(broker, caller, &request).await {
-        Ok(topics) => answer.with_responses(topics),
+        Ok(topics) => response.with_responses(topics),
         Err(failure) => {
-            answer.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
+            response.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
         }
     }
 }
@@ -64,7 +64,8 @@ async fn reset(
         topics.push(topic);
     }
     let starts = starts.into_iter().map(|(key, start)| StartOffset { key, start }).collect();
-    let ShareAnswer::Reset(failed) = ask(broker, &group, ShareRequest::Reset(starts)).await? else {
+    let ShareResponse::Reset(failed) = ask(broker, &group, ShareRequest::Reset(starts)).await?
+    else {
         unreachable!("a reset is answered as one")
     };
     let topics = request.topics.iter().zip(&topics).map(|(wanted, topic)| {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
+use crate::coordinator::group::share::{ShareRequest, ShareResponse};
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -17,16 +17,16 @@ use crate::wire::topics::TopicKey;
 
 const NO_OFFSETS: &str = "the group has no offsets in this topic";
 
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let answer = DeleteShareGroupOffsetsResponse::default();
+    let response = DeleteShareGroupOffsetsResponse::default();
     match delete(broker, caller, &request).await {
-        Ok(topics) => answer.with_responses(topics),
+        Ok(topics) => response.with_responses(topics),
         Err(failure) => {
-            answer.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
+            response.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
         }
     }
 }
@@ -43,7 +43,8 @@ async fn delete(
             .map(|topic| topic.id)
     }));
     let delete = ShareRequest::DeleteOffsets(ids.iter().flatten().copied().collect());
-    let ShareAnswer::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await? else {
+    let ShareResponse::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await?
+    else {
         unreachable!("a deletion is answered as one")
     };
     let topics = request.topics.iter().zip(ids).map(|(wanted, id)| {

@@ -17,13 +17,13 @@ use crate::broker::api::{once, text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareAnswer, ShareMember, ShareRequest};
+use crate::coordinator::group::share::{ShareMember, ShareRequest, ShareResponse};
 use crate::format::acl::Operation;
 
 /// The name of Kafka's only assignor for share groups.
 const ASSIGNOR: &str = "simple";
 
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ShareGroupDescribeRequest,
@@ -50,7 +50,7 @@ async fn describe(
     id: &str,
 ) -> Result<DescribedGroup, CodedError> {
     admit(broker, caller, Operation::Describe, id)?;
-    let ShareAnswer::Describe(group) = ask(broker, id, ShareRequest::Describe).await? else {
+    let ShareResponse::Describe(group) = ask(broker, id, ShareRequest::Describe).await? else {
         unreachable!("a description is answered as one")
     };
     let image = broker.image();

@@ -21,7 +21,7 @@ use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::share_groups;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
+use crate::coordinator::group::share::{ShareRequest, ShareResponse};
 use crate::coordinator::share::ShareKey;
 use crate::format::acl::Operation;
 use crate::format::group_records::TEXT_BYTES_MAX;
@@ -30,7 +30,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::share_offsets::{GroupOffsets, PartitionOffsets, TopicOffsets};
 use crate::wire::topics::TopicKey;
 
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     mut request: DescribeShareGroupOffsetsRequest,
@@ -101,7 +101,7 @@ async fn list(
     request: ShareRequest,
 ) -> Result<BTreeSet<ShareKey>, ErrorCode> {
     match ask(broker, group, request).await.map_err(|failure| failure.code) {
-        Ok(ShareAnswer::Partitions(keys)) => Ok(BTreeSet::from_iter(keys)),
+        Ok(ShareResponse::Partitions(keys)) => Ok(BTreeSet::from_iter(keys)),
         Ok(_) => unreachable!("a listing is answered as one"),
         Err(ErrorCode::GroupIdNotFound | ErrorCode::InvalidGroupId) => Ok(BTreeSet::new()),
         Err(code) => Err(code),

@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat (76), version 1: members join, learn their partitions, and leave.
 //!
-//! - Unlike Kafka, the answer names a short interval while partitions are being initialized.
+//! - Unlike Kafka, the response names a short interval while partitions are being initialized.
 
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -12,12 +12,12 @@ use crate::broker::api::groups::kept;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::request::Client;
-use crate::coordinator::group::share::{ShareAnswer, ShareHeartbeat, ShareRequest};
+use crate::coordinator::group::response::Beat;
+use crate::coordinator::group::share::{ShareHeartbeat, ShareRequest, ShareResponse};
 use crate::format::acl::Operation;
 
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: ShareGroupHeartbeatRequest,
@@ -32,7 +32,7 @@ pub async fn answer(
         client,
     };
     match submit(broker, caller, &request.group_id, beat).await {
-        Ok(ShareAnswer::Heartbeat(beat)) => describe(beat),
+        Ok(ShareResponse::Heartbeat(beat)) => describe(beat),
         Ok(_) => unreachable!("a heartbeat is answered as one"),
         Err(CodedError { code, message }) => ShareGroupHeartbeatResponse::default()
             .with_error_code(code.to_wire())
@@ -45,7 +45,7 @@ async fn submit(
     caller: Caller<'_>,
     group: &str,
     beat: ShareHeartbeat,
-) -> Result<ShareAnswer, CodedError> {
+) -> Result<ShareResponse, CodedError> {
     admit(broker, caller, Operation::Read, group)?;
     beat.check(group)?;
     for name in beat.topics.iter().flatten() {

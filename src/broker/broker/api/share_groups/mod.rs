@@ -23,8 +23,8 @@ use crate::broker::api::caller::Caller;
 use crate::broker::api::{client, groups, text};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
-use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::coordinator::group::share::{ShareRequest, ShareResponse};
+use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::control::{ShareGroupRequest, encode};
 use crate::wire::error::{ErrorCode, WireError};
@@ -37,7 +37,7 @@ const TASK_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The pause before a group that has a task in flight is asked again.
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// An error as an answer carries it.
+/// An error as a response carries it.
 #[derive(Clone, Debug)]
 pub(super) struct CodedError {
     pub code: ErrorCode,
@@ -67,8 +67,8 @@ impl From<GroupError> for CodedError {
 /// Answers a request.
 ///
 /// # Errors
-/// [`WireError`] if the answer cannot be encoded.
-pub async fn answer(
+/// [`WireError`] if the response cannot be encoded.
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     header: &RequestHeader,
@@ -78,19 +78,19 @@ pub async fn answer(
     match request {
         ShareGroupRequest::Heartbeat(request) => {
             let client = client(header.client_id.as_ref(), caller.connection);
-            encode(header, heartbeat::answer(broker, caller, request, client).await)
+            encode(header, heartbeat::respond(broker, caller, request, client).await)
         }
         ShareGroupRequest::Describe(request) => {
-            encode(header, describe::answer(broker, caller, request).await)
+            encode(header, describe::respond(broker, caller, request).await)
         }
         ShareGroupRequest::DescribeOffsets(request) => {
-            share_offsets::encode(header, &describe_offsets::answer(broker, caller, request).await)
+            share_offsets::encode(header, &describe_offsets::respond(broker, caller, request).await)
         }
         ShareGroupRequest::AlterOffsets(request) => {
-            encode(header, alter_offsets::answer(broker, caller, request).await)
+            encode(header, alter_offsets::respond(broker, caller, request).await)
         }
         ShareGroupRequest::DeleteOffsets(request) => {
-            encode(header, delete_offsets::answer(broker, caller, request).await)
+            encode(header, delete_offsets::respond(broker, caller, request).await)
         }
     }
 }
@@ -101,21 +101,23 @@ pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
     request: ShareRequest,
-) -> Result<ShareAnswer, CodedError> {
+) -> Result<ShareResponse, CodedError> {
     let request = Request::Share(group.to_owned(), request);
-    let answer = async {
+    let response = async {
         loop {
             match groups::ask_named(broker, group, request.clone()).await? {
-                Answer::Share(Err(GroupError::ShareGroupBusy)) => {
+                GroupResponse::Share(Err(GroupError::ShareGroupBusy)) => {
                     let pause = broker.stopping.unless_closing(sleep(BUSY_BACKOFF));
                     pause.await.ok_or(ErrorCode::NotCoordinator)?;
                 }
-                Answer::Share(answer) => return answer.map_err(CodedError::from),
+                GroupResponse::Share(response) => return response.map_err(CodedError::from),
                 _ => unreachable!("a request about a share group is answered as one"),
             }
         }
     };
-    timeout(TASK_WAIT_MAX, answer).await.unwrap_or_else(|_| Err(GroupError::ShareGroupBusy.into()))
+    timeout(TASK_WAIT_MAX, response)
+        .await
+        .unwrap_or_else(|_| Err(GroupError::ShareGroupBusy.into()))
 }
 
 /// Requires the feature, and then a right on the group.

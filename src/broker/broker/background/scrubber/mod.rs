@@ -208,8 +208,8 @@ impl Scrubber {
         shard: usize,
         look: impl FnOnce(&Rc<BrokerShard>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        let order = ShardCommand::Look(Box::new(move |broker| drop(answer.send(look(broker)))));
+        let (response, answered) = oneshot::channel();
+        let order = ShardCommand::Look(Box::new(move |broker| drop(response.send(look(broker)))));
         self.shards[shard].send_blocking(order).ok()?;
         answered.blocking_recv().ok()
     }

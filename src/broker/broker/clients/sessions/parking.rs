@@ -14,7 +14,7 @@ use crate::units::BrokerId;
 /// A key that is no partition's place.
 const NO_PLACE: u64 = u64::MAX;
 
-/// Everything but its log and its fetch position that decides a partition's answer. A request
+/// Everything but its log and its fetch position that decides a partition's response. A request
 /// under other terms than the last one wakes all partitions.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Terms {

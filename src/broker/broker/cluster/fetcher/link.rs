@@ -14,7 +14,7 @@ use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
 use crate::logger;
 use crate::replica::follower::{
-    Answer, Ask, Bound, EpochEnd, Fetch, Key, LeaderLink, Lookup, Next, Row,
+    Ask, Bound, EpochEnd, Fetch, Key, LeaderLink, LeaderResponse, Lookup, Next, Row,
 };
 use crate::shard::runtime;
 use crate::units::{BrokerId, Timestamp};
@@ -157,8 +157,9 @@ impl Requester {
         let error = fetched.error;
         let session_id = fetched.session_id;
         let rows = fetched.partitions.into_iter().map(row);
-        let answer = Answer { request: fetch.id, error: error.to_wire(), session_id, rows };
-        driver.follower.borrow_mut().fetched(answer, driver.now(), driver);
+        let response =
+            LeaderResponse { request: fetch.id, error: error.to_wire(), session_id, rows };
+        driver.follower.borrow_mut().fetched(response, driver.now(), driver);
         // An error of an increment only means that the leader has dropped the session.
         match error.is_none() || fetch.session_epoch != 0 {
             true => Ok(()),
@@ -192,7 +193,7 @@ impl Requester {
     }
 
     /// Tells the follower if the request is lost.
-    async fn call<C: Call>(&mut self, request: &C) -> Result<C::Answer, String> {
+    async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, String> {
         let outcome = self.exchange(request).await;
         if outcome.is_err() {
             self.driver.follower.borrow_mut().lost(self.link.target.leader, self.driver.now());
@@ -200,15 +201,15 @@ impl Requester {
         outcome
     }
 
-    async fn exchange<C: Call>(&mut self, request: &C) -> Result<C::Answer, String> {
+    async fn exchange<C: Call>(&mut self, request: &C) -> Result<C::Response, String> {
         let limit = Duration::from_millis(self.driver.config.fetch.socket_timeout_ms);
         let peer = match self.peer.take().filter(|it| !it.is_closed()) {
             Some(peer) => peer,
             None => Box::pin(self.link.target.connect(&self.driver)).await?,
         };
-        let answer = peer.call(request, limit).await.map_err(|error| error.to_string())?;
+        let response = peer.call(request, limit).await.map_err(|error| error.to_string())?;
         self.peer = Some(peer);
-        Ok(answer)
+        Ok(response)
     }
 
     fn tell(&mut self, outcome: Result<(), String>) {

@@ -32,7 +32,7 @@ use crate::wire::cluster::{LogEdge, ReplicaListOffsets};
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// A leader that does not answer delays the next round by so much.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until the shard ends. A connection is kept only while a replica needs it.
 pub(super) async fn run(driver: Rc<Driver>) {
@@ -87,7 +87,7 @@ async fn ask(
             leader_epoch: topic.leader_epoch(key.1)?,
             edge: LogEdge::Start,
         };
-        let listed = peer.call(&request, ANSWER_WAIT_MAX).await.ok()?.map(|it| it.offset);
+        let listed = peer.call(&request, RESPONSE_WAIT_MAX).await.ok()?.map(|it| it.offset);
         let current = read_only(driver, key).filter(|it| it.leader_epoch() == request.leader_epoch);
         if let (Ok(start), Some(partition)) = (listed, current) {
             // The log start stops at the high watermark, and a leader deletes only below its own.
@@ -96,7 +96,7 @@ async fn ask(
         }
         if may_resume && tiering_of(&driver.broker, topic) != Tiering::Off {
             let request = ReplicaListOffsets { edge: LogEdge::LocalStart, ..request };
-            let local_start = peer.call(&request, ANSWER_WAIT_MAX).await.ok()?;
+            let local_start = peer.call(&request, RESPONSE_WAIT_MAX).await.ok()?;
             if let (Ok(start), Ok(local_start)) = (listed, local_start) {
                 may_resume = !resume_within(driver, key, start..local_start.offset).await;
             }

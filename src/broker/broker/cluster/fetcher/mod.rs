@@ -2,7 +2,7 @@
 //! decides.
 //!
 //! [`roles`] tells the follower what the image says. One task keeps a [`link`] to each leader. The
-//! links send requests and hand the answers over. What those mean for the logs is done by
+//! links send requests and hand the responses over. What those mean for the logs is done by
 //! [`tasks`].
 
 mod keeping;

@@ -11,7 +11,7 @@ use crate::replica::follower::{Action, Append, Key, Task, Ticket};
 use crate::shard::{Partition, runtime};
 use crate::units::{ByteCount, Offset};
 
-/// Starts all that the follower has decided. It does not wait, so all appends of an answer are in
+/// Starts all that the follower has decided. It does not wait, so all appends of a response are in
 /// one turn, and share one journal record.
 pub(super) fn start_all(driver: &Rc<Driver>) {
     let next_task = || driver.follower.borrow_mut().pop_task();

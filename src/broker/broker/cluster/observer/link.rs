@@ -1,4 +1,4 @@
-//! Carries the observer's requests to a controller, and translates the answers.
+//! Carries the observer's requests to a controller, and translates the responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::client::{ControllerError, ControllerFault, Controllers, Peer};
 use crate::config::QuorumConfig;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::properties::DirectoryId;
-use crate::replica::observer::{Answer, FetchTarget, LogEnd, Piece, Request};
+use crate::replica::observer::{FetchTarget, LogEnd, ObserverResponse, Piece, Request};
 use crate::units::{BrokerId, LeaderEpoch, Offset, Position};
 use crate::wire::cluster::{FetchSnapshot, FetchedPartition, ReplicaFetch, WantedPartition};
 use crate::wire::error::ErrorCode;
@@ -15,8 +15,8 @@ use crate::wire::error::ErrorCode;
 /// How long the leader may hold a Fetch that it has nothing for, as at Kafka's brokers.
 const WAIT_MS_MAX: u16 = 500;
 
-/// An answer, and why it is not what was asked for.
-type Outcome = (Answer, Option<ControllerError>);
+/// A response, and why it is not what was asked for.
+type Outcome = (ObserverResponse, Option<ControllerError>);
 
 pub(super) struct Link {
     pub(super) controllers: Arc<Controllers>,
@@ -34,7 +34,7 @@ impl Link {
     }
 
     pub(super) async fn send(&mut self, request: &Request) -> Outcome {
-        self.try_send(request).await.unwrap_or_else(|error| (Answer::Failed, Some(error)))
+        self.try_send(request).await.unwrap_or_else(|error| (ObserverResponse::Failed, Some(error)))
     }
 
     async fn try_send(&mut self, request: &Request) -> Result<Outcome, ControllerError> {
@@ -80,13 +80,13 @@ impl Link {
             ..ReplicaFetch::WHO_IS_ACTIVE
         };
         let wait = Duration::from_millis(WAIT_MS_MAX.into());
-        let answer = peer.call(&fetch, self.controllers.request_timeout() + wait).await?;
-        let named = self.controllers.note_leader(&answer);
+        let response = peer.call(&fetch, self.controllers.request_timeout() + wait).await?;
+        let named = self.controllers.note_leader(&response);
         let is_ours =
             |it: &FetchedPartition| (it.topic, it.partition) == (wanted.topic, wanted.partition);
-        let partition = answer.partitions.into_iter().find(is_ours);
-        let Some(partition) = partition.filter(|_| answer.error.is_none()) else {
-            return Err(self.refusal(peer, answer.error));
+        let partition = response.partitions.into_iter().find(is_ours);
+        let Some(partition) = partition.filter(|_| response.error.is_none()) else {
+            return Err(self.refusal(peer, response.error));
         };
         match partition.error {
             ErrorCode::None => {
@@ -102,7 +102,10 @@ impl Link {
                 let named =
                     named.filter(|it| epoch != leader_epoch || it.address != peer.address());
                 let failure = named.is_none().then(|| ControllerError::none_active(peer.address()));
-                Ok((Answer::NotLeader { epoch, leader: named.map(|it| it.address) }, failure))
+                Ok((
+                    ObserverResponse::NotLeader { epoch, leader: named.map(|it| it.address) },
+                    failure,
+                ))
             }
             code => Err(self.refusal(peer, code)),
         }
@@ -114,7 +117,7 @@ impl Link {
         leader_epoch: LeaderEpoch,
         id: SnapshotId,
         position: Position,
-    ) -> Result<Answer, ControllerError> {
+    ) -> Result<ObserverResponse, ControllerError> {
         let fetch = FetchSnapshot {
             cluster_id: Some(&self.cluster_id),
             replica: self.replica_id(),
@@ -135,9 +138,12 @@ impl Link {
         let piece = peer.call(&fetch, self.controllers.request_timeout()).await;
         let piece = piece.map_err(|error| cut_short(error.to_string()))?;
         match (piece.error, piece.id, u64::try_from(piece.size), u64::try_from(piece.position)) {
-            (ErrorCode::None, Some(id), Ok(size), Ok(at)) => {
-                Ok(Answer::Piece(Piece { id, size, position: Position(at), bytes: piece.bytes }))
-            }
+            (ErrorCode::None, Some(id), Ok(size), Ok(at)) => Ok(ObserverResponse::Piece(Piece {
+                id,
+                size,
+                position: Position(at),
+                bytes: piece.bytes,
+            })),
             (ErrorCode::None, ..) => Err(cut_short("a number of the piece is negative".to_owned())),
             (code, ..) => Err(cut_short(code.to_string())),
         }
@@ -164,12 +170,12 @@ impl Link {
     }
 }
 
-/// With a divergence or a snapshot, nothing else of the answer counts.
-fn served(partition: FetchedPartition) -> Answer {
+/// With a divergence or a snapshot, nothing else of the response counts.
+fn served(partition: FetchedPartition) -> ObserverResponse {
     let FetchedPartition { diverging, snapshot, records, high_watermark, .. } = partition;
     match (diverging, snapshot) {
-        (Some(_), _) => Answer::Diverging,
-        (None, Some(id)) => Answer::Snapshot(id),
-        (None, None) => Answer::Records { records, high_watermark },
+        (Some(_), _) => ObserverResponse::Diverging,
+        (None, Some(id)) => ObserverResponse::Snapshot(id),
+        (None, None) => ObserverResponse::Records { records, high_watermark },
     }
 }

@@ -32,7 +32,7 @@ use crate::units::ByteCount;
 /// Kafka's default of `metadata.log.max.record.bytes.between.snapshots`.
 const SNAPSHOT_AFTER_BYTES: ByteCount = ByteCount(20 << 20);
 
-/// Commands that may wait for the thread; each has the batches of one answer.
+/// Commands that may wait for the thread; each has the batches of one response.
 const QUEUE_MAX: usize = 32;
 
 /// After a failure, or an attempt that found the queue full.

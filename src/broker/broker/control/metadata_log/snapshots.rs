@@ -204,12 +204,12 @@ impl Snapshots {
 
     fn spawn(&mut self, pair: Option<Pair>) {
         let upkeep = self.upkeep.clone();
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         let retention = upkeep.config.retention_ms.map_or(CHECK_EVERY, Duration::from_millis);
         self.next_check = Instant::now() + retention.clamp(RETRY_AFTER, CHECK_EVERY);
         self.running = Some(answered);
         // The controller is gone if the server stops.
-        runtime::spawn(async move { drop(answer.send(upkeep.run(pair).await)) });
+        runtime::spawn(async move { drop(response.send(upkeep.run(pair).await)) });
     }
 }
 

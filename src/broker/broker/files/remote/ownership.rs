@@ -90,7 +90,7 @@ impl Ownership {
         }
         let admission = claimant.admit()?;
         let next = self.prepare(claimant, &admission)?;
-        // A cluster has no token to renew, and an earlier attempt may have lost only its answer.
+        // A cluster has no token to renew, and an earlier attempt may have lost only its response.
         if admission.owner.as_ref() == Some(&next) {
             self.end_renewal(claimant, Ok(()))?;
             return Ok(None);

@@ -125,8 +125,8 @@ impl<'a> Queue<'a> {
         refusals
     }
 
-    /// Decides after [`Taken::Nothing`] whether the worker ends. An empty answer does not show that
-    /// the queue is empty, because the leader may be loading its state.
+    /// Decides after [`Taken::Nothing`] whether the worker ends. An empty response does not show
+    /// that the queue is empty, because the leader may be loading its state.
     pub(super) async fn is_finished(&mut self) -> Result<bool, CommandError> {
         if self.options.follow {
             return Ok(false);

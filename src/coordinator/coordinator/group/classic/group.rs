@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::group::answer::{DescribedGroup, DescribedMember, JoinedMember};
 use crate::coordinator::group::classic::transition::group_record;
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::response::{DescribedGroup, DescribedMember, JoinedMember};
 use crate::coordinator::{Record, Ticket};
 use crate::format::consumer_protocol;
 use crate::format::group_records::{GroupMetadata, MemberMetadata};

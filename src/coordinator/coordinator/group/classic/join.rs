@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::coordinator::Ticket;
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::{Member, State, said_bytes};
 use crate::coordinator::group::classic::transition::Transition;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::Join;
+use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::settings::NEW_MEMBER_TIMEOUT_MS;
 use crate::format::group_records::MemberMetadata;
 
@@ -129,11 +129,11 @@ impl Transition<'_> {
         match self.group.state() {
             State::Completing if is_same => {
                 let joined = self.joined(&id);
-                self.answer(ticket, Answer::Join(joined));
+                self.respond(ticket, GroupResponse::Join(joined));
             }
             State::Stable if is_same && !self.group.is_leader(&id) => {
                 let joined = self.joined(&id);
-                self.answer(ticket, Answer::Join(joined));
+                self.respond(ticket, GroupResponse::Join(joined));
             }
             State::Preparing { .. } | State::Completing | State::Stable => {
                 self.join_again(ticket, &id, join);
@@ -164,7 +164,7 @@ impl Transition<'_> {
             self.refuse_join(ticket, old, GroupError::FencedInstanceId);
         }
         if let Some(ticket) = syncing {
-            self.answer(ticket, Answer::Sync(Err(GroupError::FencedInstanceId)));
+            self.respond(ticket, GroupResponse::Sync(Err(GroupError::FencedInstanceId)));
         }
         self.forget_session(old);
         self.heard_of(&id);
@@ -174,12 +174,12 @@ impl Transition<'_> {
                 self.group.take_joining(&id);
                 self.write_group();
                 let joined = self.joined(&id);
-                let answer = match can_skip {
+                let response = match can_skip {
                     true => Joined { skip_assignment: self.group.is_leader(&id), ..joined },
                     // It must not believe that it leads, or it would assign without a rebalance.
                     false => Joined { leader: former_leader, members: Vec::new(), ..joined },
                 };
-                self.answer(ticket, Answer::Join(answer));
+                self.respond(ticket, GroupResponse::Join(response));
             }
             State::Stable | State::Completing => self.prepare_rebalance(),
             State::Preparing { .. } => self.complete_if_due(),

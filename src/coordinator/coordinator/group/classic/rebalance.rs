@@ -1,9 +1,9 @@
 //! From one generation to the next.
 
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::State;
 use crate::coordinator::group::classic::transition::{Timer, Transition};
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::response::{GroupResponse, Joined};
 
 impl Transition<'_> {
     /// `maybePrepareRebalanceOrCompleteJoin`.
@@ -51,7 +51,7 @@ impl Transition<'_> {
             let member = self.group.member_mut(&id).expect("one of its members");
             member.assignment.clear();
             if let Some(ticket) = member.syncing.take() {
-                self.answer(ticket, Answer::Sync(Err(error)));
+                self.respond(ticket, GroupResponse::Sync(Err(error)));
                 self.heard_of(&id);
             }
         }
@@ -98,7 +98,7 @@ impl Transition<'_> {
         for id in self.group.member_ids() {
             if let Some(ticket) = self.group.take_joining(&id) {
                 let joined = self.joined(&id);
-                self.answer(ticket, Answer::Join(joined));
+                self.respond(ticket, GroupResponse::Join(joined));
             }
             self.heard_of(&id);
             self.group.member_mut(&id).expect("one of its members").is_new = false;
@@ -107,7 +107,7 @@ impl Transition<'_> {
         self.start(Timer::Sync, i64::from(self.group.rebalance_timeout_ms()));
     }
 
-    /// The answer to a member of this generation.
+    /// The response to a member of this generation.
     pub(super) fn joined(&self, id: &str) -> Joined {
         let group = &*self.group;
         let leads = group.is_leader(id);

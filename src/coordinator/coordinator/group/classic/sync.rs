@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::coordinator::Ticket;
-use crate::coordinator::group::answer::{Answer, Synced};
 use crate::coordinator::group::classic::group::State;
 use crate::coordinator::group::classic::transition::{Timer, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Identity, Sync};
+use crate::coordinator::group::response::{GroupResponse, Synced};
 
 impl Transition<'_> {
     /// A member wants its assignment (`classicGroupSyncToClassicGroup`).
     pub fn sync(&mut self, ticket: Ticket, sync: Sync) {
         let member = sync.identity.member.clone();
         if let Err(error) = self.check_sync(&sync) {
-            return self.answer(ticket, Answer::Sync(Err(error)));
+            return self.respond(ticket, GroupResponse::Sync(Err(error)));
         }
         match self.group.state() {
             State::Empty | State::Preparing { .. } => {
                 let error = GroupError::RebalanceInProgress;
-                self.answer(ticket, Answer::Sync(Err(error)));
+                self.respond(ticket, GroupResponse::Sync(Err(error)));
             }
             State::Completing => {
                 let waiting = self.group.member_mut(&member).expect("it was checked");
                 if let Some(before) = waiting.syncing.replace(ticket) {
-                    self.answer(before, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+                    self.respond(before, GroupResponse::Sync(Err(GroupError::RebalanceInProgress)));
                 }
                 self.has_synced(&member);
                 if self.group.is_leader(&member) {
@@ -36,7 +36,7 @@ impl Transition<'_> {
             State::Stable => {
                 self.has_synced(&member);
                 let synced = self.synced(&member);
-                self.answer(ticket, Answer::Sync(Ok(synced)));
+                self.respond(ticket, GroupResponse::Sync(Ok(synced)));
             }
         }
     }
@@ -86,7 +86,7 @@ impl Transition<'_> {
             let member = self.group.member_mut(id).expect("one of its members");
             if let Some(ticket) = member.syncing.take() {
                 let synced = self.synced(id);
-                self.answer(ticket, Answer::Sync(Ok(synced)));
+                self.respond(ticket, GroupResponse::Sync(Ok(synced)));
                 self.heard_of(id);
             }
         }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::{ClassicGroup, Member, State};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::GroupOutput;
+use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::settings::GroupSettings;
 use crate::coordinator::group::share::ShareTimer;
 use crate::coordinator::{Record, Ticket, Timers};
@@ -43,12 +43,12 @@ pub struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    pub(super) fn answer(&mut self, ticket: Ticket, answer: Answer) {
-        self.out.answers.push((ticket, answer));
+    pub(super) fn respond(&mut self, ticket: Ticket, response: GroupResponse) {
+        self.out.responses.push((ticket, response));
     }
 
     pub(super) fn refuse_join(&mut self, ticket: Ticket, member: &str, error: GroupError) {
-        self.answer(ticket, Answer::Join(Joined::refused(member, error)));
+        self.respond(ticket, GroupResponse::Join(Joined::refused(member, error)));
     }
 
     /// Writes the group as it is.
@@ -85,7 +85,7 @@ impl Transition<'_> {
             self.refuse_join(ticket, "", GroupError::UnknownMemberId);
         }
         if let Some(Member { syncing: Some(ticket), .. }) = member {
-            self.answer(ticket, Answer::Sync(Err(GroupError::UnknownMemberId)));
+            self.respond(ticket, GroupResponse::Sync(Err(GroupError::UnknownMemberId)));
         }
     }
 
@@ -110,7 +110,7 @@ impl Transition<'_> {
         for id in self.group.member_ids() {
             let member = self.group.member_mut(&id).expect("one of its members");
             if let Some(ticket) = member.syncing.take() {
-                self.answer(ticket, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+                self.respond(ticket, GroupResponse::Sync(Err(GroupError::RebalanceInProgress)));
             }
         }
     }
@@ -134,7 +134,7 @@ impl Transition<'_> {
             self.complete_if_all_joined();
             return;
         }
-        // Whose request waits here needs no heartbeats; its session goes on with the answer.
+        // Whose request waits here needs no heartbeats; its session goes on with the response.
         if self.group.member(member).is_some_and(|it| !it.is_waiting()) {
             self.remove(member);
             match self.group.state() {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::group::answer::{Joined, Synced};
 use crate::coordinator::group::classic::{CONSUMER, Timer};
 use crate::coordinator::group::consumer::{Member, MemberState, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Identity, Join, Sync};
+use crate::coordinator::group::response::{Joined, Synced};
 use crate::format::consumer_protocol::{Subscription, encode_assignment};
 use crate::format::group_records::{ClassicMember, ModernMember};
 use crate::sorting::DynSort;
@@ -20,7 +20,7 @@ impl Transition<'_> {
     /// A member joins (`classicGroupJoinToConsumerGroup`).
     ///
     /// # Errors
-    /// Why it can't; MEMBER_ID_REQUIRED with the id to come back with stands in the answer.
+    /// Why it can't; MEMBER_ID_REQUIRED with the id to come back with stands in the response.
     pub fn join(&mut self, join: &Join) -> Result<Joined, GroupError> {
         self.check_room(&join.member)?;
         let subscription = self.subscription(join)?;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::coordinator::Record;
-use crate::coordinator::group::answer::{DescribedConsumer, DescribedConsumerGroup, listed};
 use crate::coordinator::group::consumer::member::without_epochs;
 use crate::coordinator::group::consumer::{Change, Member, MemberState, Partitions};
+use crate::coordinator::group::response::{DescribedConsumer, DescribedConsumerGroup, listed};
 use crate::coordinator::group::topics::Topics;
 use crate::format::group_records::{Key, ModernMember, RegularExpression, TargetEpoch};
 use crate::units::{Timestamp, TopicId};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::{Beat, listed};
 use crate::coordinator::group::consumer::member::{EPOCH_AWAY, without_epochs};
 use crate::coordinator::group::consumer::{Change, Member, Transition, check_pattern};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
+use crate::coordinator::group::response::{Beat, listed};
 use crate::coordinator::group::settings::OWN_HEARTBEAT_INTERVAL;
 use crate::format::group_records::{ModernMember, TEXT_BYTES_MAX};
 use crate::sorting::DynSort;
@@ -247,7 +247,7 @@ fn nothing() -> ModernMember {
     }
 }
 
-/// The epoch must be the member's, or the one before if the answer with the newer one may have
+/// The epoch must be the member's, or the one before if the response with the newer one may have
 /// been lost: the member has nothing then that it wasn't given.
 fn check_epoch(member: &Member, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     if beat.epoch == 0 || beat.epoch == member.epoch {

@@ -54,7 +54,7 @@ pub struct Member {
     pub said: ModernMember,
     /// The target epoch that it has come to; 0 when new, -2 when it is away.
     pub epoch: i32,
-    /// The one before: an answer may have been lost.
+    /// The one before: a response may have been lost.
     pub previous_epoch: i32,
     pub standing: MemberState,
     pub assigned: Held,

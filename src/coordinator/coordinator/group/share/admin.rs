@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::coordinator::Ticket;
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::group::share::group::TOMBSTONES;
 use crate::coordinator::group::share::transition::Transition;
-use crate::coordinator::group::share::{ShareAnswer, StartOffset, StateChange};
+use crate::coordinator::group::share::{ShareResponse, StartOffset, StateChange};
 use crate::coordinator::share::ShareKey;
 use crate::units::TopicId;
 
@@ -33,7 +33,7 @@ impl Transition<'_> {
             headroom.reserve_topic(id, name, count)?;
         }
         if starts.is_empty() {
-            self.answer_waiting(Waiting::Reset(ticket), BTreeMap::new());
+            self.respond_to_waiting(Waiting::Reset(ticket), BTreeMap::new());
         } else {
             self.add_topics(&starts);
             self.start_task(StateChange::Reset(starts), Some(Waiting::Reset(ticket)));
@@ -59,15 +59,15 @@ impl Transition<'_> {
         Ok(())
     }
 
-    pub fn answer_waiting(&mut self, waiting: Waiting, failed: BTreeMap<ShareKey, GroupError>) {
-        let (ticket, answer) = match waiting {
-            Waiting::Reset(ticket) => (ticket, Ok(ShareAnswer::Reset(failed))),
+    pub fn respond_to_waiting(&mut self, waiting: Waiting, failed: BTreeMap<ShareKey, GroupError>) {
+        let (ticket, response) = match waiting {
+            Waiting::Reset(ticket) => (ticket, Ok(ShareResponse::Reset(failed))),
             Waiting::DeleteOffsets(ticket, ids) => {
                 let mut outcomes = BTreeMap::new();
                 for id in ids {
                     outcomes.insert(id, self.failure_of(id, &failed).map_or(Ok(()), Err));
                 }
-                (ticket, Ok(ShareAnswer::DeleteOffsets(outcomes)))
+                (ticket, Ok(ShareResponse::DeleteOffsets(outcomes)))
             }
             Waiting::Delete(ticket) => match failed.values().next() {
                 Some(error) => (ticket, Err(*error)),
@@ -75,11 +75,11 @@ impl Transition<'_> {
                     assert!(self.group.members.is_empty());
                     TOMBSTONES.into_iter().for_each(|it| self.write(it));
                     self.timers.cancel(&self.retry_timer());
-                    (ticket, Ok(ShareAnswer::Done))
+                    (ticket, Ok(ShareResponse::Done))
                 }
             },
         };
-        self.out.answers.push((ticket, Answer::Share(answer)));
+        self.out.responses.push((ticket, GroupResponse::Share(response)));
     }
 
     /// The first failure among the partitions of a topic.
@@ -110,7 +110,7 @@ impl Transition<'_> {
         self.write_topics(topics);
         let keys = self.deleting();
         if keys.is_empty() {
-            self.answer_waiting(waiting, BTreeMap::new());
+            self.respond_to_waiting(waiting, BTreeMap::new());
         } else {
             self.start_task(StateChange::Delete(keys), Some(waiting));
         }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::group::share::deleted::DeletedEpochs;
 use crate::coordinator::group::share::group::{FIRST_EPOCH, ShareGroup};
 use crate::coordinator::group::share::transition::Transition;
-use crate::coordinator::group::share::{ShareAnswer, ShareLimits, ShareRequest, StateTask};
+use crate::coordinator::group::share::{ShareLimits, ShareRequest, ShareResponse, StateTask};
 use crate::coordinator::{Entry, Ticket};
 use crate::format::group_records::{RecordError, ShareGroupRecord, TEXT_BYTES_MAX};
 use crate::logger;
@@ -121,7 +121,7 @@ impl GroupCoordinator {
             self.share_transition(id, now, &mut out, |it| it.handle(ticket, request))
         });
         if let Err(error) = outcome {
-            out.answers.push((ticket, Answer::Share(Err(error))));
+            out.responses.push((ticket, GroupResponse::Share(Err(error))));
         }
         out
     }
@@ -224,22 +224,24 @@ impl GroupCoordinator {
 impl Transition<'_> {
     /// Answers the request now or at the end of its task. A refusal has changed nothing.
     fn handle(&mut self, ticket: Ticket, request: ShareRequest) -> Result<(), GroupError> {
-        let answer = match request {
-            ShareRequest::Heartbeat(beat) => ShareAnswer::Heartbeat(self.heartbeat(beat)?),
-            ShareRequest::Describe => ShareAnswer::Describe(self.group.describe()),
-            ShareRequest::Partitions => ShareAnswer::Partitions(self.group.partitions(self.topics)),
+        let response = match request {
+            ShareRequest::Heartbeat(beat) => ShareResponse::Heartbeat(self.heartbeat(beat)?),
+            ShareRequest::Describe => ShareResponse::Describe(self.group.describe()),
+            ShareRequest::Partitions => {
+                ShareResponse::Partitions(self.group.partitions(self.topics))
+            }
             ShareRequest::AddedPartitions => {
-                ShareAnswer::Partitions(self.group.added_partitions(self.topics))
+                ShareResponse::Partitions(self.group.added_partitions(self.topics))
             }
             ShareRequest::Reset(starts) => return self.reset(ticket, starts),
             ShareRequest::DeleteOffsets(ids) => return self.delete_offsets(ticket, ids),
             ShareRequest::Delete => return self.delete(ticket),
             ShareRequest::Finished(task, failed) => {
                 self.finish_task(&task, failed);
-                ShareAnswer::Done
+                ShareResponse::Done
             }
         };
-        self.out.answers.push((ticket, Answer::Share(Ok(answer))));
+        self.out.responses.push((ticket, GroupResponse::Share(Ok(response))));
         Ok(())
     }
 }

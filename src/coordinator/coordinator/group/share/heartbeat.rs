@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::response::Beat;
 use crate::coordinator::group::share::group::member_tombstones;
 use crate::coordinator::group::share::limits::TOO_MANY_MEMBERS;
 use crate::coordinator::group::share::transition::Transition;
@@ -58,7 +58,7 @@ impl Transition<'_> {
             self.remove_member(&id);
             return Ok(Beat { member, epoch: LEAVE_EPOCH, interval_ms: 0, assignment: None });
         }
-        // A client that has missed an answer sends all fields again.
+        // A client that has missed a response sends all fields again.
         let is_full = beat.topics.is_some();
         self.subscribe(beat)?;
         if self.group.assigned_version != Some(self.topics.version()) {

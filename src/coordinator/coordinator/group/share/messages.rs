@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::Client;
+use crate::coordinator::group::response::Beat;
 use crate::coordinator::group::share::ShareMember;
 use crate::coordinator::share::ShareKey;
 use crate::units::{Offset, TopicId};
@@ -46,10 +46,10 @@ pub struct ShareHeartbeat {
     pub client: Client,
 }
 
-/// The answer to a [`ShareRequest`] that was not refused.
+/// The response to a [`ShareRequest`] that was not refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ShareAnswer {
-    /// The answer to a heartbeat.
+pub enum ShareResponse {
+    /// The response to a heartbeat.
     Heartbeat(Beat),
     /// The description of the group.
     Describe(DescribedShareGroup),

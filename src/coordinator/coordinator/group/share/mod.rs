@@ -34,6 +34,6 @@ pub use group::ShareMember;
 pub(super) use groups::{ShareGroups, ShareTimer};
 pub use limits::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits};
 pub use messages::{
-    DescribedShareGroup, ShareAnswer, ShareHeartbeat, ShareRequest, StartOffset, StateChange,
+    DescribedShareGroup, ShareHeartbeat, ShareRequest, ShareResponse, StartOffset, StateChange,
     StateTask,
 };

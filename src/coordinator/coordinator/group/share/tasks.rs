@@ -100,7 +100,7 @@ impl Transition<'_> {
             self.group.failures = self.group.failures.saturating_add(1);
         }
         match running.waiting {
-            Some(waiting) => self.answer_waiting(waiting, failed),
+            Some(waiting) => self.respond_to_waiting(waiting, failed),
             None => self.start_due_task(),
         }
     }

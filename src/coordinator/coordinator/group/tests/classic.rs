@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::world::{GROUP, World, identity, subscription};
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::request::{Join, Request, Sync};
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::group::{GroupError, GroupSettings};
 
 fn state(world: &mut World) -> &'static str {
     match world.ask(Request::Describe(GROUP.to_owned())) {
-        Answer::Describe(Some(group)) => group.state,
+        GroupResponse::Describe(Some(group)) => group.state,
         other => panic!("{other:?} describes no group"),
     }
 }
@@ -48,7 +48,7 @@ fn the_first_members_of_an_empty_group_wait_for_others_as_long_as_others_come() 
     let second = world.join(&ids[1]);
     world.wait(2_900);
     let third = world.join(&ids[2]);
-    assert!(world.answers.is_empty());
+    assert!(world.responses.is_empty());
     world.wait(3_200);
     let joined = [first, second, third].map(|ticket| world.joined(ticket));
     assert!(joined.iter().all(|it| it.generation == 1));
@@ -62,7 +62,8 @@ fn the_leaders_assignments_reach_everybody_and_stand_in_the_group_record() {
     let mut world = World::new();
     let joined = world.stable(3);
     assert_eq!(state(&mut world), "Stable");
-    let Answer::Describe(Some(group)) = world.ask(Request::Describe(GROUP.to_owned())) else {
+    let GroupResponse::Describe(Some(group)) = world.ask(Request::Describe(GROUP.to_owned()))
+    else {
         panic!("the group is there");
     };
     for member in &group.members {
@@ -209,8 +210,8 @@ fn a_static_member_comes_back_without_a_rebalance_and_its_former_self_is_fenced(
     assert_eq!(world.synced(sync), Ok(assigned));
     let mut fenced = identity(&first.member, first.generation);
     fenced.instance = Some("i".to_owned());
-    let answer = world.ask(Request::Heartbeat(fenced));
-    assert_eq!(answer, Answer::Heartbeat(Err(GroupError::FencedInstanceId)));
+    let response = world.ask(Request::Heartbeat(fenced));
+    assert_eq!(response, GroupResponse::Heartbeat(Err(GroupError::FencedInstanceId)));
     // An older client must not believe that it leads.
     let older = Join {
         instance: Some("i".to_owned()),
@@ -233,7 +234,7 @@ fn a_static_member_keeps_its_place_through_a_rebalance_it_does_not_join() {
     for member in joined.iter().rev() {
         world.sync(member);
     }
-    world.answers.clear();
+    world.responses.clear();
     let id = world.new_id();
     let newcomer = world.join(&id);
     let mut rejoin = world.join_request(&joined[0].member);
@@ -247,7 +248,8 @@ fn a_static_member_keeps_its_place_through_a_rebalance_it_does_not_join() {
     }
     assert_eq!(world.joined(newcomer).generation, 2);
     assert_eq!(world.joined(again).generation, 2);
-    let Answer::Describe(Some(group)) = world.ask(Request::Describe(GROUP.to_owned())) else {
+    let GroupResponse::Describe(Some(group)) = world.ask(Request::Describe(GROUP.to_owned()))
+    else {
         panic!("the group is there");
     };
     assert_eq!(group.members.len(), 3);
@@ -297,10 +299,10 @@ fn only_groups_without_members_are_deleted() {
     let mut world = World::new();
     let joined = world.stable(1).remove(0);
     let delete = Request::Delete(GROUP.to_owned());
-    assert_eq!(world.ask(delete.clone()), Answer::Delete(Err(GroupError::NonEmptyGroup)));
+    assert_eq!(world.ask(delete.clone()), GroupResponse::Delete(Err(GroupError::NonEmptyGroup)));
     assert_eq!(world.leave(&joined.member, None), Ok(()));
-    assert_eq!(world.ask(delete.clone()), Answer::Delete(Ok(())));
-    assert_eq!(world.ask(delete), Answer::Delete(Err(GroupError::GroupIdNotFound)));
+    assert_eq!(world.ask(delete.clone()), GroupResponse::Delete(Ok(())));
+    assert_eq!(world.ask(delete), GroupResponse::Delete(Err(GroupError::GroupIdNotFound)));
     assert!(world.reloaded().groups.is_empty());
 }
 
@@ -364,6 +366,6 @@ fn what_members_say_is_bounded_for_the_whole_group() {
     // Whoever leaves makes room.
     assert_eq!(world.leave(&joined.member, None), Ok(()));
     let third = join(&mut world, &[90 * KIB, 90 * KIB, 90 * KIB]);
-    assert!(!world.answers.contains_key(&third), "it waits for the others");
+    assert!(!world.responses.contains_key(&third), "it waits for the others");
     world.machine.group(GROUP).expect("it is there").check();
 }

@@ -2,8 +2,8 @@
 
 use super::members::{Consumer, assert_apart, settle};
 use super::world::{GROUP, World, identity};
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::request::{ConsumerHeartbeat, Fetch, Request};
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::group::{GroupError, GroupSettings};
 
 fn world(partitions: u32) -> World {
@@ -193,7 +193,7 @@ fn epochs_that_are_not_the_members_are_fenced() {
     assert_eq!(world.beat(newer).err(), Some(GroupError::FencedMemberEpoch));
     let older = ConsumerHeartbeat { epoch: 2, owned: None, ..all[1].request() };
     assert_eq!(world.beat(older).err(), Some(GroupError::FencedMemberEpoch));
-    // The answer with the newer epoch may have been lost: nothing is owned but what was given.
+    // The response with the newer epoch may have been lost: nothing is owned but what was given.
     let previous = ConsumerHeartbeat { epoch: 2, ..all[0].request() };
     assert!(world.beat(previous).is_ok());
     let stranger = Consumer { epoch: 2, ..Consumer::new("stranger", &["flights"]) };
@@ -303,7 +303,7 @@ fn members_commit_with_their_epoch_or_with_an_older_one_what_they_had_then() {
         ("m0", all[0].epoch, None),
     ] {
         match world.ask(Request::Fetch(fetch(member, epoch))) {
-            Answer::Fetch(fetched) => assert_eq!(fetched.err(), error),
+            GroupResponse::Fetch(fetched) => assert_eq!(fetched.err(), error),
             other => panic!("{other:?} is no answer to a fetch"),
         }
     }
@@ -327,7 +327,7 @@ fn a_group_without_members_is_deleted_or_expires() {
     settle(&mut world, &mut all);
     let delete = || Request::Delete(GROUP.to_owned());
     assert_eq!(world.commit(identity("m0", all[0].epoch), 3), Ok(()));
-    assert_eq!(world.ask(delete()), Answer::Delete(Err(GroupError::NonEmptyGroup)));
+    assert_eq!(world.ask(delete()), GroupResponse::Delete(Err(GroupError::NonEmptyGroup)));
     all[0].leave(&mut world, -1).expect("a member");
     assert_eq!(world.describe_consumers().map(|it| it.state), Some("Empty"));
     assert_eq!(world.commit(identity("", -1), 5), Ok(()));
@@ -337,7 +337,7 @@ fn a_group_without_members_is_deleted_or_expires() {
     world.wait(2_000_000);
     assert_eq!(world.fetch(false), Ok(None));
     assert!(world.machine.consumers.is_empty() && world.reloaded().consumers.is_empty());
-    assert_eq!(world.ask(delete()), Answer::Delete(Err(GroupError::GroupIdNotFound)));
+    assert_eq!(world.ask(delete()), GroupResponse::Delete(Err(GroupError::GroupIdNotFound)));
 }
 
 #[test]

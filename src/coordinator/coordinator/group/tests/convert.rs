@@ -3,8 +3,8 @@
 use super::members::{Consumer, assert_apart, settle};
 use super::world::{GROUP, World, identity, subscription};
 use crate::coordinator::Coordinator;
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::request::{Join, Request, Sync};
+use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::{GroupError, GroupSettings};
 use crate::format::consumer_protocol::{Assignment, NamedPartitions, encode_assignment};
 use crate::units::ByteCount;
@@ -43,7 +43,7 @@ impl Classic {
 
     fn heartbeat(&self, world: &mut World) -> Result<(), GroupError> {
         match world.ask(Request::Heartbeat(identity(&self.id, self.generation))) {
-            Answer::Heartbeat(outcome) => outcome,
+            GroupResponse::Heartbeat(outcome) => outcome,
             other => panic!("{other:?} is no answer to a heartbeat"),
         }
     }
@@ -74,7 +74,7 @@ fn classic_group(world: &mut World) -> [Classic; 2] {
         };
         world.send(Request::Sync(sync));
     }
-    world.answers.clear();
+    world.responses.clear();
     let member = |number: usize| Classic {
         id: joined[number].member.clone(),
         generation: joined[number].generation,

@@ -94,7 +94,7 @@ fn take(world: &mut World, clients: &mut [Consumer], step: Step) {
         Step::Wait(ms) => world.wait(ms),
         Step::Restart => world.restart(),
     }
-    world.answers.clear();
+    world.responses.clear();
 }
 
 /// Those that the coordinator would still take for what they are; the others are to give up what
@@ -136,7 +136,7 @@ proptest! {
         }
         // Who is silent is out; then all come back and do as told.
         world.wait(3_600_000);
-        world.answers.clear();
+        world.responses.clear();
         for client in &mut all {
             client.epoch = 0;
             client.has.clear();

@@ -3,8 +3,8 @@
 use super::members::Consumer;
 use super::world::{World, identity, new_offset};
 use crate::coordinator::group::GroupSettings;
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::request::{Commit, ConsumerHeartbeat, Identity, Join, Request};
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::size::sized;
 
 fn large() -> World {
@@ -30,19 +30,21 @@ fn thousands_of_groups_of_either_protocol_live_through_a_restart() {
             retention_ms: -1,
             offsets: vec![new_offset("flights", 0, number)],
         };
-        let Answer::Commit(Ok(_)) = world.ask(Request::Commit(commit)) else { panic!("{group}") };
+        let GroupResponse::Commit(Ok(_)) = world.ask(Request::Commit(commit)) else {
+            panic!("{group}")
+        };
         let consumer = Consumer::new("m", &["flights"]);
         let group = format!("consumer-{number}");
         let beat = world.beat(ConsumerHeartbeat { group, ..consumer.request() });
         assert_eq!(beat.map(|it| it.epoch), Ok(2));
     }
     world.restart();
-    let Answer::List(listed) = world.ask(Request::List) else { panic!("no list") };
+    let GroupResponse::List(listed) = world.ask(Request::List) else { panic!("no list") };
     assert_eq!(listed.len(), 2 * usize::from(pairs));
     assert_eq!(listed.iter().filter(|it| it.state == "Stable").count(), usize::from(pairs));
     // All consumers fall silent at once.
     world.wait(60_000);
-    let Answer::List(listed) = world.ask(Request::List) else { panic!("no list") };
+    let GroupResponse::List(listed) = world.ask(Request::List) else { panic!("no list") };
     assert!(listed.iter().all(|it| it.state == "Empty"));
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{GROUP, World};
 use crate::coordinator::group::GroupError;
-use crate::coordinator::group::answer::{Answer, Beat, DescribedConsumerGroup};
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat, Request};
+use crate::coordinator::group::response::{Beat, DescribedConsumerGroup, GroupResponse};
 use crate::units::TopicId;
 
 /// A client.
@@ -70,7 +70,7 @@ impl Consumer {
         }
     }
 
-    /// Takes the answer; a member that is fenced gives everything up and joins anew.
+    /// Takes the response; a member that is fenced gives everything up and joins anew.
     pub fn take(&mut self, outcome: Result<Beat, GroupError>) -> Result<(), GroupError> {
         match outcome {
             Ok(beat) => {
@@ -121,14 +121,14 @@ impl Consumer {
 impl World {
     pub fn beat(&mut self, beat: ConsumerHeartbeat) -> Result<Beat, GroupError> {
         match self.ask(Request::ConsumerHeartbeat(beat)) {
-            Answer::ConsumerHeartbeat(outcome) => outcome,
+            GroupResponse::ConsumerHeartbeat(outcome) => outcome,
             other => panic!("{other:?} is no answer to a heartbeat"),
         }
     }
 
     pub fn describe_consumers(&mut self) -> Option<DescribedConsumerGroup> {
         match self.ask(Request::ConsumerDescribe(GROUP.to_owned())) {
-            Answer::ConsumerDescribe(group) => group,
+            GroupResponse::ConsumerDescribe(group) => group,
             other => panic!("{other:?} is no description"),
         }
     }

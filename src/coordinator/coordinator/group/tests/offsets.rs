@@ -1,10 +1,10 @@
 //! Committed offsets.
 
 use super::world::{GROUP, Logged, World, identity, marker, new_offset};
-use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::request::{
     Commit, DeleteOffsets, Fetch, NewOffset, Request, TransactionalCommit, WantedOffset,
 };
+use crate::coordinator::group::response::GroupResponse;
 use crate::coordinator::group::{GroupError, GroupSettings};
 use crate::coordinator::{Coordinator, Record};
 use crate::format::batch::Codec;
@@ -21,7 +21,7 @@ fn commit_transactional(world: &mut World, offset: i64) -> Result<(), GroupError
         offsets: vec![new_offset("flights", 0, offset)],
     };
     match world.ask(Request::CommitTransactional(commit)) {
-        Answer::Commit(outcomes) => outcomes.and_then(|it| it[0]),
+        GroupResponse::Commit(outcomes) => outcomes.and_then(|it| it[0]),
         other => panic!("{other:?} is no answer to a commit"),
     }
 }
@@ -46,8 +46,8 @@ fn members_commit_with_their_generation_and_strangers_do_not() {
         retention_ms: -1,
         offsets: Vec::new(),
     };
-    let answer = world.ask(Request::Commit(older));
-    assert_eq!(answer, Answer::Commit(Err(GroupError::IllegalGeneration)));
+    let response = world.ask(Request::Commit(older));
+    assert_eq!(response, GroupResponse::Commit(Err(GroupError::IllegalGeneration)));
     let joined = world.stable(1).remove(0);
     let generation = joined.generation;
     assert_eq!(world.commit(identity(&joined.member, generation), 5), Ok(()));
@@ -90,9 +90,9 @@ fn metadata_and_commits_have_limits() {
     long.metadata = Some("x".repeat(4097));
     let outcomes = world.ask(commit(vec![long, new_offset("flights", 1, 2)]));
     let expected = vec![Err(GroupError::OffsetMetadataTooLarge), Ok(())];
-    assert_eq!(outcomes, Answer::Commit(Ok(expected)));
+    assert_eq!(outcomes, GroupResponse::Commit(Ok(expected)));
     let more = vec![new_offset("flights", 2, 1), new_offset("flights", 3, 1)];
-    let refused = Answer::Commit(Err(GroupError::InvalidCommitOffsetSize));
+    let refused = GroupResponse::Commit(Err(GroupError::InvalidCommitOffsetSize));
     assert_eq!(world.ask(commit(more)), refused);
 }
 
@@ -127,7 +127,9 @@ fn a_commit_is_as_large_as_a_batch_may_be_and_no_larger() {
     let outcome = |bytes_max: usize| {
         let mut world = World::with(settings.clone());
         world.machine.limit_batches(byte_count(bytes_max));
-        let Answer::Commit(outcomes) = world.ask(commit.clone()) else { panic!("no commit") };
+        let GroupResponse::Commit(outcomes) = world.ask(commit.clone()) else {
+            panic!("no commit")
+        };
         assert_eq!(world.log.is_empty(), outcomes.is_err());
         assert_eq!(world.fetch(false), Ok(outcomes.is_ok().then_some(1)));
         outcomes.map(|it| it.len())
@@ -157,7 +159,7 @@ fn an_offset_of_a_topic_with_another_id_is_none() {
             wanted,
             require_stable: false,
         })) {
-            Answer::Fetch(Ok(fetched)) => {
+            GroupResponse::Fetch(Ok(fetched)) => {
                 fetched[0].committed.clone().map(|it| it.map(|it| it.offset))
             }
             other => panic!("{other:?} is no answer to a fetch"),
@@ -179,7 +181,7 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
         }
         assert_eq!(world.fetch(false), Ok(Some(1)));
         assert_eq!(world.fetch(true), Err(GroupError::UnstableOffsetCommit));
-        assert_eq!(world.ask(Request::EndTransaction(marker(PRODUCER, true))), Answer::Done);
+        assert_eq!(world.ask(Request::EndTransaction(marker(PRODUCER, true))), GroupResponse::Done);
         if restarts {
             world.restart();
         }
@@ -192,7 +194,7 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
 fn offsets_of_an_aborted_transaction_never_count() {
     let mut world = World::new();
     assert_eq!(commit_transactional(&mut world, 5), Ok(()));
-    assert_eq!(world.ask(Request::EndTransaction(marker(PRODUCER, false))), Answer::Done);
+    assert_eq!(world.ask(Request::EndTransaction(marker(PRODUCER, false))), GroupResponse::Done);
     assert_eq!(world.fetch(true), Ok(None));
     world.machine.offsets.check();
 }
@@ -221,11 +223,11 @@ fn a_transaction_with_an_old_generation_is_refused() {
         producer_epoch: ProducerEpoch(0),
         offsets: vec![new_offset("flights", 0, 5)],
     };
-    let answer = world.ask(Request::CommitTransactional(commit.clone()));
-    assert_eq!(answer, Answer::Commit(Err(GroupError::IllegalGeneration)));
+    let response = world.ask(Request::CommitTransactional(commit.clone()));
+    assert_eq!(response, GroupResponse::Commit(Err(GroupError::IllegalGeneration)));
     commit.identity = identity("stranger", joined.generation);
-    let answer = world.ask(Request::CommitTransactional(commit));
-    assert_eq!(answer, Answer::Commit(Err(GroupError::UnknownMemberId)));
+    let response = world.ask(Request::CommitTransactional(commit));
+    assert_eq!(response, GroupResponse::Commit(Err(GroupError::UnknownMemberId)));
 }
 
 #[test]
@@ -235,15 +237,15 @@ fn offsets_of_subscribed_topics_stay_and_others_may_be_deleted() {
         let group = GROUP.to_owned();
         Request::DeleteOffsets(DeleteOffsets { group, partitions: vec![(topic.to_owned(), 0)] })
     };
-    let unknown = Answer::DeleteOffsets(Err(GroupError::GroupIdNotFound));
+    let unknown = GroupResponse::DeleteOffsets(Err(GroupError::GroupIdNotFound));
     assert_eq!(world.ask(delete("flights")), unknown);
     assert_eq!(world.commit(identity("", -1), 1), Ok(()));
     let joined = world.stable(1).remove(0);
-    let used = Answer::DeleteOffsets(Ok(vec![Err(GroupError::GroupSubscribedToTopic)]));
+    let used = GroupResponse::DeleteOffsets(Ok(vec![Err(GroupError::GroupSubscribedToTopic)]));
     assert_eq!(world.ask(delete("flights")), used);
-    assert_eq!(world.ask(delete("other")), Answer::DeleteOffsets(Ok(vec![Ok(())])));
+    assert_eq!(world.ask(delete("other")), GroupResponse::DeleteOffsets(Ok(vec![Ok(())])));
     assert_eq!(world.leave(&joined.member, None), Ok(()));
-    assert_eq!(world.ask(delete("flights")), Answer::DeleteOffsets(Ok(vec![Ok(())])));
+    assert_eq!(world.ask(delete("flights")), GroupResponse::DeleteOffsets(Ok(vec![Ok(())])));
     assert_eq!(world.fetch(false), Ok(None));
     world.restart();
     assert_eq!(world.fetch(false), Ok(None));
@@ -292,7 +294,7 @@ fn offsets_of_deleted_topics_go() {
     assert_eq!(world.commit(identity("", -1), 1), Ok(()));
     assert_eq!(commit_transactional(&mut world, 5), Ok(()));
     let gone = vec![("flights".to_owned(), TopicId([1; 16]))];
-    assert_eq!(world.ask(Request::TopicsDeleted(gone.into())), Answer::Done);
+    assert_eq!(world.ask(Request::TopicsDeleted(gone.into())), GroupResponse::Done);
     assert_eq!(world.fetch(true), Ok(None));
     world.machine.offsets.check();
     world.restart();

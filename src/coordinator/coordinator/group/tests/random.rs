@@ -9,9 +9,9 @@ use proptest::prelude::*;
 
 use super::world::{GROUP, World, identity, marker, new_offset};
 use crate::coordinator::Ticket;
-use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::request::{Commit, Leave, Request, Sync, TransactionalCommit};
+use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::{GroupCoordinator, GroupError};
 use crate::coordinator::size::sized;
 use crate::units::{ProducerEpoch, ProducerId};
@@ -58,11 +58,11 @@ struct Clients {
 }
 
 impl Clients {
-    /// Reads the answers that have come.
+    /// Reads the responses that have come.
     fn read(&mut self, world: &mut World) {
-        for (ticket, answer) in std::mem::take(&mut world.answers) {
+        for (ticket, response) in std::mem::take(&mut world.responses) {
             let client = self.waiting.remove(&ticket).expect("an answer to a request that waits");
-            if let Answer::Join(joined) = answer {
+            if let GroupResponse::Join(joined) = response {
                 match joined.error {
                     None => {
                         self.ids.insert(client, joined.member.clone());
@@ -99,7 +99,7 @@ impl Clients {
             }
             Step::Sync(client) => {
                 let Some(joined) = self.joined.get(&client) else { return };
-                let assign = |it: &crate::coordinator::group::answer::JoinedMember| {
+                let assign = |it: &crate::coordinator::group::response::JoinedMember| {
                     (it.id.clone(), Bytes::from_static(b"x"))
                 };
                 let sync = Sync {

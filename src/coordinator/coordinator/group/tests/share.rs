@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use super::members::Consumer;
 use super::world::{GROUP, Logged, World, identity};
-use crate::coordinator::group::answer::Beat;
+use crate::coordinator::group::response::Beat;
 use crate::coordinator::group::share::{
-    MEMBER_BYTES, ShareAnswer, ShareHeartbeat, ShareRequest, StartOffset, StateChange, StateTask,
+    MEMBER_BYTES, ShareHeartbeat, ShareRequest, ShareResponse, StartOffset, StateChange, StateTask,
 };
-use crate::coordinator::group::{Answer, GroupError, GroupSettings, Request};
+use crate::coordinator::group::{GroupError, GroupResponse, GroupSettings, Request};
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::{Origin, Record, Ticket};
 use crate::format::group_records::{ShareGroupRecord, ShareTopic};
@@ -22,16 +22,16 @@ impl World {
         self.send(Request::Share(GROUP.to_owned(), request))
     }
 
-    fn share_answer(&mut self, ticket: Ticket) -> Result<ShareAnswer, GroupError> {
-        match self.answers.remove(&ticket) {
-            Some(Answer::Share(answer)) => answer,
+    fn share_response(&mut self, ticket: Ticket) -> Result<ShareResponse, GroupError> {
+        match self.responses.remove(&ticket) {
+            Some(GroupResponse::Share(response)) => response,
             other => panic!("{other:?} is no answer of a share group"),
         }
     }
 
-    pub fn ask_share(&mut self, request: ShareRequest) -> Result<ShareAnswer, GroupError> {
+    pub fn ask_share(&mut self, request: ShareRequest) -> Result<ShareResponse, GroupError> {
         let ticket = self.send_share(request);
-        self.share_answer(ticket)
+        self.share_response(ticket)
     }
 
     pub fn share_beat(
@@ -44,7 +44,7 @@ impl World {
         let client = self.join_request("").client;
         let beat = ShareHeartbeat { member: member.into(), epoch, rack: None, topics, client };
         match self.ask_share(ShareRequest::Heartbeat(beat))? {
-            ShareAnswer::Heartbeat(beat) => Ok(beat),
+            ShareResponse::Heartbeat(beat) => Ok(beat),
             other => panic!("{other:?} is no answer to a heartbeat"),
         }
     }
@@ -171,7 +171,7 @@ fn a_reset_holds_members_off_and_leaves_other_partitions_to_the_groups_setting()
         let ticket = world.send_share(reset.clone());
         assert_eq!(world.share_join("a"), Err(GroupError::ShareGroupBusy));
         assert_eq!(world.finish(&[]).epoch, epoch);
-        assert_eq!(world.share_answer(ticket), Ok(ShareAnswer::Reset(BTreeMap::new())));
+        assert_eq!(world.share_response(ticket), Ok(ShareResponse::Reset(BTreeMap::new())));
     }
     assert_eq!(world.share_join("a"), Ok(vec![0]));
     assert_eq!(world.finish(&[]).change, initialize(&world, 1, None));
@@ -183,7 +183,7 @@ fn an_interrupted_deletion_ends_before_the_state_is_initialized_again() {
     let mut world = emptied();
     let ticket = world.send_share(ShareRequest::Delete);
     let deletion = world.finish(&[1]).change;
-    assert_eq!(world.share_answer(ticket), Err(FAILURE));
+    assert_eq!(world.share_response(ticket), Err(FAILURE));
     world.restart();
     assert_eq!(world.share_join("a"), Ok(vec![]));
     assert_eq!(world.finish(&[]).change, deletion);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::group::answer::{Answer, Joined, Synced};
 use crate::coordinator::group::machine::GroupOutput;
 use crate::coordinator::group::request::{
     Client, Commit, Fetch, Identity, Join, Leave, NewOffset, Request, Sync, WantedOffset,
 };
+use crate::coordinator::group::response::{GroupResponse, Joined, Synced};
 use crate::coordinator::group::share::{ShareLimits, StateTask};
 use crate::coordinator::group::{
     GroupContext, GroupCoordinator, GroupError, GroupSettings, Topics,
@@ -96,7 +96,7 @@ pub struct World {
     pub settings: GroupSettings,
     pub now: Timestamp,
     pub log: Vec<Logged>,
-    pub answers: BTreeMap<Ticket, Answer>,
+    pub responses: BTreeMap<Ticket, GroupResponse>,
     pub asked: u64,
     pub topics: TopicTable,
     pub share_limits: ShareLimits,
@@ -119,13 +119,13 @@ impl World {
         let output = machine.loaded(now);
         assert!(output.writes.is_empty());
         let log = Vec::new();
-        let answers = BTreeMap::new();
+        let responses = BTreeMap::new();
         World {
             machine,
             settings,
             now,
             log,
-            answers,
+            responses,
             asked: 0,
             topics,
             share_limits,
@@ -206,8 +206,11 @@ impl World {
         for task in output.effects {
             assert_eq!(self.task.replace(task), None, "one task is in flight");
         }
-        for (ticket, answer) in output.answers {
-            assert!(self.answers.insert(ticket, answer).is_none(), "{ticket:?} has two answers");
+        for (ticket, response) in output.responses {
+            assert!(
+                self.responses.insert(ticket, response).is_none(),
+                "{ticket:?} has two answers"
+            );
         }
     }
 
@@ -219,9 +222,9 @@ impl World {
         ticket
     }
 
-    pub fn ask(&mut self, request: Request) -> Answer {
+    pub fn ask(&mut self, request: Request) -> GroupResponse {
         let ticket = self.send(request);
-        self.answers.remove(&ticket).expect("an answer at once")
+        self.responses.remove(&ticket).expect("an answer at once")
     }
 
     /// Time goes on, and whatever is due on the way happens.
@@ -262,15 +265,15 @@ impl World {
     }
 
     pub fn joined(&mut self, ticket: Ticket) -> Joined {
-        match self.answers.remove(&ticket) {
-            Some(Answer::Join(joined)) => joined,
+        match self.responses.remove(&ticket) {
+            Some(GroupResponse::Join(joined)) => joined,
             other => panic!("{other:?} is no answer to a join"),
         }
     }
 
     pub fn synced(&mut self, ticket: Ticket) -> Result<Synced, GroupError> {
-        match self.answers.remove(&ticket) {
-            Some(Answer::Sync(synced)) => synced,
+        match self.responses.remove(&ticket) {
+            Some(GroupResponse::Sync(synced)) => synced,
             other => panic!("{other:?} is no answer to a sync"),
         }
     }
@@ -296,7 +299,7 @@ impl World {
     }
 
     pub fn sync(&mut self, joined: &Joined) -> Ticket {
-        let assign = |member: &crate::coordinator::group::answer::JoinedMember| {
+        let assign = |member: &crate::coordinator::group::response::JoinedMember| {
             (member.id.clone(), Bytes::from(format!("of {}", member.id)))
         };
         self.send(Request::Sync(Sync {
@@ -323,7 +326,7 @@ impl World {
 
     pub fn heartbeat(&mut self, joined: &Joined) -> Result<(), GroupError> {
         match self.ask(Request::Heartbeat(identity(&joined.member, joined.generation))) {
-            Answer::Heartbeat(outcome) => outcome,
+            GroupResponse::Heartbeat(outcome) => outcome,
             other => panic!("{other:?} is no answer to a heartbeat"),
         }
     }
@@ -331,7 +334,7 @@ impl World {
     pub fn leave(&mut self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
         let members = vec![(member.to_owned(), instance.map(str::to_owned))];
         match self.ask(Request::Leave(Leave { group: GROUP.to_owned(), members })) {
-            Answer::Leave(outcomes) => outcomes[0],
+            GroupResponse::Leave(outcomes) => outcomes[0],
             other => panic!("{other:?} is no answer to a leave"),
         }
     }
@@ -344,7 +347,7 @@ impl World {
             offsets: vec![new_offset("flights", 0, offset)],
         };
         match self.ask(Request::Commit(commit)) {
-            Answer::Commit(outcomes) => outcomes.and_then(|it| it[0]),
+            GroupResponse::Commit(outcomes) => outcomes.and_then(|it| it[0]),
             other => panic!("{other:?} is no answer to a commit"),
         }
     }
@@ -356,7 +359,7 @@ impl World {
         let wanted = Some(vec![wanted]);
         let fetch = Fetch { group, member: None, wanted, require_stable };
         match self.ask(Request::Fetch(fetch)) {
-            Answer::Fetch(Ok(mut fetched)) => {
+            GroupResponse::Fetch(Ok(mut fetched)) => {
                 let committed = fetched.remove(0).committed;
                 committed.map(|it| it.map(|it| it.offset))
             }

@@ -270,8 +270,8 @@ impl Coordinator for ShareCoordinator {
 
     type Settings = StateContext;
     type Request = StateRequest;
-    /// Only the answers to `Read` and `Summarize` have a state other than the unknown one.
-    type Answer = Result<StoredState, StateError>;
+    /// Only the responses to `Read` and `Summarize` have a state other than the unknown one.
+    type Response = Result<StoredState, StateError>;
     type Effect = Infallible;
 
     fn new(context: &StateContext) -> ShareCoordinator {
@@ -319,15 +319,15 @@ impl Coordinator for ShareCoordinator {
 
     fn handle(&mut self, ticket: Ticket, request: StateRequest, now: Timestamp) -> StateOutput {
         let mut output = Output::nothing();
-        let mut answer = Ok(StoredState::UNKNOWN);
+        let mut response = Ok(StoredState::UNKNOWN);
         match request {
             StateRequest::Operate(key, operation) => {
-                answer = self.operate(&key, &operation, now, &mut output);
+                response = self.operate(&key, &operation, now, &mut output);
             }
             StateRequest::TopicsDeleted(topics) => self.delete_topics(&topics, &mut output),
             StateRequest::SnapshotAll => self.snapshot_all(now, &mut output),
         }
-        output.answers.push((ticket, answer));
+        output.responses.push((ticket, response));
         output
     }
 

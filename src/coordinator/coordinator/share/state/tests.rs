@@ -66,7 +66,7 @@ impl World {
             let Write::Records(records) = write else { panic!("no write is transactional") };
             self.log.extend(records);
         }
-        output.answers.remove(0).1
+        output.responses.remove(0).1
     }
 
     fn ask(

@@ -49,7 +49,7 @@ pub enum Form {
 }
 
 /// All data of a write's response except the offsets.
-pub struct Answer {
+pub struct WriteSummary {
     pub form: Form,
     pub topic: String,
     pub cluster_id: String,
@@ -62,7 +62,7 @@ pub struct Answer {
     pub dead_letter_topic: Option<TopicName>,
 }
 
-impl Answer {
+impl WriteSummary {
     pub fn content_type(&self) -> &'static str {
         match self.form {
             Form::Plain(_) | Form::V3(_) => "application/json",

@@ -1,4 +1,4 @@
-//! An answer as a list of parts: bytes that are written here, and holes that the caller fills from
+//! A response as a list of parts: bytes that are written here, and holes that the caller fills from
 //! files while they travel.
 //!
 //! ```text
@@ -27,9 +27,9 @@ use crate::units::{ByteCount, LeaderEpoch, byte_count};
 /// First version with tagged fields.
 const TAGS_FROM: i16 = 12;
 
-/// An answer to be encoded. Partitions stand in the order of the topics.
+/// A response to be encoded. Partitions stand in the order of the topics.
 #[derive(Clone, Copy, Debug)]
-pub struct FetchAnswer<'a> {
+pub struct FetchResponse<'a> {
     /// Version of the request.
     pub version: i16,
     /// Correlation id of the request.
@@ -43,14 +43,14 @@ pub struct FetchAnswer<'a> {
     /// The topics, and how many of `partitions` each has.
     pub topics: &'a [TopicGroup],
     /// The partitions of all topics.
-    pub partitions: &'a [PartitionAnswer],
+    pub partitions: &'a [PartitionResponse],
     /// Where the leaders are that partitions name, from version 16 on.
     pub nodes: &'a [NodeEndpoint],
 }
 
 /// What is read from one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PartitionAnswer {
+pub struct PartitionResponse {
     /// The partition's number, as sent.
     pub index: i32,
     /// [`ErrorCode::None`], with or without records.
@@ -125,7 +125,7 @@ pub enum Part {
 /// A hole in a frame, never empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlicePart {
-    /// Place in [`FetchAnswer::partitions`] of the partition whose records go here.
+    /// Place in [`FetchResponse::partitions`] of the partition whose records go here.
     pub owner: usize,
     /// Exactly so many bytes.
     pub length: ByteCount,
@@ -134,10 +134,10 @@ pub struct SlicePart {
 /// A whole frame, size prefix included.
 pub type Parts = SmallVec<[Part; 4]>;
 
-impl PartitionAnswer {
-    /// An answer without records.
-    pub fn refused(index: i32, error: ErrorCode) -> PartitionAnswer {
-        PartitionAnswer {
+impl PartitionResponse {
+    /// A response without records.
+    pub fn refused(index: i32, error: ErrorCode) -> PartitionResponse {
+        PartitionResponse {
             index,
             error,
             high_watermark: -1,
@@ -196,18 +196,18 @@ impl PartitionAnswer {
     }
 }
 
-impl FetchAnswer<'_> {
+impl FetchResponse<'_> {
     /// Fixes all lengths and writes everything but the records.
     ///
     /// # Errors
-    /// [`WireError::AnswerTooLarge`], [`WireError::Unsupported`].
+    /// [`WireError::ResponseTooLarge`], [`WireError::Unsupported`].
     ///
     /// # Panics
     /// When the topics' counts don't add up to the number of partitions.
     pub fn encode(&self) -> Result<Parts, WireError> {
         let range = versions::check(api::FETCH, self.version)?;
         let flexible = range.is_flexible(self.version);
-        let mut writer = Writer::answer(self.correlation_id, flexible, self.bytes_max());
+        let mut writer = Writer::response(self.correlation_id, flexible, self.bytes_max());
         let mut cuts = Cuts::new();
         writer.i32(self.throttle_ms);
         if self.version >= SESSION_FROM {
@@ -274,7 +274,7 @@ impl FetchAnswer<'_> {
         };
         FRAME
             + self.topics.iter().map(topic).sum::<usize>()
-            + self.partitions.iter().map(PartitionAnswer::bytes_max).sum::<usize>()
+            + self.partitions.iter().map(PartitionResponse::bytes_max).sum::<usize>()
             + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
     }
 }
@@ -290,9 +290,9 @@ mod tests {
     fn check(version: i16, records: Records, expected: &[Part]) {
         let key = TopicKey::Name(StrBytes::from_static_str("t"));
         let topics = [TopicGroup { key, partitions: 1 }];
-        let answer = PartitionAnswer::refused(3, ErrorCode::None);
-        let partitions = [PartitionAnswer { high_watermark: 9, records, ..answer }];
-        let answer = FetchAnswer {
+        let response = PartitionResponse::refused(3, ErrorCode::None);
+        let partitions = [PartitionResponse { high_watermark: 9, records, ..response }];
+        let response = FetchResponse {
             version,
             correlation_id: 1,
             throttle_ms: 0,
@@ -302,7 +302,7 @@ mod tests {
             partitions: &partitions,
             nodes: &[],
         };
-        assert_eq!(answer.encode().expect("small").as_slice(), expected);
+        assert_eq!(response.encode().expect("small").as_slice(), expected);
     }
 
     /// Version 4 up to the records of `length` bytes.
@@ -335,18 +335,18 @@ mod tests {
         for length in [(1 << 31) - 1, 1 << 31, 1 << 40] {
             let key = TopicKey::Name(StrBytes::from_static_str("t"));
             let records = Records::Slice(ByteCount(length));
-            let refused = PartitionAnswer::refused(3, ErrorCode::None);
-            let answer = FetchAnswer {
+            let refused = PartitionResponse::refused(3, ErrorCode::None);
+            let response = FetchResponse {
                 version: 12,
                 correlation_id: 1,
                 throttle_ms: 0,
                 error: ErrorCode::None,
                 session_id: 0,
                 topics: &[TopicGroup { key, partitions: 1 }],
-                partitions: &[PartitionAnswer { records, ..refused }],
+                partitions: &[PartitionResponse { records, ..refused }],
                 nodes: &[],
             };
-            assert!(matches!(answer.encode(), Err(WireError::AnswerTooLarge(_))), "{length}");
+            assert!(matches!(response.encode(), Err(WireError::ResponseTooLarge(_))), "{length}");
         }
     }
 }

@@ -8,10 +8,10 @@ use kafka_protocol::messages::{
 };
 
 use super::StrBytes;
-use super::control::Answer;
+use super::control::ControlResponse;
 use super::versions::api;
 
-impl Answer for OffsetCommitResponse {
+impl ControlResponse for OffsetCommitResponse {
     const API: i16 = api::OFFSET_COMMIT;
 
     fn fit(&mut self, version: i16) {
@@ -25,7 +25,7 @@ impl Answer for OffsetCommitResponse {
     }
 }
 
-impl Answer for OffsetFetchResponse {
+impl ControlResponse for OffsetFetchResponse {
     const API: i16 = api::OFFSET_FETCH;
 
     fn fit(&mut self, version: i16) {
@@ -46,7 +46,7 @@ impl Answer for OffsetFetchResponse {
     }
 }
 
-impl Answer for JoinGroupResponse {
+impl ControlResponse for JoinGroupResponse {
     const API: i16 = api::JOIN_GROUP;
 
     /// Before version 7 there is always a protocol, be it without a name.
@@ -64,14 +64,14 @@ impl Answer for JoinGroupResponse {
     }
 }
 
-impl Answer for HeartbeatResponse {
+impl ControlResponse for HeartbeatResponse {
     const API: i16 = api::HEARTBEAT;
 }
 
-impl Answer for LeaveGroupResponse {
+impl ControlResponse for LeaveGroupResponse {
     const API: i16 = api::LEAVE_GROUP;
 
-    /// Before version 3 one member leaves, and its error is the answer's.
+    /// Before version 3 one member leaves, and its error is the response's.
     fn fit(&mut self, version: i16) {
         if version >= 3 {
             return;
@@ -84,7 +84,7 @@ impl Answer for LeaveGroupResponse {
     }
 }
 
-impl Answer for SyncGroupResponse {
+impl ControlResponse for SyncGroupResponse {
     const API: i16 = api::SYNC_GROUP;
 
     fn fit(&mut self, version: i16) {
@@ -95,7 +95,7 @@ impl Answer for SyncGroupResponse {
     }
 }
 
-impl Answer for DescribeGroupsResponse {
+impl ControlResponse for DescribeGroupsResponse {
     const API: i16 = api::DESCRIBE_GROUPS;
 
     fn fit(&mut self, version: i16) {
@@ -113,7 +113,7 @@ impl Answer for DescribeGroupsResponse {
     }
 }
 
-impl Answer for ListGroupsResponse {
+impl ControlResponse for ListGroupsResponse {
     const API: i16 = api::LIST_GROUPS;
 
     fn fit(&mut self, version: i16) {
@@ -128,19 +128,19 @@ impl Answer for ListGroupsResponse {
     }
 }
 
-impl Answer for DeleteGroupsResponse {
+impl ControlResponse for DeleteGroupsResponse {
     const API: i16 = api::DELETE_GROUPS;
 }
 
-impl Answer for OffsetDeleteResponse {
+impl ControlResponse for OffsetDeleteResponse {
     const API: i16 = api::OFFSET_DELETE;
 }
 
-impl Answer for ConsumerGroupHeartbeatResponse {
+impl ControlResponse for ConsumerGroupHeartbeatResponse {
     const API: i16 = api::CONSUMER_GROUP_HEARTBEAT;
 }
 
-impl Answer for ConsumerGroupDescribeResponse {
+impl ControlResponse for ConsumerGroupDescribeResponse {
     const API: i16 = api::CONSUMER_GROUP_DESCRIBE;
 
     fn fit(&mut self, version: i16) {

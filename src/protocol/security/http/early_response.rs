@@ -1,4 +1,4 @@
-//! Lets ureq read an answer that came before the request was complete.
+//! Lets ureq read a response that came before the request was complete.
 //!
 //! A server that refuses an upload may answer and close the connection at once. The next write then
 //! fails, and ureq would report a broken pipe although the reason waits in the socket.
@@ -8,20 +8,20 @@ use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use ureq::Error;
 use ureq::unversioned::transport::{Buffers, NextTimeout, Transport};
 
-/// Discards the output once the peer has closed. If the peer sent no answer, the next read fails.
+/// Discards the output once the peer has closed. If the peer sent no response, the next read fails.
 #[derive(Debug)]
-pub struct EarlyAnswer<Tcp> {
+pub struct EarlyResponse<Tcp> {
     tcp: Tcp,
     is_closed: bool,
 }
 
-impl<Tcp> EarlyAnswer<Tcp> {
+impl<Tcp> EarlyResponse<Tcp> {
     pub fn new(tcp: Tcp) -> Self {
-        EarlyAnswer { tcp, is_closed: false }
+        EarlyResponse { tcp, is_closed: false }
     }
 }
 
-impl<Tcp: Transport> Transport for EarlyAnswer<Tcp> {
+impl<Tcp: Transport> Transport for EarlyResponse<Tcp> {
     fn buffers(&mut self) -> &mut dyn Buffers {
         self.tcp.buffers()
     }

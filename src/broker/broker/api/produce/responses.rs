@@ -1,4 +1,4 @@
-//! A partition's part of the answer, for each outcome of an append.
+//! A partition's part of the response, for each outcome of an append.
 
 use super::advice;
 use crate::broker::metadata::errors;
@@ -6,14 +6,14 @@ use crate::broker::state::BrokerShard;
 use crate::log::{AppendError, Appended};
 use crate::shard::Partition;
 use crate::wire::error::ErrorCode;
-use crate::wire::produce::{PartitionAnswer, RecordError};
+use crate::wire::produce::{PartitionResponse, RecordError};
 
-pub fn timed_out(index: i32) -> PartitionAnswer {
-    PartitionAnswer::refused(index, ErrorCode::RequestTimedOut)
+pub fn timed_out(index: i32) -> PartitionResponse {
+    PartitionResponse::refused(index, ErrorCode::RequestTimedOut)
 }
 
-pub fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
-    PartitionAnswer {
+pub fn accepted(index: i32, appended: &Appended) -> PartitionResponse {
+    PartitionResponse {
         index,
         error: ErrorCode::None,
         base_offset: appended.base_offset.to_wire(),
@@ -25,23 +25,23 @@ pub fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
     }
 }
 
-pub fn failed(broker: &BrokerShard, index: i32, error: &AppendError) -> PartitionAnswer {
+pub fn failed(broker: &BrokerShard, index: i32, error: &AppendError) -> PartitionResponse {
     let record_errors = error.record_errors().iter().map(|record| RecordError {
         batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
         message: Some(record.message.clone()),
     });
-    PartitionAnswer {
+    PartitionResponse {
         record_errors: record_errors.collect(),
         message: (!error.is_not_leader()).then(|| advice::message(broker, error)),
-        ..PartitionAnswer::refused(index, errors::of_append(error))
+        ..PartitionResponse::refused(index, errors::of_append(error))
     }
 }
 
 /// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
 /// looks into the batch, and for what is wrong with the log itself.
-pub fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> PartitionAnswer {
+pub fn with_log_start(partition: &Partition, response: PartitionResponse) -> PartitionResponse {
     let is_early = matches!(
-        answer.error,
+        response.error,
         ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotLeaderOrFollower
             | ErrorCode::MessageTooLarge
@@ -50,17 +50,17 @@ pub fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> Partiti
             | ErrorCode::KafkaStorageError
     );
     if is_early {
-        return answer;
+        return response;
     }
-    PartitionAnswer { log_start: partition.cursors().log_start.to_wire(), ..answer }
+    PartitionResponse { log_start: partition.cursors().log_start.to_wire(), ..response }
 }
 
 /// Producers retry after this error, and retention may make room meanwhile.
-pub fn out_of_segments(index: i32) -> PartitionAnswer {
+pub fn out_of_segments(index: i32) -> PartitionResponse {
     let message = "the batch needs a new segment, and the memory budget allows no more; raise \
                    segment.ms or segment.bytes, or give the server more memory";
-    PartitionAnswer {
+    PartitionResponse {
         message: Some(message.to_owned()),
-        ..PartitionAnswer::refused(index, ErrorCode::KafkaStorageError)
+        ..PartitionResponse::refused(index, ErrorCode::KafkaStorageError)
     }
 }

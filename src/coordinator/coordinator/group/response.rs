@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use crate::coordinator::group::consumer::Partitions;
 use crate::coordinator::group::error::GroupError;
-use crate::coordinator::group::share::ShareAnswer;
+use crate::coordinator::group::share::ShareResponse;
 use crate::format::group_records::{CommittedOffset, ModernMember};
 use crate::units::TopicId;
 
 /// What a group coordinator answers; named after the request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum GroupResponse {
     /// To Join.
     Join(Joined),
     /// To Sync.
@@ -40,10 +40,10 @@ pub enum Answer {
     /// To Delete.
     Delete(Result<(), GroupError>),
     /// To Share.
-    Share(Result<ShareAnswer, GroupError>),
+    Share(Result<ShareResponse, GroupError>),
 }
 
-/// The answer to a member that joins.
+/// The response to a member that joins.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
     /// Why it can't.
@@ -185,7 +185,7 @@ pub(super) fn listed(partitions: &Partitions) -> TopicPartitions {
     partitions.iter().map(|(topic, it)| (*topic, it.iter().copied().collect())).collect()
 }
 
-/// The answer to a member of a share group, or of a group with the consumer protocol.
+/// The response to a member of a share group, or of a group with the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Beat {
     /// Its id.

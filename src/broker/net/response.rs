@@ -22,10 +22,10 @@ use crate::units::{byte_count, usize_of};
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The measured memory of a TLS answer that is stalled with the smallest piece.
-const STALLED_TLS_ANSWER_BYTES: usize = 16 << 10;
+const STALLED_TLS_RESPONSE_BYTES: usize = 16 << 10;
 
-/// A piece of an answer's frame.
-pub enum AnswerPart {
+/// A piece of a response's frame.
+pub enum ResponsePart {
     /// Bytes as they are.
     Bytes(Bytes),
     /// Records, straight from a file.
@@ -34,78 +34,78 @@ pub enum AnswerPart {
     Remote(Box<RemoteSlice>),
 }
 
-impl From<ReadSlice> for AnswerPart {
-    fn from(slice: ReadSlice) -> AnswerPart {
-        AnswerPart::Slice(slice)
+impl From<ReadSlice> for ResponsePart {
+    fn from(slice: ReadSlice) -> ResponsePart {
+        ResponsePart::Slice(slice)
     }
 }
 
-impl AnswerPart {
+impl ResponsePart {
     pub(crate) fn length(&self) -> usize {
         match self {
-            AnswerPart::Bytes(bytes) => bytes.len(),
-            AnswerPart::Slice(slice) => usize_of(slice.length.0),
-            AnswerPart::Remote(slice) => slice.length(),
+            ResponsePart::Bytes(bytes) => bytes.len(),
+            ResponsePart::Slice(slice) => usize_of(slice.length.0),
+            ResponsePart::Remote(slice) => slice.length(),
         }
     }
 }
 
-/// Whether an answer is bytes alone, so that others may be sent with it.
-pub(crate) fn is_bytes(parts: &AnswerParts) -> bool {
-    parts.iter().all(|part| matches!(part, AnswerPart::Bytes(_)))
+/// Whether a response is bytes alone, so that others may be sent with it.
+pub(crate) fn is_bytes(parts: &ResponseParts) -> bool {
+    parts.iter().all(|part| matches!(part, ResponsePart::Bytes(_)))
 }
 
-/// The pieces of one answer, in order. Most answers have one, and each is moved several times.
-pub type AnswerParts = SmallVec<[AnswerPart; 1]>;
+/// The pieces of one response, in order. Most answers have one, and each is moved several times.
+pub type ResponseParts = SmallVec<[ResponsePart; 1]>;
 
 /// What is still in flight of a request that was answered.
 pub type Rest = Pin<Box<dyn Future<Output = ()>>>;
 
 /// What becomes of a request.
-pub enum Answer {
+pub enum Response {
     /// This frame, size prefix included. Its length is fixed: a failure while it is being sent
     /// ends the connection.
-    Parts(AnswerParts),
+    Parts(ResponseParts),
     /// This frame, before all of what the request asked for is done: its bytes stay charged until
     /// the rest is over.
-    Early(AnswerParts, Rest),
+    Early(ResponseParts, Rest),
     /// Nothing is sent (Produce with acks=0).
     Nothing,
     /// The connection is closed, for this reason.
     Close(String),
 }
 
-impl Answer {
-    /// An answer of bytes alone.
-    pub fn bytes(frame: Bytes) -> Answer {
-        let mut parts = AnswerParts::new();
-        parts.push(AnswerPart::Bytes(frame));
-        Answer::Parts(parts)
+impl Response {
+    /// A response of bytes alone.
+    pub fn bytes(frame: Bytes) -> Response {
+        let mut parts = ResponseParts::new();
+        parts.push(ResponsePart::Bytes(frame));
+        Response::Parts(parts)
     }
 }
 
-/// An answer that is there, or one that comes.
+/// A response that is there, or one that comes.
 pub enum Reply {
     /// There.
-    Ready(Answer),
+    Ready(Response),
     /// Comes; later requests of the connection are answered after it.
-    Later(Pin<Box<dyn Future<Output = Answer>>>),
+    Later(Pin<Box<dyn Future<Output = Response>>>),
     /// The request has not taken effect: its connection hands nothing more on until it has, and
     /// this has become another reply.
     Blocking(Pin<Box<dyn Future<Output = Reply>>>),
 }
 
 impl Reply {
-    /// Turns the reply into a ready one if its answer is complete by now.
+    /// Turns the reply into a ready one if its response is complete by now.
     pub(crate) fn by_now(self) -> Reply {
         match self {
             Reply::Ready(_) | Reply::Blocking(_) => self,
-            Reply::Later(mut answer) => {
+            Reply::Later(mut response) => {
                 // Whoever waits for it later registers itself.
                 let mut context = Context::from_waker(Waker::noop());
-                match answer.as_mut().poll(&mut context) {
-                    Poll::Ready(answer) => Reply::Ready(answer),
-                    Poll::Pending => Reply::Later(answer),
+                match response.as_mut().poll(&mut context) {
+                    Poll::Ready(response) => Reply::Ready(response),
+                    Poll::Pending => Reply::Later(response),
                 }
             }
         }
@@ -119,19 +119,19 @@ impl Reply {
         self
     }
 
-    /// The answer, as soon as it is there.
-    pub(crate) async fn answer(self) -> Answer {
+    /// The response, as soon as it is there.
+    pub(crate) async fn response(self) -> Response {
         match self.unblocked().await {
-            Reply::Ready(answer) => answer,
-            Reply::Later(answer) => answer.await,
+            Reply::Ready(response) => response,
+            Reply::Later(response) => response.await,
             Reply::Blocking(_) => unreachable!("a blocking reply has become another one by now"),
         }
     }
 }
 
-/// Why an answer could not be sent whole.
+/// Why a response could not be sent whole.
 #[derive(Debug, thiserror::Error)]
-pub enum AnswerError {
+pub enum ResponseError {
     /// The socket failed, or the peer went away.
     #[error("sending failed: {0}")]
     Socket(#[from] io::Error),
@@ -143,16 +143,16 @@ pub enum AnswerError {
     Read(#[from] ReadError),
 }
 
-/// The bytes of small answers that have nothing else, in one piece. They need none of [`send`].
-pub(crate) fn take_small(parts: &mut AnswerParts) -> Option<Bytes> {
-    let length = parts.iter().map(AnswerPart::length).sum();
+/// The bytes of small responses that have nothing else, in one piece. They need none of [`send`].
+pub(crate) fn take_small(parts: &mut ResponseParts) -> Option<Bytes> {
+    let length = parts.iter().map(ResponsePart::length).sum();
     match &mut parts[..] {
         _ if SMALL_BYTES_MAX < length => None,
-        [AnswerPart::Bytes(only)] => Some(std::mem::take(only)),
+        [ResponsePart::Bytes(only)] => Some(std::mem::take(only)),
         several => {
             let mut joined = Vec::with_capacity(length);
             for part in several {
-                let AnswerPart::Bytes(bytes) = part else { return None };
+                let ResponsePart::Bytes(bytes) = part else { return None };
                 joined.extend_from_slice(bytes);
             }
             Some(joined.into())
@@ -160,29 +160,29 @@ pub(crate) fn take_small(parts: &mut AnswerParts) -> Option<Bytes> {
     }
 }
 
-/// Sends an answer; `progress` is called whenever bytes went.
+/// Sends a response; `progress` is called whenever bytes went.
 ///
 /// # Errors
-/// [`AnswerError`]: the frame is cut, the connection has to be closed.
+/// [`ResponseError`]: the frame is cut, the connection has to be closed.
 pub async fn send(
     transport: &Transport,
-    mut parts: AnswerParts,
+    mut parts: ResponseParts,
     progress: impl Fn(),
-) -> Result<(), AnswerError> {
+) -> Result<(), ResponseError> {
     // A follower that keeps up gets all that is produced, and all of it from the write cache.
     let is_uncommitted =
-        |it: &AnswerPart| matches!(it, AnswerPart::Slice(it) if !it.is_immutable());
+        |it: &ResponsePart| matches!(it, ResponsePart::Slice(it) if !it.is_immutable());
     if !transport.is_encrypted() && parts.iter().any(is_uncommitted) {
         cached::send_start(&transport.socket, &mut parts);
     }
     // A slow reader holds no more of the records in memory than this.
     let piece = transport.memory.piece();
     let _unread = transport.memory.hold_unread(unread_bytes(transport, &parts, &piece));
-    let mut gathered = AnswerParts::with_capacity(parts.len());
+    let mut gathered = ResponseParts::with_capacity(parts.len());
     let mut bytes = 0;
     for part in parts {
         let part = match part {
-            AnswerPart::Slice(mut slice) => {
+            ResponsePart::Slice(mut slice) => {
                 if slice.is_spliced() && !transport.is_encrypted() {
                     send_gathered(transport, std::mem::take(&mut gathered), true).await?;
                     bytes = 0;
@@ -193,15 +193,15 @@ pub async fn send(
                 }
                 // A slice that isn't spliced goes in pieces, whatever its size.
                 while piece.bytes < usize_of(slice.length.0) {
-                    gathered.push(AnswerPart::Slice(slice.split_to(byte_count(piece.bytes))));
+                    gathered.push(ResponsePart::Slice(slice.split_to(byte_count(piece.bytes))));
                     send_gathered(transport, std::mem::take(&mut gathered), false).await?;
                     progress();
                     bytes = 0;
                 }
-                AnswerPart::Slice(slice)
+                ResponsePart::Slice(slice)
             }
-            AnswerPart::Remote(mut slice) => loop {
-                let taken = AnswerPart::Bytes(Box::pin(slice.take(piece.bytes)).await?);
+            ResponsePart::Remote(mut slice) => loop {
+                let taken = ResponsePart::Bytes(Box::pin(slice.take(piece.bytes)).await?);
                 if slice.length() == 0 {
                     break taken;
                 }
@@ -210,15 +210,15 @@ pub async fn send(
                 progress();
                 bytes = 0;
             },
-            AnswerPart::Bytes(mut rest) => {
+            ResponsePart::Bytes(mut rest) => {
                 // Pieces show a slow reader's progress, and keep TLS's copy small.
                 while piece.is_limited() && piece.bytes < rest.len() {
-                    gathered.push(AnswerPart::Bytes(rest.split_to(piece.bytes)));
+                    gathered.push(ResponsePart::Bytes(rest.split_to(piece.bytes)));
                     send_gathered(transport, std::mem::take(&mut gathered), false).await?;
                     progress();
                     bytes = 0;
                 }
-                AnswerPart::Bytes(rest)
+                ResponsePart::Bytes(rest)
             }
         };
         bytes += part.length();
@@ -234,15 +234,15 @@ pub async fn send(
     Ok(())
 }
 
-/// The memory of an answer that no share of its connection or of its pieces covers.
-fn unread_bytes(transport: &Transport, parts: &AnswerParts, piece: &Piece<'_>) -> usize {
-    let in_memory = parts.iter().filter(|part| matches!(part, AnswerPart::Bytes(_)));
-    let in_memory = in_memory.map(AnswerPart::length).sum();
+/// The memory of a response that no share of its connection or of its pieces covers.
+fn unread_bytes(transport: &Transport, parts: &ResponseParts, piece: &Piece<'_>) -> usize {
+    let in_memory = parts.iter().filter(|part| matches!(part, ResponsePart::Bytes(_)));
+    let in_memory = in_memory.map(ResponsePart::length).sum();
     if SMALL_BYTES_MAX < in_memory {
         in_memory
     } else if transport.is_encrypted() && piece.is_smallest() {
         // The session takes all of a TLS connection's own share.
-        STALLED_TLS_ANSWER_BYTES
+        STALLED_TLS_RESPONSE_BYTES
     } else {
         0
     }
@@ -253,8 +253,8 @@ async fn splice(
     Transport { socket, memory, .. }: &Transport,
     slice: &mut ReadSlice,
     progress: impl Fn(),
-) -> Result<bool, AnswerError> {
-    // Not afterwards: the client would wake once more for the answer's last bytes.
+) -> Result<bool, ResponseError> {
+    // Not afterwards: the client would wake once more for the response's last bytes.
     if !slice.is_small() {
         runtime::yield_to_reactor().await;
     }
@@ -283,9 +283,9 @@ async fn splice(
 
 async fn send_gathered(
     transport: &Transport,
-    parts: AnswerParts,
+    parts: ResponseParts,
     splice_follows: bool,
-) -> Result<(), AnswerError> {
+) -> Result<(), ResponseError> {
     let Some(bytes) = gather(parts).await? else { return Ok(()) };
     if splice_follows {
         transport.socket.send_before_splice(bytes).await?;
@@ -296,24 +296,24 @@ async fn send_gathered(
 }
 
 /// Parts as one run of bytes; a single part of bytes is not copied.
-async fn gather(mut parts: AnswerParts) -> Result<Option<Bytes>, AnswerError> {
+async fn gather(mut parts: ResponseParts) -> Result<Option<Bytes>, ResponseError> {
     if parts.len() <= 1 {
         return match parts.pop() {
             None => Ok(None),
-            Some(AnswerPart::Bytes(bytes)) => Ok(Some(bytes)),
-            Some(AnswerPart::Slice(slice)) => Ok(Some(read(&slice, None).await?.freeze())),
-            Some(AnswerPart::Remote(_)) => unreachable!("`send` has turned it into bytes"),
+            Some(ResponsePart::Bytes(bytes)) => Ok(Some(bytes)),
+            Some(ResponsePart::Slice(slice)) => Ok(Some(read(&slice, None).await?.freeze())),
+            Some(ResponsePart::Remote(_)) => unreachable!("`send` has turned it into bytes"),
         };
     }
-    let total = parts.iter().map(AnswerPart::length).sum();
+    let total = parts.iter().map(ResponsePart::length).sum();
     let mut rest = BytesMut::zeroed(total);
     let mut done = rest.split_to(0);
     for part in parts {
         let mut region = rest.split_to(part.length());
         match part {
-            AnswerPart::Bytes(bytes) => region.copy_from_slice(&bytes),
-            AnswerPart::Slice(slice) => region = read(&slice, Some(region)).await?,
-            AnswerPart::Remote(_) => unreachable!("`send` has turned it into bytes"),
+            ResponsePart::Bytes(bytes) => region.copy_from_slice(&bytes),
+            ResponsePart::Slice(slice) => region = read(&slice, Some(region)).await?,
+            ResponsePart::Remote(_) => unreachable!("`send` has turned it into bytes"),
         }
         // The regions are neighbours, so joining them again copies nothing.
         done.unsplit(region);

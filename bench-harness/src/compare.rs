@@ -1,6 +1,6 @@
 //! What differs between two runs, and whether it is worse.
 //!
-//! Figures are matched by experiment, engine, tier, file system, parameters and name. How they are
+//! Figures are matched by experiment, engine, mode, file system, parameters and name. How they are
 //! judged is part of the figure (`better` in `results.json`):
 //!
 //! - `exact`: values must be equal, in every round; any difference is a regression.
@@ -234,9 +234,9 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
 /// The figures of each name, one for each round.
 fn by_name(figures: &[Figure]) -> HashMap<String, Vec<&Figure>> {
     figures.iter().into_group_map_by(|it| {
-        let Place { experiment, engine, tier, file_system, .. } = &it.place;
+        let Place { experiment, engine, mode, file_system, .. } = &it.place;
         let parameters = serde_json::to_string(&it.parameters).expect("names and values");
-        format!("{experiment} {} {engine} {tier} {file_system} {parameters}", it.figure)
+        format!("{experiment} {} {engine} {mode} {file_system} {parameters}", it.figure)
     })
 }
 

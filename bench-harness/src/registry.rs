@@ -10,7 +10,7 @@
 //!     question: "When does a segment roll by age, and what does that cost?",
 //!     parameters: PARAMETERS,                    // &[Parameter]: typed, bounded, with help
 //!     engines: EngineName::ALL,                  // &[]: not one cell for each engine
-//!     tiers: Tier::ALL,                          // &[]: not one cell for each durability tier
+//!     modes: Mode::ALL,                          // &[]: not one cell for each durability mode
 //!     file_systems: true,                        // false: on the first --fs only
 //!     seconds: Scaled { quick: 2, normal: 10, full: 60 },     // of one cell, about
 //!     run,
@@ -23,8 +23,8 @@
 //!
 //! # What the function gets and gives
 //!
-//! It is called once for each *cell*: engine x tier x file system x round, engines by turns. The
-//! [`Context`] says which cell it is (`engine()`, `tier()`, `round`), how large it may be
+//! It is called once for each *cell*: engine x mode x file system x round, engines by turns. The
+//! [`Context`] says which cell it is (`engine()`, `mode()`, `round`), how large it may be
 //! (`scale`), what was set (`parameters`), and has an empty `folder` on the file system under test
 //! that is removed afterwards. `context.check()?` in every loop, at least once a second, makes
 //! Ctrl-C work; `context.progress(total, what)` shows how far it is.

@@ -1,4 +1,4 @@
-//! A start in the page-cache tier leaves the sync of a tail to the background, where it may.
+//! A start in the page-cache mode leaves the sync of a tail to the background, where it may.
 
 use std::path::Path;
 

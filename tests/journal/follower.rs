@@ -110,7 +110,7 @@ impl World {
             self.slots[slot].followed.checkpoint;
         let recovery_point = how.recovery_point.map(|_| recovery_point);
         let how = Opening { recovery_point, log_start: Some(log_start), ..how };
-        // In the device tier no crash looks like damage.
+        // In the device mode no crash looks like damage.
         let is_last_copy = !self.is_page_cache() && !self.may_gap && self.random.one_in(2);
         let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(high_watermark) };
         let spec = self.spec(slot);

@@ -24,8 +24,8 @@ pub struct Kind {
     /// Whether a bit of a journal is flipped in the end.
     is_damaged: bool,
     has_producers: bool,
-    /// Whether some histories are played in the page-cache tier.
-    has_both_tiers: bool,
+    /// Whether some histories are played in the page-cache mode.
+    has_both_modes: bool,
     is_crowded: bool,
     has_bursts: bool,
     has_cache: bool,
@@ -41,7 +41,7 @@ const PLAIN: Kind = Kind {
     kills: 4,
     is_damaged: false,
     has_producers: false,
-    has_both_tiers: false,
+    has_both_modes: false,
     is_crowded: false,
     has_bursts: false,
     has_cache: false,
@@ -116,7 +116,7 @@ impl Kind {
         if self.has_cache {
             settings = settings.with_cache(&mut random);
         }
-        if self.has_both_tiers {
+        if self.has_both_modes {
             settings.config.flush_messages = random.of(&[1, 20, u64::MAX]);
         }
         if self.has_producers {
@@ -362,7 +362,7 @@ fn damage_is_reported() {
 #[test]
 fn durable_points_hold_in_both_tiers() {
     let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
-    play_all(Kind { name: "points", weights, has_both_tiers: true, ..PLAIN }, 10_000, |it| {
+    play_all(Kind { name: "points", weights, has_both_modes: true, ..PLAIN }, 10_000, |it| {
         it.tails > it.histories / 8
     });
 }
@@ -370,7 +370,7 @@ fn durable_points_hold_in_both_tiers() {
 #[test]
 fn index_entries_that_wait_for_a_point_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
-    let kind = Kind { name: "crowded", weights, has_both_tiers: true, is_crowded: true, ..PLAIN };
+    let kind = Kind { name: "crowded", weights, has_both_modes: true, is_crowded: true, ..PLAIN };
     play_all(kind, 10_000, |it| it.tails > it.histories / 8);
 }
 
@@ -378,7 +378,7 @@ fn index_entries_that_wait_for_a_point_cost_nothing() {
 fn producers_and_transactions_are_as_the_batches_say() {
     let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
     let kind =
-        Kind { name: "producers", weights, has_producers: true, has_both_tiers: true, ..PLAIN };
+        Kind { name: "producers", weights, has_producers: true, has_both_modes: true, ..PLAIN };
     play_all(kind, 10_000, |it| it.tails > it.histories / 8);
 }
 
@@ -440,7 +440,7 @@ fn no_fault_leaves_producers_waiting_for_a_full_journal() {
     }
 }
 
-const REPLICAS: Kind = Kind { is_replicated: true, has_both_tiers: true, ..PLAIN };
+const REPLICAS: Kind = Kind { is_replicated: true, has_both_modes: true, ..PLAIN };
 
 fn has_truncated(it: &Counts) -> bool {
     it.truncations > it.histories / 2 && it.cuts_of_shown > 0 && it.interrupted_cuts > 0
@@ -448,7 +448,7 @@ fn has_truncated(it: &Counts) -> bool {
 
 #[test]
 fn what_a_replica_has_cut_never_returns() {
-    let kind = Kind { name: "replicas", has_cache: true, has_both_tiers: false, ..REPLICAS };
+    let kind = Kind { name: "replicas", has_cache: true, has_both_modes: false, ..REPLICAS };
     play_all(kind, 8_000, |it| has_truncated(it) && it.written > 0 && it.reads_across_cuts > 0);
 }
 
@@ -475,7 +475,7 @@ fn has_led(it: &Counts) -> bool {
 
 #[test]
 fn a_replica_leads_resigns_and_is_truncated() {
-    let kind = Kind { name: "leaders", has_cache: true, has_both_tiers: false, ..LEADERS };
+    let kind = Kind { name: "leaders", has_cache: true, has_both_modes: false, ..LEADERS };
     play_all(kind, 3_000, has_led);
 }
 

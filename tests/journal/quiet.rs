@@ -49,7 +49,7 @@ fn world_with_waiting_logs(partitions: u32, syncs_per_second: u64) -> World {
     let mut settings = Settings::of(0, &mut random);
     settings.partitions = partitions;
     settings.shards = 1;
-    // In the device tier the journal would sync some of the logs by itself.
+    // In the device mode the journal would sync some of the logs by itself.
     settings.config.flush_messages = u64::MAX;
     settings.config.segment_bytes = ByteCount(1 << 20);
     let mut world = World::new(settings, random);

@@ -1,4 +1,4 @@
-//! In the device tier, the point of a busy log waits for a sync that comes anyway.
+//! In the device mode, the point of a busy log waits for a sync that comes anyway.
 
 use uringlog::disk::sim::SimDisk;
 use uringlog::log::{LogConfig, SyncPolicy};

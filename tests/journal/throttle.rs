@@ -1,4 +1,4 @@
-//! Producers of the page-cache tier that outrun the background syncs wait for them.
+//! Producers of the page-cache mode that outrun the background syncs wait for them.
 
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::writeback::WritebackPriority;

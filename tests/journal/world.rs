@@ -422,7 +422,7 @@ impl World {
         known.recovery_point = known.recovery_point.max(cursors.recovery_point);
     }
 
-    /// In that tier only what is said to be durable counts as acknowledged.
+    /// In that mode only what is said to be durable counts as acknowledged.
     pub fn is_page_cache(&self) -> bool {
         self.settings.config.durability() == Durability::PageCache
     }

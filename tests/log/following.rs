@@ -26,7 +26,7 @@ use uringlog::units::{
 
 use crate::support::{CLEAN, KILLED, START, Store, batch, config, idempotent, spec};
 
-const TIERS: [Durability; 2] = [Durability::Device, Durability::PageCache];
+const MODES: [Durability; 2] = [Durability::Device, Durability::PageCache];
 
 type Sim = Store<SimDisk>;
 
@@ -127,8 +127,8 @@ fn a_replica_ends_with_the_batches_and_the_state_of_its_leader() {
     let mut leader = leader();
     let batches = leader.batches_from(Offset(0));
     let end = leader.log.cursors().log_end;
-    for tier in TIERS {
-        let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(tier) });
+    for mode in MODES {
+        let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(mode) });
         assert_eq!(replica.log.last_epoch(), None);
         for answer in batches.chunks(7) {
             let stored = feed(&mut replica, copies(answer));
@@ -160,16 +160,16 @@ fn unusual() -> Vec<RecordBatch> {
     batches
 }
 
-fn compacted(tier: Durability) -> LogConfig {
-    let mut config = LogConfig { batch_bytes_max: ByteCount(1_000), ..config(tier) };
+fn compacted(mode: Durability) -> LogConfig {
+    let mut config = LogConfig { batch_bytes_max: ByteCount(1_000), ..config(mode) };
     config.cleanup_policy.compact = true;
     config
 }
 
 #[test]
 fn gaps_and_batches_beyond_the_limits_are_stored_as_they_are() {
-    for tier in TIERS {
-        let mut replica = replica(compacted(tier));
+    for mode in MODES {
+        let mut replica = replica(compacted(mode));
         let end = feed(&mut replica, unusual());
         replica.log.follow_high_watermark(end);
         replica.settle();

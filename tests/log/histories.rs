@@ -37,21 +37,21 @@ impl Random {
     }
 }
 
-fn settings(tier: Durability) -> LogConfig {
+fn settings(mode: Durability) -> LogConfig {
     LogConfig {
         retention_ms: Some(60_000),
         retention_bytes: Some(ByteCount(12_000)),
         segment_ms: 30_000,
         file_delete_delay_ms: 5_000,
-        ..config(tier)
+        ..config(mode)
     }
 }
 
-fn history<D: Disk>(disk: D, directory: &Path, seed: u64, tier: Durability) -> Left {
+fn history<D: Disk>(disk: D, directory: &Path, seed: u64, mode: Durability) -> Left {
     let mut random = Random(seed * 2 + 1);
     let place = directory.join("topic-0");
     let mut number = support::OWNER;
-    let spec_of = |number| LogSpec { number, ..spec(&place, settings(tier)) };
+    let spec_of = |number| LogSpec { number, ..spec(&place, settings(mode)) };
     let mut store = Store::create(disk, spec_of(number));
     let mut cursors = Vec::new();
     let mut sequence = 0;
@@ -139,18 +139,18 @@ fn simulated(seed: u64, root: &Path) -> SimDisk {
     disk
 }
 
-fn check(tier: Durability) {
+fn check(mode: Durability) {
     for seed in 0..sized(8, 24) {
         let one = tempfile::tempdir();
         let two = tempfile::tempdir();
         let one = one.expect("a directory");
         let two = two.expect("a directory");
-        let plain = history(PlainDisk::new(4_000, None), one.path(), seed, tier);
+        let plain = history(PlainDisk::new(4_000, None), one.path(), seed, mode);
         let options = RingOptions { files_max: 4_000, ..RingOptions::default() };
         let ring = RingDisk::new(options).expect("io_uring");
-        let ring = history(ring, two.path(), seed, tier);
+        let ring = history(ring, two.path(), seed, mode);
         let root = PathBuf::from("/data");
-        let simulated = history(simulated(seed, &root), &root, seed, tier);
+        let simulated = history(simulated(seed, &root), &root, seed, mode);
         assert!(plain.files.len() > 3, "the history left something");
         assert_eq!(plain.cursors, ring.cursors, "seed {seed}");
         assert_eq!(plain.cursors, simulated.cursors, "seed {seed}");

@@ -1,4 +1,4 @@
-//! The partition log on a plain-file disk: appends, rolls, reads, tiers, failures.
+//! The partition log on a plain-file disk: appends, rolls, reads, modes, failures.
 
 use std::path::Path;
 
@@ -472,8 +472,8 @@ fn the_tier_may_change_while_the_log_serves() {
 #[test]
 fn a_full_disk_makes_the_log_read_only_until_it_is_resumed() {
     for (bytes, device) in [(0, false), (40, false), (0, true), (40, true), (200, true)] {
-        let tier = if device { Durability::Device } else { Durability::PageCache };
-        let mut fixture = fixture(config(tier));
+        let mode = if device { Durability::Device } else { Durability::PageCache };
+        let mut fixture = fixture(config(mode));
         let store = &mut fixture.store;
         store.append(idempotent(5, 0, 3));
         store.settle();

@@ -35,9 +35,9 @@ struct Case {
 
 impl Case {
     /// A log of [`COUNT`] batches, in three segments, that was killed, or stopped.
-    fn new(tier: Durability, is_clean: bool) -> Case {
+    fn new(mode: Durability, is_clean: bool) -> Case {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let config = config(tier);
+        let config = config(mode);
         let spec = spec(&directory.path().join("topic-0"), config.clone());
         let mut store = Store::create(PlainDisk::new(100, None), spec);
         for _ in 0..COUNT {
@@ -229,10 +229,10 @@ fn the_log_start_needs_its_checkpoint_until_the_segments_before_it_are_renamed()
 /// Pitfalls C1, C3: one flipped bit costs all records and segments behind it.
 #[test]
 fn damage_costs_only_itself() {
-    for tier in [Durability::Device, Durability::PageCache] {
+    for mode in [Durability::Device, Durability::PageCache] {
         for (segment, number) in [(0, 0), (1, 5), (2, 0), (2, 7)] {
             for byte in [3, 16, 80] {
-                check_damage(tier, segment, number, byte);
+                check_damage(mode, segment, number, byte);
             }
         }
     }
@@ -258,8 +258,8 @@ fn a_damaged_last_offset_costs_only_its_batch_where_checksums_are_not_computed()
     assert_eq!(store.log.cursors().log_end, Offset(COUNT));
 }
 
-fn check_damage(tier: Durability, segment: usize, number: usize, byte: usize) {
-    let case = Case::new(tier, false);
+fn check_damage(mode: Durability, segment: usize, number: usize, byte: usize) {
+    let case = Case::new(mode, false);
     assert_eq!(case.last(), 2);
     case.edit(&case.segment(segment, "log"), |bytes| bytes[number * size() + byte] ^= 0x41);
     let (mut store, report) = case.open(KILLED);
@@ -312,8 +312,8 @@ fn the_end_of_a_sealed_segment_is_missed() {
 
 #[test]
 fn behind_a_hole_that_was_never_synced_nothing_was_acknowledged() {
-    for (tier, expected) in [(Durability::Device, 0..75), (Durability::PageCache, 0..COUNT)] {
-        let case = Case::new(tier, false);
+    for (mode, expected) in [(Durability::Device, 0..75), (Durability::PageCache, 0..COUNT)] {
+        let case = Case::new(mode, false);
         // Far enough from the sealed segments, wide enough for a whole sector.
         let hole = 8;
         let from = usize::try_from(75 - case.bases[2]).expect("it has them");
@@ -326,7 +326,7 @@ fn behind_a_hole_that_was_never_synced_nothing_was_acknowledged() {
             offsets(expected).into_iter().filter(|it| !lost.contains(&it.0)).collect();
         assert_eq!(store.read_from(Offset(0)), expected, "{report:?}");
         assert_eq!(report.damages.len(), 1);
-        assert_eq!(report.damages[0].was_unsynced, tier == Durability::Device);
+        assert_eq!(report.damages[0].was_unsynced, mode == Durability::Device);
         check_goes_on(&case, store);
     }
 }

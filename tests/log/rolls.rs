@@ -49,11 +49,11 @@ impl Roll {
     ];
 
     fn spec(self) -> LogSpec {
-        let tier = if self == Roll::PageCache { Durability::PageCache } else { Durability::Device };
+        let mode = if self == Roll::PageCache { Durability::PageCache } else { Durability::Device };
         let config = LogConfig {
             preallocate: self == Roll::Preallocated,
             segment_ms: SEGMENT_MS.unsigned_abs(),
-            ..config(tier)
+            ..config(mode)
         };
         spec(Path::new(DIRECTORY), config)
     }

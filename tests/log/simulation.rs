@@ -3,7 +3,7 @@
 //!
 //! What must hold afterwards: every acknowledged batch is there, once, at its offset and byte for
 //! byte; nothing is there that was never appended; offsets have no gap; and the log goes on. The
-//! page-cache tier promises this for a kill only; after a power cut it still shows nothing twice
+//! page-cache mode promises this for a kill only; after a power cut it still shows nothing twice
 //! and nothing made up.
 
 mod failed_sync;
@@ -89,7 +89,7 @@ impl Known {
 
 struct Run {
     seed: u64,
-    tier: Durability,
+    mode: Durability,
     end: End,
 }
 
@@ -99,11 +99,11 @@ impl Run {
             retention_bytes: Some(ByteCount(9_000)),
             file_delete_delay_ms: 5,
             preallocate: self.seed.is_multiple_of(5),
-            flush_messages: match self.tier {
+            flush_messages: match self.mode {
                 Durability::Device => 1,
                 Durability::PageCache => 7,
             },
-            ..config(self.tier)
+            ..config(self.mode)
         }
     }
 
@@ -244,7 +244,7 @@ impl Run {
     }
 
     fn fail(&self, what: &str) -> ! {
-        panic!("seed {}, {:?}, {:?}: {what}", self.seed, self.tier, self.end)
+        panic!("seed {}, {:?}, {:?}: {what}", self.seed, self.mode, self.end)
     }
 
     fn check(&self, steps: u64) {
@@ -255,7 +255,7 @@ impl Run {
         }
         let (mut store, report) = self.recover(disk, &known, &mut random);
         let context = || format!("stopped at step {steps}, {report:?}");
-        let promised = self.tier == Durability::Device || self.end == End::Kill;
+        let promised = self.mode == Durability::Device || self.end == End::Kill;
         let start = store.log.cursors().log_start;
         let mut next = start;
         for batch in store.batches_from(start) {
@@ -312,9 +312,9 @@ fn size_of(number: u64) -> usize {
 }
 
 /// Every step of each seed's history.
-fn check_seeds(seeds: std::ops::Range<u64>, tier: Durability, end: End) {
+fn check_seeds(seeds: std::ops::Range<u64>, mode: Durability, end: End) {
     for seed in seeds {
-        let run = Run { seed, tier, end };
+        let run = Run { seed, mode, end };
         let (disk, known) = run.play(None);
         assert!(!known.acked.is_empty(), "seed {seed}: nothing was acknowledged");
         for steps in 0..disk.steps_run() {
@@ -335,7 +335,7 @@ fn failing_disks_lose_nothing_acknowledged() {
     let mut read_only = 0;
     let mut offline = 0;
     for seed in 1..60 {
-        let run = Run { seed, tier: Durability::Device, end: End::PowerCut };
+        let run = Run { seed, mode: Durability::Device, end: End::PowerCut };
         let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let faulty = SimOptions {
             seed,
@@ -403,8 +403,8 @@ fn created(mut disk: SimDisk, spec: LogSpec) -> Option<Store<SimDisk>> {
 #[test]
 fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
     for seed in 1..=64 {
-        let run = Run { seed, tier: Durability::Device, end: End::PowerCut };
-        let config = LogConfig { retention_ms: Some(3_600_000), ..config(run.tier) };
+        let run = Run { seed, mode: Durability::Device, end: End::PowerCut };
+        let config = LogConfig { retention_ms: Some(3_600_000), ..config(run.mode) };
         let spec = spec(Path::new(DIRECTORY), config);
         let mut store = Store::create(run.disk(), spec.clone());
         while store.log.segments().count() < 2 {
@@ -452,7 +452,7 @@ fn reopened(mut disk: SimDisk, spec: &LogSpec) -> Store<SimDisk> {
 #[test]
 fn damage_costs_only_itself_even_if_recovery_is_cut() {
     let damage = |segment: u64, at: u64| {
-        let run = Run { seed: 3, tier: Durability::Device, end: End::PowerCut };
+        let run = Run { seed: 3, mode: Durability::Device, end: End::PowerCut };
         let mut store = Store::create(run.disk(), spec(Path::new(DIRECTORY), run.config()));
         for _ in 0..90 {
             store.append(batch(1, 60, START));

@@ -58,7 +58,7 @@ fn filled(
     builder.build()
 }
 
-/// Small segments, in the given tier.
+/// Small segments, in the given mode.
 pub fn config(durability: Durability) -> LogConfig {
     LogConfig {
         segment_bytes: ByteCount(4_000),

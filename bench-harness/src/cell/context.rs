@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use uringlog::Durability;
 
-use super::{EngineName, Tier};
+use super::{EngineName, Mode};
 use crate::failure::{Doing, ExperimentError};
 use crate::parameters::{Parameters, Scale};
 use crate::record::output::file_name;
@@ -82,7 +82,7 @@ pub struct Context {
     pub endings: Endings,
     // The runner sets these; experiments use the methods.
     pub(crate) engine: Option<EngineName>,
-    pub(crate) tier: Option<Tier>,
+    pub(crate) mode: Option<Mode>,
     pub(crate) terminal: Terminal,
     pub(crate) interrupt: Interrupt,
 }
@@ -93,26 +93,26 @@ impl Context {
         self.engine
     }
 
-    /// The cell's tier; `None` for experiments without cells for tiers.
-    pub fn tier(&self) -> Option<Tier> {
-        self.tier
+    /// The cell's mode; `None` for experiments without cells for modes.
+    pub fn mode(&self) -> Option<Mode> {
+        self.mode
     }
 
-    /// Returns a copy of this context with a tier, for an experiment without cells for tiers.
-    pub fn in_tier(&self, tier: Tier) -> Context {
-        Context { tier: Some(tier), ..self.clone() }
+    /// Returns a copy of this context with a mode, for an experiment without cells for modes.
+    pub fn in_mode(&self, mode: Mode) -> Context {
+        Context { mode: Some(mode), ..self.clone() }
     }
 
     /// The cell as a part of files' names.
     pub fn file_name(&self, name: &str) -> String {
         let engine = self.engine.map_or("none", EngineName::name);
-        let tier = self.tier.map_or("none", Tier::name);
-        file_name(&format!("{name}.{engine}.{tier}.{}.r{}", self.file_system, self.round))
+        let mode = self.mode.map_or("none", Mode::name);
+        file_name(&format!("{name}.{engine}.{mode}.{}.r{}", self.file_system, self.round))
     }
 
-    /// The cell's tier as the library takes it; `device` where the experiment has none.
+    /// The cell's mode as the library takes it; `device` where the experiment has none.
     pub fn durability(&self) -> Durability {
-        self.tier.unwrap_or(Tier::Device).durability()
+        self.mode.unwrap_or(Mode::Device).durability()
     }
 
     /// To be asked in every loop, at least once a second.

@@ -1,6 +1,6 @@
 //! What an experiment declares about itself.
 
-use super::{Context, EngineName, Tier};
+use super::{Context, EngineName, Mode};
 use crate::failure::ExperimentError;
 use crate::parameters::{Declared, Parameter, Scaled};
 use crate::record::Recorder;
@@ -15,8 +15,8 @@ pub struct Experiment {
     pub parameters: &'static [Parameter],
     /// Engines that it can run on, one cell for each; empty: one cell, whose engine is "none".
     pub engines: &'static [EngineName],
-    /// Tiers that it tells apart, one cell for each; empty: one cell, whose tier is "none".
-    pub tiers: &'static [Tier],
+    /// Modes that it tells apart, one cell for each; empty: one cell, whose mode is "none".
+    pub modes: &'static [Mode],
     /// Whether there is a cell for each file system; otherwise the first one is used.
     pub file_systems: bool,
     /// How long a cell takes, roughly, in seconds.

@@ -58,7 +58,7 @@ pub fn with_engine<T>(
     done.doing_to("start an event loop for the engine in", &folder)?
 }
 
-/// A partition of the cell's tier, with settings changed.
+/// A partition of the cell's mode, with settings changed.
 ///
 /// # Panics
 /// When `topic` is no valid name.

@@ -17,7 +17,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use uringlog::client::{Client, ClientOptions};
 use uringlog::ring::affinity::allowed_cores;
 
-use crate::cell::{Context, Endings, EngineName, Tier};
+use crate::cell::{Context, Endings, EngineName, Mode};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::Scale;
 
@@ -78,7 +78,7 @@ enum Process {
 }
 
 impl Server {
-    /// Starts the cell's engine in its tier, on a free port of the loopback device, with data in
+    /// Starts the cell's engine in its mode, on a free port of the loopback device, with data in
     /// `name` of the cell's folder. Settings are the server's, by Kafka's names (`NAME`, `VALUE`).
     ///
     /// # Errors
@@ -159,8 +159,8 @@ impl Server {
         let folder = folder.as_path();
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
         let log = context.logs.join(context.file_name(name)).with_added_extension("server.log");
-        let tier = context.tier().unwrap_or(Tier::PageCache);
-        let place = Place { engine, tier, folder, log, endings: &context.endings, confinement };
+        let mode = context.mode().unwrap_or(Mode::PageCache);
+        let place = Place { engine, mode, folder, log, endings: &context.endings, confinement };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
             EngineName::PlainPool | EngineName::PlainDirect | EngineName::PlainNoWriteCache => {
@@ -323,7 +323,7 @@ impl Drop for Server {
 /// What is started where.
 struct Place<'a> {
     engine: EngineName,
-    tier: Tier,
+    mode: Mode,
     folder: &'a Path,
     /// What it says goes here.
     log: PathBuf,
@@ -362,7 +362,7 @@ fn start_uringlog(
     listen: &str,
     settings: &[(&str, &str)],
 ) -> Result<Server, ExperimentError> {
-    let Place { engine, tier, folder, log, confinement, .. } = place;
+    let Place { engine, mode, folder, log, confinement, .. } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
     let mut command = confinement.command(program);
@@ -370,7 +370,7 @@ fn start_uringlog(
     if settings.iter().all(|(name, _)| *name != SHARDS) {
         command.args(["--shards", "1"]);
     }
-    command.args(["--engine", engine.name(), "--durability", tier.name(), "--dir"]).arg(&data);
+    command.args(["--engine", engine.name(), "--durability", mode.name(), "--dir"]).arg(&data);
     for (name, value) in settings.iter().filter(|it| **it != (SHARDS, "")) {
         command.arg("--set").arg(format!("{name}={value}"));
     }
@@ -406,7 +406,7 @@ fn spawn(
 }
 
 fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, ExperimentError> {
-    let Place { tier, folder, log, .. } = place;
+    let Place { mode, folder, log, .. } = place;
     let script = script(KAFKA_SCRIPT)?;
     // A folder that was used before has its port in it.
     let used = fs::read_to_string(folder.join("server.properties")).ok();
@@ -417,7 +417,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     let mut command = place.confinement.command(script);
     command.envs(place.confinement.java.iter().map(|it| ("KAFKA_HEAP", it)));
     command.arg("start").arg(folder).arg(port.to_string());
-    if *tier == Tier::Device {
+    if *mode == Mode::Device {
         command.arg("log.flush.interval.messages=1");
     }
     for (name, value) in settings {

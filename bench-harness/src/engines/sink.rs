@@ -32,7 +32,7 @@ pub struct Remote {
 }
 
 impl Sink {
-    /// New partitions of the engine, in the cell's tier, with settings changed.
+    /// New partitions of the engine, in the cell's mode, with settings changed.
     pub async fn library(
         context: &Context,
         engine: &Engine,

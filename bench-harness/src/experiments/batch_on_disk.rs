@@ -35,7 +35,7 @@ mod layout;
 mod overhead;
 
 use super::through::THROUGH;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach::{self, NO_LIMIT, Settings};
 use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
@@ -48,7 +48,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                what do codecs save?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: false,
     seconds: Scaled { quick: 2, normal: 4, full: 120 },
     run,

@@ -27,7 +27,7 @@ use super::load::{Kind, Measured, Pace, Plan, Reach};
 use super::loads::contender::{Cores, Spent, settle};
 use super::warm;
 use crate::cell::rounds::order;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::cluster::Cluster;
 use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::stored::{self, StoredBatch};
@@ -43,7 +43,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "What do three brokers cost with acks=all, against three of Kafka?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 70, normal: 950, full: 2500 },
     run,

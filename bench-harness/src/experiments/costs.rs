@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::page_cache::sync_file_system;
 use super::warm;
-use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
+use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
 use crate::engines::server::Server;
 use crate::failure::{Doing, ExperimentError};
 use crate::parameters::{Parameter, Scale, choice, number, scaled};
@@ -29,7 +29,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                server take?",
     parameters: PARAMETERS,
     engines: &[EngineName::Uring, EngineName::Kafka],
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: false,
     seconds: scaled(3, 45, 200),
     run,
@@ -76,7 +76,7 @@ struct Part {
     name: &'static str,
     title: &'static str,
     method: &'static str,
-    tiers: &'static [Tier],
+    modes: &'static [Mode],
     columns: &'static [Column],
     run: fn(&Context, &mut Rows<'_>) -> Result<(), ExperimentError>,
 }
@@ -118,7 +118,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let asked = context.parameters.choice("part");
     let is_in_cell = |part: &&Part| {
         [part.name, "all"].contains(&asked)
-            && context.tier().is_some_and(|it| part.tiers.contains(&it))
+            && context.mode().is_some_and(|it| part.modes.contains(&it))
             && (context.engine() != Some(EngineName::Kafka) || part.name == footprint::PART.name)
     };
     let parts = Vec::from_iter(PARTS.iter().filter(is_in_cell));

@@ -26,8 +26,8 @@ pub const EXPERIMENT: Experiment = Experiment {
                swept, and what does flush.messages cost?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    // flush.messages chooses the tier, and is swept.
-    tiers: &[],
+    // flush.messages chooses the mode, and is swept.
+    modes: &[],
     file_systems: true,
     seconds: Scaled { quick: 6, normal: 10, full: 300 },
     run,

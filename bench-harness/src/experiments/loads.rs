@@ -45,7 +45,7 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::warm;
 use crate::cell::rounds::{self, order};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::cgroup::{Cgroup, Parent};
 use crate::engines::librdkafka::Librdkafka;
 use crate::failure::ExperimentError;
@@ -62,7 +62,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "What do durable loads cost through the server, on each engine and on Kafka?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 10, normal: 700, full: 1800 },
     run,

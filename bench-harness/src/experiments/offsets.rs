@@ -38,7 +38,7 @@ mod moments;
 mod wire;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::parameters::{Kind, Parameter, Parameters, Scaled, number, same, scaled};
@@ -51,7 +51,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                what may a consumer read when the acknowledgement promises a sync?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 2, normal: 11, full: 70 },
     run,

@@ -37,7 +37,7 @@ mod keys;
 mod sticky;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach;
 use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
@@ -50,7 +50,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                offsets count records?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: false,
     seconds: Scaled { quick: 2, normal: 5, full: 120 },
     run,

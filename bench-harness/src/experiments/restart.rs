@@ -54,7 +54,7 @@ mod startup;
 mod syncs;
 
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
@@ -66,7 +66,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                it take by partitions and by data?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 7, normal: 90, full: 1800 },
     run,

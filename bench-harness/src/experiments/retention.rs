@@ -46,7 +46,7 @@ use tokio::time::sleep;
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
 use super::roll_by_size::{DETAILS, OF_THE_WORKLOAD, reads_files};
 use super::through::THROUGH;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::library;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::server::{self, Server};
@@ -63,7 +63,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                really live, and what does a pass cost appends and fetches?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 50, full: 400 },
     run,

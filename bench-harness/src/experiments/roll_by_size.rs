@@ -9,7 +9,7 @@ mod prepared;
 pub mod workload;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach;
 use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
@@ -24,7 +24,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                append that rolls cost?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 4, normal: 10, full: 600 },
     run,

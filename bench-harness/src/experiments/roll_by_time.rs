@@ -42,7 +42,7 @@ mod jitter;
 mod workload;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach;
 use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
@@ -55,7 +55,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                many roll together?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 2, normal: 11, full: 120 },
     run,

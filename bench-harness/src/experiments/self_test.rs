@@ -7,7 +7,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::shard::JournalMode;
 use uringlog::{Partition, now};
 
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::{batches, library};
 use crate::failure::ExperimentError;
 use crate::measure::u64_of;
@@ -21,7 +21,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Do the histograms show a delay that is known, at its percentile and its height?",
     parameters: PARAMETERS,
     engines: EngineName::OURS,
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled::same(3),
     run,

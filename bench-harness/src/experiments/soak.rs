@@ -40,7 +40,7 @@ use uringlog::client::timestamp;
 use super::load::drive;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Tally};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
 use crate::failure::ExperimentError;
@@ -58,7 +58,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                with retention on?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 66, full: 3661 },
     run,

@@ -61,7 +61,7 @@ use uringlog::{LogConfig, Timestamp};
 use super::roll_by_size::workload::{KIB_RECORDS, TOPIC, Workload};
 use super::roll_by_size::{DETAILS, reads_files};
 use super::through::THROUGH;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
@@ -76,8 +76,8 @@ pub const EXPERIMENT: Experiment = Experiment {
                does index.interval.bytes=4096 lie between memory and scanning?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    // What is looked up is in the page cache or dropped from it: both tiers are the same here.
-    tiers: &[],
+    // What is looked up is in the page cache or dropped from it: both modes are the same here.
+    modes: &[],
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 25, full: 900 },
     run,
@@ -225,7 +225,7 @@ fn through_the_wire(
     })?;
     server.stop()?;
     // Default settings, and nothing in the write cache, which would answer without the index.
-    let server = Server::start(&context.in_tier(Tier::Device), "server", &[])?;
+    let server = Server::start(&context.in_mode(Mode::Device), "server", &[])?;
     server::block_on_last_core(async {
         let times = Sink::attach(&server, times::TOPIC, 1).await?;
         times::latencies(context, &times, first, server.pid(), recorder).await

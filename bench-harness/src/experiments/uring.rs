@@ -86,7 +86,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     parameters: parameters::PARAMETERS,
     // It compares ways of its own, each with and without syncs.
     engines: &[],
-    tiers: &[],
+    modes: &[],
     file_systems: true,
     seconds: Scaled { quick: 10, normal: 180, full: 1500 },
     run,

@@ -14,8 +14,9 @@ pub struct Place {
     pub experiment: String,
     /// Name of the engine, or "none".
     pub engine: String,
-    /// Name of the tier, or "none".
-    pub tier: String,
+    /// Name of the mode, or "none".
+    #[serde(rename = "tier")]
+    pub mode: String,
     /// Label of the file system.
     pub file_system: String,
     /// 0 and up.
@@ -32,8 +33,8 @@ impl Place {
 
     /// In words.
     pub fn shown(&self) -> String {
-        let Place { experiment, engine, tier, file_system, round } = self;
-        format!("{experiment}, {engine}, {tier}, {file_system}, round {round}")
+        let Place { experiment, engine, mode, file_system, round } = self;
+        format!("{experiment}, {engine}, {mode}, {file_system}, round {round}")
     }
 
     /// Some cell, for tests.
@@ -42,7 +43,7 @@ impl Place {
         Place {
             experiment: "test".to_owned(),
             engine: engine.to_owned(),
-            tier: "device".to_owned(),
+            mode: "device".to_owned(),
             file_system: "ext4".to_owned(),
             round,
         }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A picture. One is drawn for each tier and file system; engines are overlaid or stand side by
+/// A picture. One is drawn for each mode and file system; engines are overlaid or stand side by
 /// side.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Picture {

@@ -187,8 +187,8 @@ impl Recorder {
     fn file_name(&mut self, name: &str) -> String {
         self.histograms += 1;
         let number = self.histograms;
-        let Place { engine, tier, file_system, round, .. } = &self.place;
-        file_name(&format!("{name}.{engine}.{tier}.{file_system}.r{round}.{number}"))
+        let Place { engine, mode, file_system, round, .. } = &self.place;
+        file_name(&format!("{name}.{engine}.{mode}.{file_system}.r{round}.{number}"))
     }
 
     /// A value of a series, now.
@@ -233,8 +233,8 @@ impl Recorder {
     /// A table; the terminal shows that of the first round.
     pub fn table(&mut self, table: Table) {
         if self.place.round == 0 {
-            let Place { engine, tier, file_system, .. } = &self.place;
-            let of = format!("{} ({engine}, {tier}, {file_system})", table.title);
+            let Place { engine, mode, file_system, .. } = &self.place;
+            let of = format!("{} ({engine}, {mode}, {file_system})", table.title);
             self.terminal.print_table(&of, &aligned(&table));
         }
         self.line(Line::Table {

@@ -27,7 +27,7 @@ fn named<'a>(figures: &'a [Figure], name: &'a str) -> impl Iterator<Item = &'a F
 
 /// What the rounds of a point have in common.
 fn point(it: &Figure) -> String {
-    format!("{:?}", (&it.place.engine, &it.place.tier, &it.place.file_system, &it.parameters))
+    format!("{:?}", (&it.place.engine, &it.place.mode, &it.place.file_system, &it.parameters))
 }
 
 /// A share of the maximum is another rate in each round. Drawn at those, rounds would join to a

@@ -166,12 +166,12 @@ fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
     let Drawn { picture, setting, path, .. } = drawn;
     let cells = runs.iter().flat_map(|it| &it.state.cells).map(|it| &it.place);
     let here = cells.filter(|it| {
-        it.experiment == name && it.tier == setting.tier && it.file_system == setting.file_system
+        it.experiment == name && it.mode == setting.mode && it.file_system == setting.file_system
     });
     let rounds = here.map(|it| it.round + 1).max().unwrap_or_default();
-    let mode = match setting.tier.as_str() {
+    let mode = match setting.mode.as_str() {
         "none" => String::new(),
-        tier => format!("{tier} mode; "),
+        mode => format!("{mode} mode; "),
     };
     format!(
         "![{title}](../{path})\n\n{see}\n\n*{title}. File system: {file_system}; {mode}\
@@ -194,11 +194,11 @@ fn notes(runs: &[Run], name: &str) -> String {
 
 /// What is marked or cut short is so in one cell, which is named; the rest holds for all.
 fn of_cell(note: &str, place: &Place) -> String {
-    let Place { engine, tier, file_system, round, .. } = place;
+    let Place { engine, mode, file_system, round, .. } = place;
     let file_system = plain(file_system);
     for word in ["Mark: ", "Partial: "] {
         if let Some(rest) = note.strip_prefix(word) {
-            return format!("{word}{engine}, {tier}, {file_system}, round {round}: {rest}");
+            return format!("{word}{engine}, {mode}, {file_system}, round {round}: {rest}");
         }
     }
     note.to_owned()

@@ -201,7 +201,7 @@ fn draw_all(
     for picture in pictures(runs, experiment) {
         for (setting, chart) in select::charts(runs, experiment, &picture) {
             let name =
-                format!("{experiment}-{}-{}-{}", picture.name, setting.tier, setting.file_system);
+                format!("{experiment}-{}-{}-{}", picture.name, setting.mode, setting.file_system);
             let path = layout.picture(&name);
             layout.write(&path, &draw::svg(&chart))?;
             drawn.push(Drawn { picture: picture.clone(), setting, path });

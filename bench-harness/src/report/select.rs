@@ -31,13 +31,13 @@ type Parameters = BTreeMap<String, Value>;
 /// Which pictures are drawn apart from each other.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Setting {
-    /// Name of the tier.
-    pub tier: String,
+    /// Name of the mode.
+    pub mode: String,
     /// Label of the file system.
     pub file_system: String,
 }
 
-/// A picture's charts: one for each tier and file system that has data for it.
+/// A picture's charts: one for each mode and file system that has data for it.
 pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting, Chart)> {
     let mut drawn = Vec::new();
     for setting in settings(runs, experiment) {
@@ -55,7 +55,7 @@ fn settings(runs: &[Run], experiment: &str) -> BTreeSet<Setting> {
     let figures = figures_of(runs, experiment).map(|it| &it.1.place);
     let places = figures.chain(lines_of(runs, experiment).filter_map(|it| it.1.place()));
     let setting =
-        |it: &Place| Setting { tier: it.tier.clone(), file_system: it.file_system.clone() };
+        |it: &Place| Setting { mode: it.mode.clone(), file_system: it.file_system.clone() };
     places.map(setting).collect()
 }
 
@@ -94,9 +94,9 @@ impl PictureData<'_> {
             Kind::HeatMap { .. } => "First round; the stronger the colour, the more requests",
             Kind::Scaling { .. } | Kind::Bars { .. } => "Median and range of the rounds",
         };
-        match self.setting.tier.as_str() {
+        match self.setting.mode.as_str() {
             "none" => format!("{what}; {}", self.setting.file_system),
-            tier => format!("{what}; {}, {tier} mode", self.setting.file_system),
+            mode => format!("{what}; {}, {mode} mode", self.setting.file_system),
         }
     }
 
@@ -116,9 +116,9 @@ impl PictureData<'_> {
     }
 
     fn is_here(&self, place: &Place, parameters: &Parameters) -> bool {
-        let Setting { tier, file_system } = self.setting;
+        let Setting { mode, file_system } = self.setting;
         place.experiment == self.experiment
-            && place.tier == *tier
+            && place.mode == *mode
             && place.file_system == *file_system
             && self.picture.only.iter().all(|(name, value)| parameters.get(name) == Some(value))
     }
@@ -476,7 +476,7 @@ mod tests {
         let mut charts = charts(&runs, "test", picture);
         assert_eq!(charts.len(), 1, "one tier, one file system");
         let (setting, chart) = charts.remove(0);
-        assert_eq!((setting.tier.as_str(), setting.file_system.as_str()), ("device", "ext4"));
+        assert_eq!((setting.mode.as_str(), setting.file_system.as_str()), ("device", "ext4"));
         chart.panels
     }
 

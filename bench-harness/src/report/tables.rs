@@ -55,8 +55,8 @@ pub fn recorded(runs: &[Run], name: &str) -> String {
 }
 
 fn cell(runs: &[Run], run: &Run, place: &Place) -> String {
-    let Place { engine, tier, file_system, .. } = place;
-    let cell = [engine, tier, file_system].into_iter().filter(|it| *it != "none").join(", ");
+    let Place { engine, mode, file_system, .. } = place;
+    let cell = [engine, mode, file_system].into_iter().filter(|it| *it != "none").join(", ");
     plain(&if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell })
 }
 
@@ -118,9 +118,9 @@ pub fn figures(runs: &[Run], name: &str) -> String {
 /// What a figure is, without its engine, run and round.
 fn row(figure: &Figure, varied: &[String]) -> Vec<String> {
     let with = |name: &String| Some(format!("{name}={}", brief(figure.parameters.get(name)?)));
-    let Place { tier, file_system, .. } = &figure.place;
+    let Place { mode, file_system, .. } = &figure.place;
     let parameters = varied.iter().filter_map(with).join(", ");
-    vec![figure.figure.clone(), parameters, tier.clone(), plain(file_system)]
+    vec![figure.figure.clone(), parameters, mode.clone(), plain(file_system)]
 }
 
 /// Parameters that not all figures have alike.

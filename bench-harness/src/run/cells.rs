@@ -3,7 +3,7 @@
 use itertools::{Itertools, iproduct};
 
 use crate::cell::rounds::order;
-use crate::cell::{EngineName, Experiment, Tier};
+use crate::cell::{EngineName, Experiment, Mode};
 use crate::record::Place;
 
 /// What the command line chose.
@@ -13,7 +13,7 @@ pub struct Choice {
     /// In the order given.
     pub engines: Vec<EngineName>,
     /// In the order given.
-    pub tiers: Vec<Tier>,
+    pub modes: Vec<Mode>,
     /// How many there are.
     pub file_systems: usize,
     /// At least 1.
@@ -30,8 +30,8 @@ pub struct Cell {
     pub engine: Option<EngineName>,
     /// For an experiment that has several in one cell.
     pub engines: Vec<EngineName>,
-    /// In which tier, if the experiment has one per cell.
-    pub tier: Option<Tier>,
+    /// In which mode, if the experiment has one per cell.
+    pub mode: Option<Mode>,
     /// Number of the file system.
     pub file_system: usize,
     /// 0 and up.
@@ -46,36 +46,36 @@ impl Cell {
         Place {
             experiment: self.experiment.name.to_owned(),
             engine: self.engine.map_or("none", EngineName::name).to_owned(),
-            tier: self.tier.map_or("none", Tier::name).to_owned(),
+            mode: self.mode.map_or("none", Mode::name).to_owned(),
             file_system: labels[self.file_system].clone(),
             round: self.round,
         }
     }
 }
 
-/// All cells, engines by turns within each round, rounds within each tier and file system;
+/// All cells, engines by turns within each round, rounds within each mode and file system;
 /// and what was asked for and isn't there.
 pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     let mut cells = Vec::new();
     let mut left_out = Vec::new();
     for experiment in &choice.experiments {
         let engines = axis(&choice.engines, experiment.engines);
-        let tiers = axis(&choice.tiers, experiment.tiers);
+        let modes = axis(&choice.modes, experiment.modes);
         for engine in choice.engines.iter().filter(|it| !experiment.engines.contains(it)) {
             if !experiment.engines.is_empty() {
                 left_out.push(format!("{}: there is no such thing on {engine}", experiment.name));
             }
         }
-        if !experiment.tiers.is_empty() && tiers.is_empty() {
-            let only = experiment.tiers.iter().join(", ");
+        if !experiment.modes.is_empty() && modes.is_empty() {
+            let only = experiment.modes.iter().join(", ");
             left_out.push(format!("{}: it is for {only} only", experiment.name));
         }
         let places = if experiment.file_systems { choice.file_systems } else { 1 };
-        for (file_system, &tier, round) in iproduct!(0..places, &tiers, 0..choice.rounds) {
+        for (file_system, &mode, round) in iproduct!(0..places, &modes, 0..choice.rounds) {
             for engine in order(engines.len(), round).into_iter().map(|it| engines[it]) {
                 let engines = choice.engines.clone();
                 let seconds = choice.seconds;
-                cells.push(Cell { experiment, engine, engines, tier, file_system, round, seconds });
+                cells.push(Cell { experiment, engine, engines, mode, file_system, round, seconds });
             }
         }
     }
@@ -100,20 +100,20 @@ mod tests {
         question: "?",
         parameters: &[],
         engines: EngineName::OURS,
-        tiers: Tier::ALL,
+        modes: Mode::ALL,
         file_systems: true,
         seconds: Scaled::same(1),
         run: |_, _| Ok(()),
     };
     static ONCE: Experiment =
-        Experiment { name: "once", engines: &[], tiers: &[], file_systems: false, ..EACH };
+        Experiment { name: "once", engines: &[], modes: &[], file_systems: false, ..EACH };
 
     #[test]
     fn engines_take_turns_within_each_round() {
         let choice = Choice {
             experiments: vec![&EACH, &ONCE],
             engines: vec![EngineName::Uring, EngineName::Kafka, EngineName::PlainFile],
-            tiers: vec![Tier::PageCache],
+            modes: vec![Mode::PageCache],
             file_systems: 2,
             rounds: 2,
             seconds: None,
@@ -124,7 +124,7 @@ mod tests {
             .iter()
             .map(|it| {
                 let place = it.place(&labels);
-                let of = format!("{} {} {}", place.engine, place.tier, place.file_system);
+                let of = format!("{} {} {}", place.engine, place.mode, place.file_system);
                 format!("{} {of} {}", place.experiment, place.round)
             })
             .collect();

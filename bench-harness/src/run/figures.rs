@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::cells::Choice;
 use super::resume::without_option;
-use crate::cell::{EngineName, Tier};
+use crate::cell::{EngineName, Mode};
 use crate::clock;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::Where;
@@ -151,7 +151,7 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, ExperimentEr
     Ok(super::Options {
         names: names.iter().copied().map(str::to_owned).collect(),
         engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
-        durability: Tier::ALL.to_vec(),
+        durability: Mode::ALL.to_vec(),
         fs: options.dir.iter().map(place).collect::<Result<_, ExperimentError>>()?,
         quick: options.quick,
         full: false,
@@ -182,7 +182,7 @@ fn narrow(choice: &mut Choice, options: &Options) {
         _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
     };
     choice.engines.retain(|it| engines.contains(it));
-    choice.tiers.retain(|it| *it == Tier::Device || name == "costs");
+    choice.modes.retain(|it| *it == Mode::Device || name == "costs");
     choice.rounds = choice.rounds.min(rounds_max);
     choice.seconds = seconds.filter(|_| !options.quick);
 }

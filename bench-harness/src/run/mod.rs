@@ -64,7 +64,7 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
         let mut choice = Choice {
             experiments: vec![experiment],
             engines: engines.clone(),
-            tiers: options.durability.clone(),
+            modes: options.durability.clone(),
             file_systems: options.fs.len().max(1),
             rounds: options.rounds(),
             seconds: None,
@@ -251,7 +251,7 @@ impl Run {
             logs: self.output.folder().join(cell.experiment.name),
             endings: Endings::default(),
             engine: cell.engine,
-            tier: cell.tier,
+            mode: cell.mode,
             terminal: self.terminal.clone(),
             interrupt: self.interrupt.clone(),
         };

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cell::{EngineName, Tier};
+use crate::cell::{EngineName, Mode};
 use crate::clock;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::Where;
@@ -22,7 +22,7 @@ pub struct Options {
     pub engines: Vec<EngineName>,
     /// What an acknowledgement promises: device, page-cache.
     #[arg(long, value_delimiter = ',', default_value = "device,page-cache")]
-    pub durability: Vec<Tier>,
+    pub durability: Vec<Mode>,
     /// A folder on a file system under test, and what to call it; may be repeated. Without it the
     /// output's own file system is used.
     #[arg(long, value_name = "PATH=LABEL")]

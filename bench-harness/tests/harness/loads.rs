@@ -15,7 +15,7 @@ use crate::support::{self, folder, json, said, whole_report};
 /// Longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One engine in one tier, on a fixed rate.
+/// One engine in one mode, on a fixed rate.
 const ONE: &[&str] = &["--quick", "--engines", "plain-file", "--durability", "page-cache"];
 
 /// A run of these into a folder, not yet started.

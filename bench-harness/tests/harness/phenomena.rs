@@ -23,7 +23,7 @@ fn quick(folder: &Path, arguments: &str, set: &str) -> (PathBuf, Value, String) 
 fn roll_by_size_cuts_where_kafka_does() {
     let folder = folder();
     let (out, results, _) = quick(folder.path(), "roll-by-size", "");
-    // Two engines in two tiers.
+    // Two engines in two modes.
     let after_small = [
         ("small_records", true.into()),
         ("record_size", 1024.into()),
@@ -161,7 +161,7 @@ fn other_parameters_give_other_figures() {
 fn roll_by_time_cuts_by_the_times_of_records_only() {
     let folder = folder();
     let (out, results, _) = quick(folder.path(), "roll-by-time", "");
-    // Two engines in two tiers, by the library and through the wire.
+    // Two engines in two modes, by the library and through the wire.
     let of = |figure: &str, parameter: &str, value: &str| {
         let found = values(&results, figure, &[(parameter, value.into())]);
         assert_eq!(found.len(), 8, "{figure}: {found:?}");
@@ -366,7 +366,7 @@ fn retention_takes_whole_segments_in_two_stages() {
 fn offsets_say_what_a_consumer_may_read() {
     let folder = folder();
     let (out, results, _) = quick(folder.path(), "offsets", "records=20 unsynced_records=3");
-    // In the device tier what waits for its sync can't be read, in the other it can.
+    // In the device mode what waits for its sync can't be read, in the other it can.
     let held = values(&results, "high_watermark", &[("moment", "held".into())]);
     assert_eq!(held, [17, 17, 20, 20].map(Value::from));
     let next = values(&results, "next_offset", &[("moment", "held".into())]);
@@ -457,10 +457,10 @@ fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
     let folder = folder();
     let set = "part=syncs startup_repeats=2";
     let (_, results, _) = quick(folder.path(), "restart --engines plain-file", set);
-    let loads = |tier: &str| {
+    let loads = |mode: &str| {
         ["with", "without", "direct"].map(|case| {
             let list = results.as_array().expect("results are a list").iter();
-            let rates = list.filter(|it| it["figure"] == "load_rate" && it["tier"] == tier);
+            let rates = list.filter(|it| it["figure"] == "load_rate" && it["tier"] == mode);
             rates.filter(|it| it["parameters"]["case"] == case).count()
         })
     };
@@ -482,13 +482,13 @@ fn sealed_segments_hold_no_descriptors_after_a_start() {
 fn a_restart_scans_what_the_checkpoint_does_not_know() {
     let folder = folder();
     let (out, results, _) = quick(folder.path(), "restart --engines plain-file", "cost=false");
-    let of = |tier: &str, case: &str, figure: &str| -> Value {
+    let of = |mode: &str, case: &str, figure: &str| -> Value {
         let list = results.as_array().expect("results are a list").iter();
         let mut found = list.filter(|it| {
-            it["tier"] == tier && it["parameters"]["case"] == case && it["figure"] == figure
+            it["tier"] == mode && it["parameters"]["case"] == case && it["figure"] == figure
         });
         let value = found.next().map(|it| it["value"].clone());
-        value.unwrap_or_else(|| panic!("{figure} of {case} in {tier}"))
+        value.unwrap_or_else(|| panic!("{figure} of {case} in {mode}"))
     };
     // 267 batches, 66 of them in the last segment; 67 in the one before it, which ends where the
     // checkpoint is: its indexes may not have been durable then.
@@ -503,8 +503,8 @@ fn a_restart_scans_what_the_checkpoint_does_not_know() {
     // The last batch has ten records; 100 bytes less, and all of it is cut off.
     assert_eq!(of("page-cache", "torn-tail", "records_lost"), 10);
     for case in ["clean", "killed", "killed-before-checkpoint", "index-removed"] {
-        for tier in ["device", "page-cache"] {
-            assert_eq!(of(tier, case, "records_lost"), 0, "{case}, {tier}");
+        for mode in ["device", "page-cache"] {
+            assert_eq!(of(mode, case, "records_lost"), 0, "{case}, {mode}");
         }
     }
     assert!(5 <= files(&out, ".svg").len(), "{:?}", files(&out, ".svg"));

@@ -416,7 +416,7 @@ impl ServerConfig {
         ServerConfig::review(sources).accepted().map(|(config, _)| config)
     }
 
-    /// The defaults, in the device tier.
+    /// The defaults, in the device mode.
     pub fn defaults() -> ServerConfig {
         ServerConfig::load(&Sources::default()).expect("the defaults are valid, a test says")
     }

@@ -173,7 +173,7 @@ fn judge(
         let slip = slip.or(value.contains("-----BEGIN").then_some(PEM_AS_PATH));
         slip.map_or(Ok(()), |why| Err(refused(why)))?;
     }
-    let durability = |tier| Ok(Treatment::Obeyed(durability_setting(tier, origin.clone())));
+    let durability = |mode| Ok(Treatment::Obeyed(durability_setting(mode, origin.clone())));
     match (own, name, value) {
         _ if is_listener || name.starts_with("config.providers") => Ok(Treatment::ReadElsewhere),
         (_, "broker.id", "-1") => Ok(Treatment::Ignored("ids are not generated; see node.id")),

@@ -55,7 +55,7 @@ impl Reached {
         let Some((it, topic)) = live.zip(topic_id_of(folder)) else { return Evidence::default() };
         let name = PartitionName { topic, partition: it.partition };
         Evidence {
-            // Only of this log is the tier known.
+            // Only of this log is the mode known.
             tears_unacknowledged: !self.was_clean && topic == CLUSTER_METADATA_ID,
             point: self.points.get(&name).copied().flatten(),
             checkpoint: self.checkpoints.get(&(it.topic, it.partition)).copied(),

@@ -78,7 +78,7 @@ impl Write {
 /// What an event leads to.
 ///
 /// Answers and effects are held until everything that was written up to them is as durable as the
-/// partition's tier promises. When the log refuses a [`Write::Transactional`] or a
+/// partition's mode promises. When the log refuses a [`Write::Transactional`] or a
 /// [`Write::Marker`] for the producer's fault, the responses of this output are the error, and
 /// nothing else happens.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// In the page cache's tier, with small segments.
+    /// In the page cache's mode, with small segments.
     pub fn new() -> Folder {
         Folder::with(support::config(Durability::PageCache))
     }

@@ -65,14 +65,14 @@ pub struct History<D> {
     cleaned_at: BTreeMap<u64, i64>,
 }
 
-pub fn config(tier: Durability) -> LogConfig {
+pub fn config(mode: Durability) -> LogConfig {
     LogConfig {
         cleanup_policy: CleanupPolicy { delete: false, compact: true },
         segment_bytes: ByteCount(2_500),
         delete_retention_ms: DELETE_RETENTION_MS.unsigned_abs(),
         file_delete_delay_ms: 5,
         retention_ms: None,
-        ..support::config(tier)
+        ..support::config(mode)
     }
 }
 

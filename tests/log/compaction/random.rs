@@ -21,8 +21,8 @@ pub fn disk(seed: u64) -> SimDisk {
     SimDisk::new(SimOptions { seed, root: PathBuf::from(ROOT), ..SimOptions::default() })
 }
 
-pub fn history(seed: u64, tier: Durability) -> History<SimDisk> {
-    History::create(disk(seed), spec(Path::new(ROOT), config(tier)), seed)
+pub fn history(seed: u64, mode: Durability) -> History<SimDisk> {
+    History::create(disk(seed), spec(Path::new(ROOT), config(mode)), seed)
 }
 
 /// Appends, cleans, restarts; everything is checked after each round.

@@ -25,7 +25,7 @@ pub fn log(
     store: &Store,
     name: &str,
     promises: &Promises,
-    tier: Durability,
+    mode: Durability,
 ) -> Option<RecoveredLog> {
     let states = &promises.states;
     let log = match store.log(name).wait() {
@@ -38,7 +38,7 @@ pub fn log(
     };
     let options = log.options();
     let fits =
-        |state: &&State| state.start == log.start() && options == options_of(state.version, tier);
+        |state: &&State| state.start == log.start() && options == options_of(state.version, mode);
     let Some(&state) = states.iter().flatten().rfind(fits) else {
         panic!("{log:?} with {options:?} is none of {states:?}");
     };

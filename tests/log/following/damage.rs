@@ -13,15 +13,15 @@ use uringlog::log::{
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
 
 use super::truncation::{SEGMENT, committed, pairs};
-use super::{Sim, TIERS, copies, leader, spec_of, stamped, with_header};
+use super::{MODES, Sim, copies, leader, spec_of, stamped, with_header};
 use crate::support::{CLEAN, KILLED, START, Store, config, idempotent};
 
 /// So many batches of [`pairs`] fill a segment.
 const PER_SEGMENT: u64 = 14;
 const FILE: FileId = FileId { owner: 99, number: 0 };
 
-fn stopped(tier: Durability) -> SimDisk {
-    let mut replica = committed(config(tier), pairs(4 * PER_SEGMENT));
+fn stopped(mode: Durability) -> SimDisk {
+    let mut replica = committed(config(mode), pairs(4 * PER_SEGMENT));
     assert!(replica.log.segments().map(|it| it.base.0).eq((0..4).map(|it| it * 2 * PER_SEGMENT)));
     replica.close();
     replica.disk.reopen()
@@ -29,13 +29,13 @@ fn stopped(tier: Durability) -> SimDisk {
 
 fn open(
     disk: &mut SimDisk,
-    tier: Durability,
+    mode: Durability,
     how: Opening,
     is_last_copy: bool,
 ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
     let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(Offset::MAX) };
     let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &[]) };
-    PartitionLog::open(disk, spec_of(config(tier)), options, START)
+    PartitionLog::open(disk, spec_of(config(mode)), options, START)
 }
 
 fn place(name: &str) -> Place {
@@ -57,17 +57,17 @@ fn shorten(disk: &mut SimDisk, place: Place, length: ByteCount) {
 }
 
 /// The last copy is left as it is. Another replica keeps so many batches, and says so.
-fn assert_cut(mut disk: SimDisk, tier: Durability, how: Opening, batches: u64) -> Sim {
+fn assert_cut(mut disk: SimDisk, mode: Durability, how: Opening, batches: u64) -> Sim {
     let logs = |disk: &SimDisk| {
         let mut tree = disk.tree(Path::new("/topic-0")).expect("it is there");
         tree.retain(|path, _| path.extension().is_some_and(|it| it == "log"));
         tree
     };
     let before = logs(&disk);
-    let refused = open(&mut disk, tier, how, true).expect_err("records would be lost");
+    let refused = open(&mut disk, mode, how, true).expect_err("records would be lost");
     assert!(matches!(refused, OpenError::Unusable { .. }), "{refused}");
     assert!(logs(&disk) == before);
-    let (log, report) = open(&mut disk, tier, how, false).expect("it opens");
+    let (log, report) = open(&mut disk, mode, how, false).expect("it opens");
     assert!(report.is_lossy() && report.cut_at_damage.is_some(), "{report}");
     assert_eq!(log.leader_epoch(), LeaderEpoch(9));
     let mut replica = Store { log, disk, now: START };
@@ -79,10 +79,10 @@ fn assert_cut(mut disk: SimDisk, tier: Durability, how: Opening, batches: u64) -
 #[test]
 fn nothing_is_kept_after_a_damaged_batch() {
     let size = stamped(0, 0, 2).size().0;
-    for tier in TIERS {
-        let mut disk = stopped(tier);
+    for mode in MODES {
+        let mut disk = stopped(mode);
         disk.flip_bit(Path::new(SEGMENT), 7 * size + 100, 1);
-        let replica = assert_cut(disk, tier, Opening { leader_epoch_bump: true, ..KILLED }, 7);
+        let replica = assert_cut(disk, mode, Opening { leader_epoch_bump: true, ..KILLED }, 7);
         assert_eq!(replica.log.cursors().log_end, Offset(14));
         assert_eq!(replica.log.last_epoch(), Some(LeaderEpoch(1)));
     }
@@ -90,27 +90,27 @@ fn nothing_is_kept_after_a_damaged_batch() {
 
 #[test]
 fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
-    let tier = Durability::Device;
+    let mode = Durability::Device;
     let size = stamped(0, 0, 2).size().0;
     for how in [CLEAN, KILLED] {
-        let mut disk = stopped(tier);
+        let mut disk = stopped(mode);
         run(&mut disk, [Step::Remove { place: segment(2) }]);
-        assert_cut(disk, tier, how, 2 * PER_SEGMENT);
+        assert_cut(disk, mode, how, 2 * PER_SEGMENT);
         for length in [0, 3 * size, 3 * size + 20, (PER_SEGMENT - 1) * size] {
-            let mut disk = stopped(tier);
+            let mut disk = stopped(mode);
             shorten(&mut disk, segment(1), ByteCount(length));
-            assert_cut(disk, tier, how, PER_SEGMENT + length / size);
+            assert_cut(disk, mode, how, PER_SEGMENT + length / size);
         }
     }
 }
 
 #[test]
 fn the_gaps_of_an_earlier_compaction_are_no_holes() {
-    let tier = Durability::Device;
+    let mode = Durability::Device;
     let size = stamped(0, 0, 2).size().0;
     let opens = |step: u64, first_dirty: Option<u64>, how: Opening| {
         let batches = (0..2 * PER_SEGMENT).map(|it| stamped(it * step, 1, 2));
-        let mut replica = committed(config(tier), batches.collect());
+        let mut replica = committed(config(mode), batches.collect());
         replica.close();
         let mut disk = replica.disk.reopen();
         shorten(&mut disk, segment(0), ByteCount(3 * size));
@@ -118,7 +118,7 @@ fn the_gaps_of_an_earlier_compaction_are_no_holes() {
         let usual = ReplicaOpening::new(Offset::MAX);
         let replica = Some(ReplicaOpening { is_last_copy: true, first_dirty, ..usual });
         let options = OpenOptions { replica, ..OpenOptions::at(how, &[]) };
-        PartitionLog::open(&mut disk, spec_of(config(tier)), options, START).is_ok()
+        PartitionLog::open(&mut disk, spec_of(config(mode)), options, START).is_ok()
     };
     for how in [CLEAN, KILLED] {
         assert!(opens(2, Some(2 * PER_SEGMENT), how), "the cleaner has passed the gap");
@@ -168,22 +168,22 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
 
 #[test]
 fn a_damaged_marker_is_not_written_anew() {
-    let tier = Durability::Device;
+    let mode = Durability::Device;
     let batches = leader().batches_from(Offset(0));
     let marker = batches.iter().position(|it| it.header().is_control()).expect("there is one");
     let at: u64 = batches[..=marker].iter().map(|it| it.size().0).sum();
-    let mut disk = committed(config(tier), copies(&batches)).disk.reopen();
+    let mut disk = committed(config(mode), copies(&batches)).disk.reopen();
     disk.flip_bit(Path::new(SEGMENT), at - 2, 0);
-    assert_cut(disk, tier, KILLED, u64::try_from(marker).expect("small"));
+    assert_cut(disk, mode, KILLED, u64::try_from(marker).expect("small"));
 }
 
 #[test]
 fn the_last_copy_is_opened_without_its_torn_tail() {
-    let tier = Durability::Device;
+    let mode = Durability::Device;
     let size = stamped(0, 0, 2).size().0;
-    let mut disk = stopped(tier);
+    let mut disk = stopped(mode);
     shorten(&mut disk, segment(3), ByteCount(2 * size + 20));
-    let (log, report) = open(&mut disk, tier, KILLED, true).expect("it opens");
+    let (log, report) = open(&mut disk, mode, KILLED, true).expect("it opens");
     assert_eq!((log.cursors().log_end, report.cut_at_damage), (Offset(6 * PER_SEGMENT + 4), None));
 }
 

@@ -5,7 +5,7 @@ use uringlog::log::replication::UNCOMMITTED_ENDS_MAX;
 use uringlog::log::{Durability, LogConfig, LogState, Opening, TimestampSearch};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 
-use super::{Sim, TIERS, compacted, feed, leader, reopen, replica, stamped, time_of};
+use super::{MODES, Sim, compacted, feed, leader, reopen, replica, stamped, time_of};
 use crate::support::{CLEAN, KILLED, START, config};
 
 const END: u64 = 100;
@@ -38,8 +38,8 @@ fn assert_shows(replica: &mut Sim, end: u64) {
 
 #[test]
 fn reads_stop_at_the_high_watermark() {
-    for tier in TIERS {
-        let mut replica = filled(config(tier));
+    for mode in MODES {
+        let mut replica = filled(config(mode));
         assert_shows(&mut replica, 0);
         assert_eq!(replica.log.end_offset_for_epoch(LeaderEpoch(0)).1, Some(Offset(END)));
         for end in (2..=END).step_by(2) {
@@ -53,8 +53,8 @@ fn reads_stop_at_the_high_watermark() {
 
 #[test]
 fn the_leaders_high_watermark_counts_only_for_batches_that_are_there_and_stored() {
-    for tier in TIERS {
-        let mut replica = replica(config(tier));
+    for mode in MODES {
+        let mut replica = replica(config(mode));
         feed(&mut replica, vec![stamped(0, 0, 2)]);
         assert_eq!(replica.log.follow_high_watermark(Offset(50)), None);
         assert_eq!(replica.log.stored_end(), Offset(0));
@@ -155,8 +155,8 @@ fn a_long_uncommitted_tail_is_followed_in_small_steps() {
 
 #[test]
 fn a_resume_after_a_full_disk_keeps_the_high_watermark_and_adds_no_epoch() {
-    for tier in TIERS {
-        let mut replica = filled(config(tier));
+    for mode in MODES {
+        let mut replica = filled(config(mode));
         replica.log.follow_high_watermark(Offset(40));
         replica.disk.set_quota(Some(ByteCount(0)));
         feed(&mut replica, vec![stamped(END, 1, 100)]);

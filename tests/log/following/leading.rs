@@ -16,7 +16,7 @@ use uringlog::units::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 use uringlog_engine::internals::PartitionInternals;
 
 use super::readers::{ALL, filled, follow, on_engines};
-use super::{Sim, TIERS, assert_equal, copies, feed, leader, reopen, replica, stamped};
+use super::{MODES, Sim, assert_equal, copies, feed, leader, reopen, replica, stamped};
 use crate::checklist::fixture::transactional;
 use crate::engine::woken;
 use crate::support::{KILLED, START, batch, config, idempotent};
@@ -72,8 +72,8 @@ fn a_log_takes_either_own_batches_or_a_leaders() {
 
 #[test]
 fn no_batch_of_an_epoch_is_stored_before_the_file_has_that_epoch() {
-    for tier in TIERS {
-        let mut sim = elected(config(tier));
+    for mode in MODES {
+        let mut sim = elected(config(mode));
         sim.log.limit_high_watermark(Offset::MAX);
         sim.append(batch(2, 10, START));
         run_appends(&mut sim);
@@ -95,8 +95,8 @@ fn a_crash_before_that_file_leaves_the_epoch_in_its_batches() {
 
 #[test]
 fn the_high_watermark_follows_what_is_stored_up_to_the_limit_of_its_epoch() {
-    for tier in TIERS {
-        let mut sim = elected(config(tier));
+    for mode in MODES {
+        let mut sim = elected(config(mode));
         let mut append_under = |limit: Option<Offset>| {
             limit.into_iter().for_each(|it| _ = sim.log.limit_high_watermark(it));
             sim.append(batch(2, 10, START));

@@ -11,7 +11,7 @@ use uringlog::log::recovery::CutError;
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, Logs, Truncation};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
 
-use super::{Sim, TIERS, assert_equal, copies, feed, leader, reopen, replica, stamped};
+use super::{MODES, Sim, assert_equal, copies, feed, leader, reopen, replica, stamped};
 use crate::support::{KILLED, OWNER, START, Store, config};
 
 pub const SEGMENT: &str = "/topic-0/00000000000000000000.log";
@@ -72,8 +72,8 @@ fn a_cut_is_at_the_end_of_a_batch() {
 fn a_replica_that_fetches_the_cut_part_again_is_as_its_leader() {
     let mut leader = leader();
     let batches = leader.batches_from(Offset(0));
-    for (tier, kept) in TIERS.into_iter().cycle().zip((0..batches.len()).step_by(3)) {
-        let config = LogConfig { segment_bytes: ByteCount(1_500), ..config(tier) };
+    for (mode, kept) in MODES.into_iter().cycle().zip((0..batches.len()).step_by(3)) {
+        let config = LogConfig { segment_bytes: ByteCount(1_500), ..config(mode) };
         let offset = batches[kept].header().base().expect("stored");
         let mut replica = truncate_to(committed(config, copies(&batches)), offset.0);
         assert!(replica.log.cursors().recovery_point <= offset);

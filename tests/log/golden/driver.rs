@@ -98,7 +98,7 @@ pub fn server(broker: &BTreeMap<String, String>) -> ServerConfig {
     load(known).expect("what a broker runs with")
 }
 
-/// A topic's settings, in the page cache's tier; what is unknown here is left out.
+/// A topic's settings, in the page cache's mode; what is unknown here is left out.
 pub fn resolve(server: &ServerConfig, configs: &BTreeMap<String, String>) -> LogConfig {
     let topics = TopicConfigs::new(server);
     let known = configs.iter().filter(|(name, value)| {
@@ -107,7 +107,7 @@ pub fn resolve(server: &ServerConfig, configs: &BTreeMap<String, String>) -> Log
     });
     let known = known.map(|(name, value)| (name.clone(), value.clone())).collect();
     let mut config = topics.resolve(&known);
-    // The page cache's tier, whatever the defaults of a server are.
+    // The page cache's mode, whatever the defaults of a server are.
     config.flush_messages = u64::MAX;
     config
 }

@@ -88,8 +88,8 @@ fn zeros_in_an_index_are_no_entries() {
 #[test]
 fn a_power_cut_after_a_stop_changes_no_file() {
     for seed in 0..20 {
-        let tier = [Durability::PageCache, Durability::Device][seed as usize % 2];
-        let mut store = simulated(seed, config(tier));
+        let mode = [Durability::PageCache, Durability::Device][seed as usize % 2];
+        let mut store = simulated(seed, config(mode));
         fill(&mut store);
         store.close();
         let before = store.disk.tree(Path::new(FOLDER));

@@ -79,7 +79,7 @@ fn check_for_kafka(crashed: &Crashed, quiet: &Tree, context: &str) {
     }
 }
 
-/// A power cut in the page-cache tier may tear a segment and take a later one's `.index`. Kafka
+/// A power cut in the page-cache mode may tear a segment and take a later one's `.index`. Kafka
 /// rebuilds a missing index before it repairs anything, and fails when it reads the torn segment.
 fn may_stop_kafka(roll: Roll, end: End, files: &Tree) -> bool {
     let mut logs = files.keys().filter(|path| path.extension().is_some_and(|kind| kind == "log"));

@@ -196,7 +196,7 @@ fn crash(world: &mut World, id: BrokerId, fault: Fault) {
     }
 }
 
-/// The device tier loses nothing, so this is not limited by the min ISR there.
+/// The device mode loses nothing, so this is not limited by the min ISR there.
 fn cut_power(world: &mut World) {
     for id in Vec::from_iter(world.nodes.keys().copied()) {
         crash(world, id, Fault::Crash);

@@ -24,9 +24,9 @@ fn marked(repeats: usize) -> Vec<u8> {
 
 #[test]
 fn the_first_start_succeeds_after_a_failed_writeback_that_nobody_has_seen() {
-    for tier in ["device", "page-cache"] {
+    for mode in ["device", "page-cache"] {
         let Some(mut disk) = FaultyDisk::with_ext4() else { return };
-        let launch = disk.launch("auto", "data").journal(true).with(&["--durability", tier]);
+        let launch = disk.launch("auto", "data").journal(true).with(&["--durability", mode]);
         let broker = launch.clone().set("uringlog.sync.interval.ms=0").start();
         let mut client = broker.connect();
         client.create("topic", 2, &[]);
@@ -42,13 +42,13 @@ fn the_first_start_succeeds_after_a_failed_writeback_that_nobody_has_seen() {
 
         let broker = launch.set("uringlog.sync.interval.ms=20").start();
         for partition in 0..2 {
-            assert_eq!(broker.connect().accepted("topic", partition, marked(1)), 5, "{tier}");
+            assert_eq!(broker.connect().accepted("topic", partition, marked(1)), 5, "{mode}");
         }
-        assert_eq!(broker.count("losses"), 0, "{tier}");
+        assert_eq!(broker.count("losses"), 0, "{mode}");
         let (stopped, launch) = broker.stop();
-        assert!(stopped.status.success(), "{tier}: {}", stopped.output);
+        assert!(stopped.status.success(), "{mode}: {}", stopped.output);
         disk.remount();
-        assert_eq!(consume(&mut launch.start().connect(), "topic", 1, 0).len(), 6, "{tier}");
+        assert_eq!(consume(&mut launch.start().connect(), "topic", 1, 0).len(), 6, "{mode}");
     }
 }
 

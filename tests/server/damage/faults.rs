@@ -83,12 +83,12 @@ fn survives(rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
     survives_in("page-cache", rule, cases[..count].to_vec(), passes);
 }
 
-fn survives_in(tier: &str, rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
+fn survives_in(mode: &str, rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
     for (engine, spared) in cases {
-        println!("{engine}, {tier}: {rule} {spared}");
+        println!("{engine}, {mode}: {rule} {spared}");
         let Some(mut disk) = FaultyDisk::mount() else { return };
         let launch = disk.launch(engine, "data").journal(true).set("log.cleaner.backoff.ms=1");
-        let launch = launch.with(&["--durability", tier]);
+        let launch = launch.with(&["--durability", mode]);
         let broker = launch.start();
         let mut acknowledged = Acknowledged::default();
         let mut client = broker.connect();

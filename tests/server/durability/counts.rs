@@ -75,7 +75,7 @@ fn every_plan_of_the_ring_engine_is_one_chain_of_linked_entries() {
         assert_eq!(costs.get("batches"), 100);
         assert_eq!(plans, 100, "one at a time, each batch is a plan");
         assert_eq!(costs.get("ring_chains"), plans, "{durability}: one chain per plan");
-        // Log, index and time index; in the device tier the sync as well.
+        // Log, index and time index; in the device mode the sync as well.
         let links = if durability == "device" { 3 } else { 2 };
         assert_eq!(costs.get("ring_linked_sqes"), links * plans, "{durability}");
         let syncs = if durability == "device" { plans } else { 0 };

@@ -1,4 +1,4 @@
-//! In the device tier nothing shows a record before its sync: the fault hook holds the sync back.
+//! In the device mode nothing shows a record before its sync: the fault hook holds the sync back.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

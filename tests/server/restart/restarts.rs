@@ -91,11 +91,11 @@ fn check(launch: &Launch, sent_again: i32) -> (Cluster, u64) {
 
 /// Pitfalls C5, C8: after a kill every active segment is read whole.
 ///
-/// Pitfall F5: the page-cache tier leaves dirty pages to pile up. A point needs them synced.
+/// Pitfall F5: the page-cache mode leaves dirty pages to pile up. A point needs them synced.
 #[test]
 fn a_start_reads_nothing_before_the_point_and_knows_all_producers() {
-    for (engine, tier) in [("uring", "device"), ("plain-file", "page-cache")] {
-        let launch = fill(&launch(engine).with(&["--durability", tier])).kill();
+    for (engine, mode) in [("uring", "device"), ("plain-file", "page-cache")] {
+        let launch = fill(&launch(engine).with(&["--durability", mode])).kill();
         let (cluster, headers) = check(&launch, 5);
         assert_eq!((headers, cluster.stable("kept", 0)), (0, 22), "{engine}");
         stop(cluster.broker);

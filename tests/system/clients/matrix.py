@@ -1,4 +1,4 @@
-"""Real clients against the real server: clients x engines x durability tiers x shard counts.
+"""Real clients against the real server: clients x engines x durability modes x shard counts.
 
 Each cell starts a server of its own on a new directory, runs one client script against it, stops
 the server with SIGTERM (exit status 0 is required), and lets kafka-dump-log, in one JVM for all
@@ -27,7 +27,7 @@ from pathlib import Path
 
 from system.support import dump, lib, locked, server
 
-ENGINES, TIERS, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2, 4)
+ENGINES, MODES, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2, 4)
 # In the place of an engine.
 CLUSTER = "cluster"
 # What a cell runs: module and arguments.
@@ -68,9 +68,9 @@ SETTINGS = {
         "log.index.interval.bytes=65536",
     ]
 }
-Cell = namedtuple("Cell", "client engine tier shards is_locked", defaults=[False])
+Cell = namedtuple("Cell", "client engine mode shards is_locked", defaults=[False])
 Ran = namedtuple("Ran", "cell passed minutes folder directories printed")
-# Every client, engine, tier and shard count, and every pair of the last three, at least once.
+# Every client, engine, mode and shard count, and every pair of the last three, at least once.
 QUICK = (
     Cell("confluent", "uring", "device", 2),
     Cell("kafka-python", "plain-file", "page-cache", 2),
@@ -98,13 +98,13 @@ LONG = ("groups", "transactions", "bad-input", "java", "command-line")
 
 
 def full():
-    cells = [Cell(*cell) for cell in itertools.product(CLIENTS, ENGINES, TIERS, SHARDS)]
+    cells = [Cell(*cell) for cell in itertools.product(CLIENTS, ENGINES, MODES, SHARDS)]
     return [cell for cell in cells if cell.client not in OWN_SERVER or cell.shards == 2]
 
 
 def name_of(cell):
     shards = "1 shard" if cell.shards == 1 else f"{cell.shards} shards"
-    return f"{cell.client}{' locked' * cell.is_locked} {cell.engine} {cell.tier} {shards}"
+    return f"{cell.client}{' locked' * cell.is_locked} {cell.engine} {cell.mode} {shards}"
 
 
 def build_server(cell, work, arguments):
@@ -120,7 +120,7 @@ def build_server(cell, work, arguments):
         work / "server",
         arguments.binary,
         cell.engine,
-        cell.tier,
+        cell.mode,
         cell.shards,
         [auto_create, *SETTINGS.get(cell.client, []), *arguments.set],
     )
@@ -163,7 +163,7 @@ def client_command(cell, arguments, bootstrap=None, restart=None):
                 "--engine",
                 cell.engine,
                 "--durability",
-                cell.tier,
+                cell.mode,
             ]
         )
         return command + origin
@@ -274,7 +274,7 @@ def conclude(report, log, server_log):
 
 def choose(arguments):
     if arguments.stock:
-        # Without replicas Kafka's tier promises nothing after a kill in the middle of a write.
+        # Without replicas Kafka's mode promises nothing after a kill in the middle of a write.
         others = [client for client in CLIENTS if client not in ("kills", *OURS_ONLY)]
         return [Cell(client, "stock", "page-cache", 2) for client in arguments.clients or others]
     if arguments.cluster:
@@ -287,7 +287,7 @@ def choose(arguments):
     for field, wanted in (
         ("client", arguments.clients),
         ("engine", arguments.engines),
-        ("tier", arguments.tiers),
+        ("mode", arguments.modes),
         ("shards", arguments.shards),
     ):
         cells = [cell for cell in cells if not wanted or getattr(cell, field) in wanted]
@@ -325,7 +325,7 @@ def parse():
     parser.add_argument("--kills", type=int, default=20, help="kills in the cell of that name (20)")
     parser.add_argument("--clients", nargs="+", choices=CLIENTS, help="only these")
     parser.add_argument("--engines", nargs="+", choices=ENGINES, help="only these")
-    parser.add_argument("--tiers", nargs="+", choices=TIERS, help="only these")
+    parser.add_argument("--modes", "--tiers", nargs="+", choices=MODES, help="only these")
     parser.add_argument("--shards", nargs="+", type=int, choices=SHARDS, help="only these")
     parser.add_argument(
         "--work", help="where directories are made (the system's temporary directory)"

@@ -74,7 +74,7 @@ def judge(image, case, work, parts=PARTS):
     if was_cut_off:
         expect("the machine went down" in log.read_text(), "the power cut goes unnoticed")
         seen.add("another boot id")
-    if case.setup.tier == "device":
+    if case.setup.mode == "device":
         expect("records are lost" not in log.read_text(), "a loss is reported")
     if re.search(r"journal: \d+ records, [1-9]\d* bytes written", log.read_text()):
         seen.add("records that only the journal had")
@@ -142,7 +142,7 @@ def compare_log(log, partition, configs, case, claims):
     require(changed_records(place, log.records.items(), dict(enumerate(partition.records))))
     synced = max(partition.end.promised(moment), claims.recovery_points.get(place, 0))
     expect(synced <= log.end, f"{place} ends at {log.end}, before its recovery point {synced}")
-    whole_end = log.end if case.setup.tier == "device" else synced
+    whole_end = log.end if case.setup.mode == "device" else synced
     deleted = partition.start.promised(moment)
     expect(deleted <= log.start, f"{place} starts at {log.start}, but was trimmed to {deleted}")
     start = min(log.start, start_max(partition, configs, moment))

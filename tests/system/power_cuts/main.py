@@ -23,7 +23,7 @@ IMAGES_PER_SEED, CROWDED_IMAGES_PER_SEED = 200, 25
 # A kill, an orderly stop, a kill. The first run is long enough for a journal to wrap.
 BATCHES = (350, 120, 60)
 SAMPLE_IMAGES, SAMPLE_BATCHES = 12, (100, 30)
-# From here each file system gets both tiers and both engines, with the journal in the device tier.
+# From here each file system gets both modes and both engines, with the journal in the device mode.
 SAMPLE_SEED = 19
 
 
@@ -56,10 +56,10 @@ def arguments():
 
 
 def setup_of(binary, file_system, seed):
-    """Any four seeds in a row have both tiers with both engines."""
-    tier = ["device", "page-cache"][seed % 2]
+    """Any four seeds in a row have both modes with both engines."""
+    mode = ["device", "page-cache"][seed % 2]
     engine = ["uring", "plain-file"][seed // 2 % 2]
-    return Setup(binary, file_system, tier, engine, 1 + seed // 4 % 2, seed % 5 != 4)
+    return Setup(binary, file_system, mode, engine, 1 + seed // 4 % 2, seed % 5 != 4)
 
 
 def shares_of(total, share_max):
@@ -76,8 +76,8 @@ def plans(options, file_systems):
             setup = setup_of(options.binary, file_system, seed)
             yield Plan(setup, seed, share, batches, None, options.keep)
             seed += 1
-    for (control, tier), file_system in zip(CONTROLS.items(), file_systems * 2):
-        setup = Setup(options.binary, file_system, tier, "plain-file", 1, True)
+    for (control, mode), file_system in zip(CONTROLS.items(), file_systems * 2):
+        setup = Setup(options.binary, file_system, mode, "plain-file", 1, True)
         yield Plan(setup, seed, 0, SAMPLE_BATCHES[:1], control, options.keep)
     for file_system in file_systems:
         for share in shares_of(options.crowded, CROWDED_IMAGES_PER_SEED):
@@ -138,7 +138,7 @@ def report(trial):
     if trial.plan.control:
         outcome = f"control {trial.plan.control}, noticed: {'; '.join(trial.noticed)}"
     journal = "" if setup.has_journal else ", no journal"
-    cell = f"{setup.file_system}, {setup.tier}, {setup.engine}, shards {setup.shards}{journal}"
+    cell = f"{setup.file_system}, {setup.mode}, {setup.engine}, shards {setup.shards}{journal}"
     cell += ", crowded" if trial.plan.is_crowded else ""
     print(f"seed {trial.plan.seed} ({cell}): {outcome}", flush=True)
     for failure in trial.failures:

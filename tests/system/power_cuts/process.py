@@ -10,7 +10,7 @@ from system.power_cuts.protocol import PATIENCE_S, Client
 from system.support import nodes
 from system.support.history import Wrong, expect
 
-Setup = namedtuple("Setup", "binary file_system tier engine shards has_journal")
+Setup = namedtuple("Setup", "binary file_system mode engine shards has_journal")
 
 SETTINGS = {
     "auto.create.topics.enable": "false",
@@ -61,7 +61,7 @@ class Server(nodes.Uringlog):
     POLL_S = 0.01
 
     def __init__(self, setup, data, log, settings):
-        flags = {"port": 0, "engine": setup.engine, "durability": setup.tier, "shards": setup.shards}
+        flags = {"port": 0, "engine": setup.engine, "durability": setup.mode, "shards": setup.shards}
         settings = SETTINGS | {"journal.enable": str(setup.has_journal).lower()} | settings
         super().__init__(log.parent, setup.binary, flags, [f"{a}={b}" for a, b in settings.items()])
         self.data, self.log, self.verbosity = data, log, 1

@@ -41,26 +41,26 @@ def view_of(log, visible, stable=None):
     return view
 
 
-def case_of(tier):
+def case_of(mode):
     """`ab` is committed and acknowledged, `x` is aborted, and the commit of `uv` has no answer."""
     history = History()
     for letters in ("ab", "x", "uv"):
         history.ledger.transactions.append(Transaction({(PLACE, it): record(it) for it in letters}))
     committed, _, undecided = history.ledger.transactions
     committed.commit.ask(1)
-    committed.commit.answer(1, tier == "device")
+    committed.commit.answer(1, mode == "device")
     undecided.commit.ask(1)
     history.ledger.offsets[PLACE, "x"] = 3
     history.ledger.producers["id"] = settled((7, 3))
-    return Case(Setup(None, None, tier, None, 1, True), history, math.inf)
+    return Case(Setup(None, None, mode, None, 1, True), history, math.inf)
 
 
 class Checks(unittest.TestCase):
-    def check(self, tier, view, complaint=None, **more):
+    def check(self, mode, view, complaint=None, **more):
         gaps = defaultdict(set, {PLACE: more.get("reported", set())})
         claims = Claims({PLACE: more.get("synced", 0)}, gaps)
         early = {PLACE: more.get("early", view)}
-        verdict = txn_judge.compare(early, {PLACE: view}, case_of(tier), claims)
+        verdict = txn_judge.compare(early, {PLACE: view}, case_of(mode), claims)
         if complaint:
             self.assertRaisesRegex(Wrong, complaint, list, verdict)
         else:
@@ -81,19 +81,19 @@ class Checks(unittest.TestCase):
             self.check("page-cache", view, reported={4})
 
     def test_both_tiers(self):
-        for tier in ("device", "page-cache"):
-            self.check(tier, view_of("ab+x", "ab", stable=3), "hangs at 3")
-            self.check(tier, view_of("ab+x", "ab"), "stable up to 4 instead of 3")
-            self.check(tier, view_of("ab+x-", "ab", stable=3), "stable up to 3 instead of 5")
-            self.check(tier, view_of("ab+x-uv-", "abuv"), "disagree")
-            self.check(tier, view_of("ab+x-uv+", "ab"), "disagree")
-            self.check(tier, view_of("ab+x-", "ab"), "aborted later", early=view_of("ab+x", "abx"))
-            self.check(tier, view_of("ab+z-", "ab"), "never sent")
-            self.check(tier, view_of("abb+", "ab"), "stored 2 times")
-            self.check(tier, view_of("ab++x-", "ab"), "acknowledged offset 3")
-            self.check(tier, view_of("ab+", "ab"), "5 was promised", synced=5)
-            self.check(tier, view_of("ab+-", "ab"), "in place of the record", synced=4)
-            self.check(tier, view_of("ab+ -", "ab"), "lacks the offsets", synced=5, reported={3})
+        for mode in ("device", "page-cache"):
+            self.check(mode, view_of("ab+x", "ab", stable=3), "hangs at 3")
+            self.check(mode, view_of("ab+x", "ab"), "stable up to 4 instead of 3")
+            self.check(mode, view_of("ab+x-", "ab", stable=3), "stable up to 3 instead of 5")
+            self.check(mode, view_of("ab+x-uv-", "abuv"), "disagree")
+            self.check(mode, view_of("ab+x-uv+", "ab"), "disagree")
+            self.check(mode, view_of("ab+x-", "ab"), "aborted later", early=view_of("ab+x", "abx"))
+            self.check(mode, view_of("ab+z-", "ab"), "never sent")
+            self.check(mode, view_of("abb+", "ab"), "stored 2 times")
+            self.check(mode, view_of("ab++x-", "ab"), "acknowledged offset 3")
+            self.check(mode, view_of("ab+", "ab"), "5 was promised", synced=5)
+            self.check(mode, view_of("ab+-", "ab"), "in place of the record", synced=4)
+            self.check(mode, view_of("ab+ -", "ab"), "lacks the offsets", synced=5, reported={3})
 
     def test_the_page_cache_tier_excuses_only_losses(self):
         self.check("page-cache", view_of("ab+ -", "ab"), "does not report")

@@ -17,7 +17,7 @@ from system.power_cuts.workload import Workload
 from system.support.history import Lost, Wrong, expect
 
 FAILURES = (Wrong, images.ToolFailed, ConnectionError, TimeoutError, subprocess.TimeoutExpired)
-# Ways to break a promise on purpose, which the judge has to notice; each with its tier.
+# Ways to break a promise on purpose, which the judge has to notice; each with its mode.
 CONTROLS = {"ignored-flushes": "device", "page-cache-as-device": "page-cache"}
 IGNORED_FLUSHES = 40
 FAILURES_MAX = 3
@@ -99,11 +99,11 @@ class Trial:
             views, _ = txn_judge.judge(client, case, claims)
         judge.compare(served, case, claims())
         history = case.history.reduced_to(served, case.moment)
-        history.ledger = case.history.ledger.reduced_to(views, case.setup.tier == "device")
+        history.ledger = case.history.ledger.reduced_to(views, case.setup.mode == "device")
         return history
 
     def serve(self, history, data):
-        acks_are_promises = self.plan.setup.tier == "device" or bool(self.plan.control)
+        acks_are_promises = self.plan.setup.mode == "device" or bool(self.plan.control)
         workload = Workload(history, data, acks_are_promises, self.rng)
         for number, batches in enumerate(self.plan.batches):
             with self.start(data, BUSY) as server:

@@ -1,6 +1,6 @@
 """Fences the transactional ids, and holds what consumers get against the ledger.
 
-In the page-cache tier every log loses its unsynced records on its own, the coordinator's too. A
+In the page-cache mode every log loses its unsynced records on its own, the coordinator's too. A
 transaction may then be torn or hang, and one that lost its marker takes the producer's next.
 """
 
@@ -33,7 +33,7 @@ def judge(client, case, claims):
     if any(it.open for it in early.values()):
         seen.add("an open transaction")
     producers = [txn_protocol.fence(client, name) for name in ledger.producers]
-    if case.setup.tier != "device":
+    if case.setup.mode != "device":
         seen.update(abort_hanging(client))
     views = {place: txn_reader.read(client, place) for place in PLACES}
     seen.update(compare(early, views, case, claims()))
@@ -67,7 +67,7 @@ def compare(early, views, case, claims):
 
 
 def check_outcome(transaction, shown, case):
-    commit, may_tear = transaction.commit, case.setup.tier != "device"
+    commit, may_tear = transaction.commit, case.setup.mode != "device"
     outcome = UNKNOWN if commit.asked(case.moment) else ABORTED
     if commit.promised(case.moment):
         outcome, may_tear = COMMITTED, False
@@ -94,7 +94,7 @@ def check_gaps(place, view, case, claims):
     synced = max(ledger.ends[place].promised(case.moment), claims.recovery_points.get(place, 0))
     require(out_of_bounds(f"the end of {place}", view.end, synced))
     missing = view.missing() - ledger.gaps.get(place, set())
-    whole_end = view.end if case.setup.tier == "device" else synced
+    whole_end = view.end if case.setup.mode == "device" else synced
     require(wrong_gaps(place, missing, whole_end, claims.gaps[place] | {0}))
     # New markers can make up for the length of a log that has lost records.
     for (its_place, _), offset in ledger.offsets.items():

@@ -26,7 +26,7 @@ class Transactor:
         self.ledger = history.ledger
         self.produce, self.end = txn_protocol.VERSIONS[version]
         self.acks_are_promises = acks_are_promises
-        # After a cut in the page-cache tier a partition may know a later epoch than the coordinator
+        # After a cut in the page-cache mode a partition may know a later epoch than the coordinator
         # and refuse the old id's batches, so each recording has new ids there.
         self.name = f"v{version}-{0 if acks_are_promises else len(self.ledger.producers)}"
         self.ledger.producers[self.name] = settled((-1, -1))

@@ -12,7 +12,7 @@ use super::clients::{
     Load, METRICS, TOPIC, connect, free_address, idle, metric, paced_beside, quantile, repeat,
 };
 use super::{Column, LONGEST_WAIT, MB, P99, Part, Rows, in_turn, settle, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::sink::Sink;
 use crate::experiments::load::Kind;
@@ -29,7 +29,7 @@ pub const LONG_WORK: Part = Part {
     method: "Each of 100 connections (10 in a quick run) fetches a cached record ten times a \
              second while the only shard does the work. A wait counts from when the request was \
              due.",
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     columns: COLUMNS,
     run: |context, rows| each(context, rows, &[nothing_to_fetch_beside, creation, compaction]),
 };
@@ -41,7 +41,7 @@ pub const BACKUP: Part = Part {
              backup` copies a server with two shards to the same disk, and a wait counts from \
              when the request was due. Later backups follow each other without a pause, and their \
              time is that of one.",
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     columns: COLUMNS,
     run: |context, rows| each(context, rows, &[no_backup, large_backup, wide_backup]),
 };

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use super::clients::{Load, TOPIC, connect, leave_first_core, quantile};
 use super::{Part, Rows, settle, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::engines::usage::Usage;
@@ -20,7 +20,7 @@ pub const PART: Part = Part {
              shard on an empty directory, and for Kafka with a heap of up to 512 MB on a formatted \
              one; memory is what is resident then. One client produces one record of 100 bytes at \
              a time, after five times as many that warm the server up.",
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     columns: &[
         ("start", unit::SECONDS, "start, s", 1.0),
         ("memory", unit::BYTES.told(), "memory, MB", 1e6),

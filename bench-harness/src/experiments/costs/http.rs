@@ -7,7 +7,7 @@ use super::clients::{
     Http, TOPIC, free_address, idle, leave_first_core, ns, paced_beside, quantile, repeat,
 };
 use super::{LONGEST_WAIT, P99, Part, Rows, THROUGHPUT, in_turn, settle, warm, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::librdkafka::Librdkafka;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
@@ -23,7 +23,7 @@ pub const AGAINST_KAFKA: Part = Part {
              performance example sends the same records in batches of that size. CPU is the \
              server's. The example's time includes its start, and with small records it may be \
              the limit itself.",
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     columns: &[THROUGHPUT, ("cpu_per_gb", unit::CPU_SECONDS_PER_GB, "CPU s/GB", 1.0)],
     run: against_kafka,
 };
@@ -34,7 +34,7 @@ pub const BESIDE: Part = Part {
     method: "A Kafka client produces 1,000 records a second (100 in a quick run) while another \
              client posts 1 MB of NDJSON ten times a second. A wait counts from when the request \
              was due.",
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     columns: &[P99, LONGEST_WAIT],
     run: beside,
 };

@@ -8,7 +8,7 @@ use super::clients::{
     Load, METRICS, TOPIC, connect, free_address, leave_first_core, metric, quantile,
 };
 use super::{CPU_PER_BATCH, MB, Part, Rows, THROUGHPUT, in_turn, warm, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::sink::Sink;
 use crate::failure::ExperimentError;
@@ -21,7 +21,7 @@ pub const HAND_OVER: Part = Part {
     method: "One connection writes to one partition of a server with two shards, one batch a \
              request. The client keeps off the core of the partition's shard, so on two cores it \
              shares one with the other shard.",
-    tiers: &[Tier::PageCache],
+    modes: &[Mode::PageCache],
     columns: &[CPU_PER_BATCH, ("p50", unit::NS, "p50, µs", 1e3)],
     run: hand_over,
 };
@@ -32,7 +32,7 @@ pub const SPREAD: Part = Part {
     method: "One connection writes batches of 10 KB to 16 partitions in turn, one a request and \
              64 in flight. The client shares the machine's cores with the shards, so this shows \
              what shards cost and not how throughput grows with them.",
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     columns: &[CPU_PER_BATCH, THROUGHPUT],
     run: spread,
 };

@@ -7,7 +7,7 @@ use uringlog::client::{Client, ClientOptions, FetchFrom, FetchLimits, Security};
 
 use super::clients::{Load, TOPIC, free_address, leave_first_core, ns};
 use super::{MB, Part, Rows, in_turn, warm, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::failure::ExperimentError;
@@ -19,7 +19,7 @@ pub const PART: Part = Part {
     title: "TLS",
     method: "One client writes batches of 250 KB to one partition, five in flight, and then \
              fetches them from the page cache, four at a time. CPU is the server's.",
-    tiers: &[Tier::PageCache],
+    modes: &[Mode::PageCache],
     columns: &[
         ("produce_cpu_per_gb", unit::CPU_SECONDS_PER_GB, "produce, CPU s/GB", 1.0),
         ("fetch_cpu_per_gb", unit::CPU_SECONDS_PER_GB, "fetch, CPU s/GB", 1.0),

@@ -1,4 +1,4 @@
-//! `flush.messages` from 1, which is the device tier, to no limit, which is the page cache.
+//! `flush.messages` from 1, which is the device mode, to no limit, which is the page cache.
 
 use std::time::Instant;
 

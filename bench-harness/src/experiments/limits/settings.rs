@@ -9,7 +9,7 @@ use uringlog::shard::JournalMode;
 use uringlog::{Timestamp, now};
 
 use super::each;
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::files::Segment;
 use crate::engines::reach::{NO_LIMIT, Reach, Settings};
 use crate::engines::sink::Sink;
@@ -91,7 +91,7 @@ fn filled(
     options.retention_check_ms = RETENTION_MS;
     // Nothing here is synced, so nothing would be written to it.
     options.journals.mode = JournalMode::Never;
-    let unsynced = context.in_tier(Tier::PageCache);
+    let unsynced = context.in_mode(Mode::PageCache);
     let settings = [settings, &[("retention.ms", NO_LIMIT)]].concat();
     library::with_engine(context, options, async |engine| {
         let log = Reach::Library(&unsynced, engine).topic("settings", 1, &settings).await?;

@@ -23,7 +23,7 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::run_on;
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, create_topic};
-use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
+use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
 use crate::engines::server::{SHARDS, Server};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Measured, Plan, Reach};
@@ -39,7 +39,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "How does throughput grow with shards, on a host that has the cores for them?",
     parameters: PARAMETERS,
     engines: &[EngineName::Uring, EngineName::PlainDirect],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 100, full: 500 },
     run,

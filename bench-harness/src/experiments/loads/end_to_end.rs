@@ -11,7 +11,7 @@
 //! `load` is one of `produce` (until the batch is acknowledged), `fetch` (at offsets that jump
 //! about in `fetch_data_mib` of data) and `produce-to-consume` (until a consumer that follows has
 //! the batch). `varied` names the factor in which a load differs from the base: `nothing`,
-//! `batch_records`, `partitions` or `acks`; full runs vary each, one at a time. Engine, tier and
+//! `batch_records`, `partitions` or `acks`; full runs vary each, one at a time. Engine, mode and
 //! file system are cells. An interrupted run goes on with `--resume`.
 //!
 //! The figures are those of a [`point`], for each `load` and `varied`, and for each `percent` or
@@ -25,7 +25,7 @@ use std::time::Duration;
 use itertools::{Itertools, iproduct};
 
 use super::point::{self, Points, name};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{Server, block_on};
 use crate::experiments::load::served::{Observed, explained};
 use crate::experiments::load::{self, Kind, Pace, Plan};
@@ -43,7 +43,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                and what does that cost the server?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: scaled(4, 89, 1300),
     run,

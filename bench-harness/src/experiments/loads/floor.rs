@@ -21,7 +21,7 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::{Contender, Cores, Spent, run_on};
 use super::work::{at_rate, create_topic};
-use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
+use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
 use crate::engines::server::{FLOOR, Server};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
@@ -37,7 +37,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "How far are small batches from the least that a durable broker must do?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 80, full: 300 },
     run,

@@ -1,4 +1,4 @@
-//! Is the ring engine the slower one anywhere: at any batch size, partition count, tier or file
+//! Is the ring engine the slower one anywhere: at any batch size, partition count, mode or file
 //! system?
 //!
 //! `load` is `produce` or `fetch`, both flat out and one batch a request, or `round-trip`: produce
@@ -11,7 +11,7 @@ use std::time::Duration;
 use itertools::iproduct;
 
 use super::turns::{self, Setup};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::batches;
 use crate::experiments::load::{Kind, Plan};
 use crate::experiments::warm;
@@ -26,7 +26,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Is the ring engine slower than plain files at any batch size or partition count?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 2, normal: 50, full: 400 },
     run,
@@ -78,7 +78,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             ..Plan::new(if load == "fetch" { Kind::Fetch } else { Kind::Produce }, "", "load")
         };
         // The pool only syncs, so without syncs it is the plain-file engine once more.
-        let has_syncs = plan.kind == Kind::Produce && context.tier() == Some(Tier::Device);
+        let has_syncs = plan.kind == Kind::Produce && context.mode() == Some(Mode::Device);
         let setups = if has_syncs { &setups[..] } else { &setups[..2] };
         let title = format!("{load}: partitions {partitions}, batches of {batch_records} records");
         turns::compare(context, recorder, &title, setups, &plan, parameters.length("turns"))?;

@@ -11,7 +11,7 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::Cores;
 use super::steady::{self, Entrant};
 use super::work::IN_FLIGHT;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::topic;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
@@ -27,7 +27,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "What does the same load cost on 10 partitions, and on 10,000?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 950, full: 2500 },
     run,

@@ -9,7 +9,7 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::{Cores, run_on};
 use super::steady::{self, Entrant};
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, keyed_batch_bytes, paced};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::cgroup::Parent;
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server};
 use crate::experiments::load::{Kind, Plan, Reach};
@@ -25,7 +25,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "How does one broker compare with Kafka, with and without syncs, and with the floor?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 10, normal: 2000, full: 5000 },
     run,

@@ -32,7 +32,7 @@ use super::contender::Cores;
 use super::steady::{self, Entrant};
 use super::work::IN_FLIGHT;
 use crate::cell::rounds::order;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{KAFKA_NO_SYNC, Server};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
@@ -48,7 +48,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "What does reading cost: from memory, from the device, and at the tail?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 400, full: 1500 },
     run,

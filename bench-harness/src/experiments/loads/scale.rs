@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::point::{self, Points};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::experiments::load::drive::drive;
 use crate::experiments::load::served::Observed;
@@ -28,7 +28,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                the same load?",
     parameters: PARAMETERS,
     engines: EngineName::OURS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 80, full: 400 },
     run,

@@ -38,7 +38,7 @@ pub fn run(
     let mut options = library::options(context)?;
     options.directory = context.folder.join("moments");
     options.faults = Some(hook.clone());
-    // An append of the device tier is to wait for a sync of its own file.
+    // An append of the device mode is to wait for a sync of its own file.
     options.journals.mode = JournalMode::Never;
     let moments = library::with_engine(context, options, async |engine| {
         let seen = moments(context, engine, workload, &hook).await;

@@ -11,7 +11,7 @@ use uringlog::log::RecoveryReport;
 
 use super::open::{self, Opened};
 use super::scene::{self, Case, Scene, TOPIC};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::files;
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
@@ -172,7 +172,7 @@ fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
     shown.map(|it| it.1.to_string()).collect()
 }
 
-/// What must be so wherever no journal changes what lies in the files: in the page cache's tier.
+/// What must be so wherever no journal changes what lies in the files: in the page cache's mode.
 fn check(
     context: &Context,
     case: Case,
@@ -181,7 +181,7 @@ fn check(
     before: &Before,
     recorder: &mut Recorder,
 ) {
-    if context.tier() != Some(Tier::PageCache) || opened.reports.len() != 1 {
+    if context.mode() != Some(Mode::PageCache) || opened.reports.len() != 1 {
         return;
     }
     let (all, batches) =

@@ -1,6 +1,6 @@
 //! What background syncs cost: the same load on new servers with them and without, in turns.
 //!
-//! Without syncs a short load of the page-cache tier writes nothing, and a virtual disk that works
+//! Without syncs a short load of the page-cache mode writes nothing, and a virtual disk that works
 //! takes CPU time from the machine's cores. So such a load has a third case, `direct`: no syncs,
 //! but a thread of the harness writes as many bytes past the page cache. That is the cost of the
 //! device alone, whoever writes.
@@ -16,7 +16,7 @@ use memmap2::MmapMut;
 
 use super::startup::{fresh, load};
 use crate::cell::rounds::order;
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::experiments::warm::{self, Warm};
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_stolen, machine_written, u64_of};
@@ -48,7 +48,7 @@ pub fn run(
         return Err(ExperimentError::Skipped("only uringlog syncs in the background".to_owned()));
     }
     let is_short = context.parameters.number("syncs_warm_up_bytes") == 0;
-    let has_direct = is_short && context.tier() == Some(Tier::PageCache);
+    let has_direct = is_short && context.mode() == Some(Mode::PageCache);
     let mut all = vec![Vec::new(); CASES.len() - usize::from(!has_direct)];
     let repeats = context.parameters.length("startup_repeats");
     for (repeat, number) in (0..u64_of(repeats)).zip(context.round..) {

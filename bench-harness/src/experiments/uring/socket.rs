@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::point_time;
-use crate::cell::{Context, EngineName, Tier};
+use crate::cell::{Context, EngineName, Mode};
 use crate::experiments::load::{Kind, Pace, Plan};
 use crate::experiments::loads::turns::{self, Setup};
 use crate::failure::ExperimentError;
@@ -24,7 +24,7 @@ const TURN_REQUESTS_MAX: u64 = 5000;
 
 /// Compares the servers at every number of requests in flight.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
-    let context = &context.in_tier(Tier::PageCache);
+    let context = &context.in_mode(Mode::PageCache);
     for in_flight in context.parameters.numbers("in_flight") {
         recorder.vary("in_flight", in_flight);
         let plan = Plan {

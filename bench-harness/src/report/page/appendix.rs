@@ -206,5 +206,5 @@ fn costs(page: &mut Page, run: &Run) {
 /// The text that tells a row from the others of its table.
 fn case(place: &Place, row: &[String]) -> Vec<String> {
     let server = if place.engine == "kafka" { "Kafka" } else { "uringlog" };
-    vec![server.to_owned(), place.tier.clone(), row.first().cloned().unwrap_or_default()]
+    vec![server.to_owned(), place.mode.clone(), row.first().cloned().unwrap_or_default()]
 }

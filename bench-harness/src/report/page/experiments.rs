@@ -157,7 +157,7 @@ fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart
     let place = source.place;
     let mut charts = select::charts(runs, &place.experiment, &picture).into_iter();
     let is_here =
-        |it: &select::Setting| it.tier == place.tier && it.file_system == place.file_system;
+        |it: &select::Setting| it.mode == place.mode && it.file_system == place.file_system;
     let mut chart = charts.find(|it| is_here(&it.0))?.1;
     let engine = chart.panels.first()?.curves.first()?.engine.clone();
     chart.panels.truncate(1);

@@ -178,7 +178,7 @@ impl Page<'_> {
 fn setting(source: &ExperimentFigures) -> String {
     let machine = &source.run.machine;
     let place = source.place;
-    let mode = if place.tier == "page-cache" { "page-cache mode, " } else { "" };
+    let mode = if place.mode == "page-cache" { "page-cache mode, " } else { "" };
     let cores = machine.cores;
     let revision = &machine.revision;
     format!("{mode}{}, a host with {cores} cores, revision {revision}", place.file_system)

@@ -52,13 +52,13 @@ impl<'a> ExperimentFigures<'a> {
         runs.iter().find_map(|run| {
             let places = run.figures.iter().map(|it| &it.place);
             let places = places.filter(|it| it.experiment == experiment);
-            Some(ExperimentFigures { run, place: places.min_by_key(|it| it.tier != "device")? })
+            Some(ExperimentFigures { run, place: places.min_by_key(|it| it.mode != "device")? })
         })
     }
 
     pub fn has(&self, place: &Place, parameters: &BTreeMap<String, Value>, only: &Only) -> bool {
-        let Place { experiment, tier, file_system, .. } = self.place;
-        (experiment, tier, file_system) == (&place.experiment, &place.tier, &place.file_system)
+        let Place { experiment, mode, file_system, .. } = self.place;
+        (experiment, mode, file_system) == (&place.experiment, &place.mode, &place.file_system)
             && only.iter().all(|(name, it)| parameters.get(name).unwrap_or(&Value::Null) == it)
     }
 

@@ -1,6 +1,6 @@
 //! `__cluster_metadata-0`: the partition that keeps topics, ids and configs as KRaft records.
 //!
-//! An ordinary partition of shard 0's engine, always in the device tier. What belongs together is
+//! An ordinary partition of shard 0's engine, always in the device mode. What belongs together is
 //! one batch, so that a crash leaves all of it or nothing. Snapshots take the place of its front.
 
 mod state;

@@ -139,8 +139,8 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let topic = topic.expect("the controller waits for the others");
     let (loaded, borrows_at) = broker.load_with_reserve(topic, number, old.is_some()).await;
     if loaded.is_err() && old.is_some() {
-        let tier = broker.config_of(topic).durability();
-        broker.shared.log_dir().startup_state().unclean_shutdown.note_unopened(tier);
+        let mode = broker.config_of(topic).durability();
+        broker.shared.log_dir().startup_state().unclean_shutdown.note_unopened(mode);
     }
     let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");

@@ -128,14 +128,14 @@ impl StandaloneLoader {
         // Records from another cluster, or from a backup, may carry later epochs than the metadata.
         let epoch =
             log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
-        let tier = log.config().durability();
-        let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(tier);
+        let mode = log.config().durability();
+        let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(mode);
         let has_kept_cache = startup_state.unclean_shutdown.is_same_boot && !has_failed_write;
         let evidence = Evidence {
             tears_unacknowledged: is_own
                 && !startup_state.was_clean
                 && !may_have_lost
-                && (tier == Durability::Device || (has_kept_cache && report.has_unfinished_write)),
+                && (mode == Durability::Device || (has_kept_cache && report.has_unfinished_write)),
             point: points.iter().map(|it| it.next).max(),
             checkpoint: opening.recovery_point,
         };
@@ -149,7 +149,7 @@ impl StandaloneLoader {
         log_loader::tell(&loader.key, &report);
         ended?;
         // Pages that the kernel failed to write may be gone without a trace.
-        let ends_epoch = may_have_lost || (has_failed_write && tier == Durability::PageCache);
+        let ends_epoch = may_have_lost || (has_failed_write && mode == Durability::PageCache);
         let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(ends_epoch)));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
         Ok((log, (Some(report), losses.tally())))

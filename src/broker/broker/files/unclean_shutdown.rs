@@ -70,14 +70,14 @@ impl UncleanShutdown {
         }
     }
 
-    /// Whether partitions of this tier are among them.
-    pub fn concerns(&self, tier: Durability) -> bool {
-        self.has_lost_journal || (self.has_lost_cache && tier == Durability::PageCache)
+    /// Whether partitions of this mode are among them.
+    pub fn concerns(&self, mode: Durability) -> bool {
+        self.has_lost_journal || (self.has_lost_cache && mode == Durability::PageCache)
     }
 
     /// A partition of the last run could not be opened. It counts if its records are in doubt.
-    pub fn note_unopened(&self, tier: Durability) {
-        self.has_unopened.fetch_or(self.concerns(tier), Ordering::Relaxed);
+    pub fn note_unopened(&self, mode: Durability) {
+        self.has_unopened.fetch_or(self.concerns(mode), Ordering::Relaxed);
     }
 
     /// Notes this boot once all partitions were tried. If one in doubt is not open, the file stays

@@ -53,7 +53,7 @@ pub async fn ask_here(
     let is_task = matches!(operation, StateOperation::Initialize(_) | StateOperation::Delete);
     let request = StateRequest::Operate(key.clone(), operation);
     let response = SHARE_STATE.ask(broker, &text, request).await?;
-    // The group is about to store that this state exists, or is gone. In the page-cache tier a
+    // The group is about to store that this state exists, or is gone. In the page-cache mode a
     // power cut could keep that record and lose this one. The queue would then stop until it is
     // reset, or continue with deleted progress.
     if is_task && response.is_ok() {

@@ -101,7 +101,7 @@ async fn prune(broker: &BrokerShard, id: PartitionId, pass: Pass) {
     }
     roll_if_large(broker, &log);
     let Ok(Ok(_)) = store.ask_partition(id, StateRequest::SnapshotAll).await else { return };
-    // In the page-cache tier a power cut could keep the new log start and lose the snapshots. That
+    // In the page-cache mode a power cut could keep the new log start and lose the snapshots. That
     // would take all state, and not only the last acknowledgements.
     let is_synced = log.sync_stored().await;
     if is_synced && may_go_on() {

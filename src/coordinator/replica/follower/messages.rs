@@ -39,7 +39,7 @@ pub struct Ends {
     pub log_start: Offset,
     /// First offset that consumers may not read.
     pub high_watermark: Offset,
-    /// First offset that is not as durable as the tier promises.
+    /// First offset that is not as durable as the mode promises.
     pub stored_end: Offset,
     /// First offset not appended yet.
     pub next: Offset,

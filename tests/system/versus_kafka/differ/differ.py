@@ -26,7 +26,7 @@ RESULTS = lib.ROOT / "results" / "differ.md"
 HEAD = """# The same requests to Kafka and to uringlog
 
 Made by `scripts/test differ`: {count} requests, every key and version of the table that Kafka 4.3.1 advertises (but for
-what is not offered here), the same bytes to a stock broker and to uringlog (page-cache tier); Kafka's own
+what is not offered here), the same bytes to a stock broker and to uringlog (page-cache mode); Kafka's own
 classes decode both answers. "A version too many" is asked as well. What differs between any two clusters (ids,
 addresses, times, sizes of disks) is compared only for being there. Reasons stand in `tests/system/versus_kafka/differ/explained.json`,
 each with the fields that it is for.

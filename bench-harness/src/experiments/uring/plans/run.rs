@@ -183,7 +183,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// One batch a turn in the device tier, as fast as it goes for a second.
+    /// One batch a turn in the device mode, as fast as it goes for a second.
     fn default() -> Limits {
         Limits {
             bytes: u64::MAX,

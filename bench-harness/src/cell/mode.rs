@@ -1,4 +1,4 @@
-//! The durability tiers that a cell can have.
+//! The durability modes that a cell can have.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,45 +7,45 @@ use uringlog::Durability;
 
 /// What an acknowledgement promises.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Tier {
+pub enum Mode {
     /// On the device: Kafka's `flush.messages` is 1.
     Device,
     /// In the page cache, as with Kafka's defaults.
     PageCache,
 }
 
-impl Tier {
+impl Mode {
     /// Both.
-    pub const ALL: &'static [Tier] = &[Tier::Device, Tier::PageCache];
+    pub const ALL: &'static [Mode] = &[Mode::Device, Mode::PageCache];
 
     /// As the command line and the figures name it.
     pub fn name(self) -> &'static str {
         match self {
-            Tier::Device => "device",
-            Tier::PageCache => "page-cache",
+            Mode::Device => "device",
+            Mode::PageCache => "page-cache",
         }
     }
 
     /// As the library names it.
     pub fn durability(self) -> Durability {
         match self {
-            Tier::Device => Durability::Device,
-            Tier::PageCache => Durability::PageCache,
+            Mode::Device => Durability::Device,
+            Mode::PageCache => Durability::PageCache,
         }
     }
 }
 
-impl fmt::Display for Tier {
+impl fmt::Display for Mode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name())
     }
 }
 
-impl FromStr for Tier {
+impl FromStr for Mode {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Tier, String> {
-        let found = Tier::ALL.iter().find(|it| it.name() == text);
+    fn from_str(text: &str) -> Result<Mode, String> {
+        let found = Mode::ALL.iter().find(|it| it.name() == text);
         let unknown = || format!("unknown durability {text}; there are: device, page-cache");
         found.copied().ok_or_else(unknown)
     }

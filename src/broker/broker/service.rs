@@ -107,7 +107,7 @@ impl Service for BrokerShard {
     }
 
     fn rejected(&self, peer: SocketAddr, reason: &str) {
-        self.complain(|| format!("{peer}: connection closed: {reason}"));
+        self.log_client_fault(|| format!("{peer}: connection closed: {reason}"));
     }
 }
 

@@ -35,8 +35,9 @@ pub async fn respond(
         Ok(GroupResponse::ConsumerHeartbeat(Err(error))) => {
             if let GroupError::InvalidRegularExpression(why) = error {
                 let pattern = pattern.as_deref().unwrap_or_default();
-                broker
-                    .complain(|| format!("group {group}: the pattern {pattern} is refused: {why}"));
+                broker.log_client_fault(|| {
+                    format!("group {group}: the pattern {pattern} is refused: {why}")
+                });
             }
             ConsumerGroupHeartbeatResponse::default()
                 .with_error_code(code(error).to_wire())

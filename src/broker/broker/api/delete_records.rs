@@ -92,7 +92,7 @@ async fn keep_starts(broker: &BrokerShard) -> Result<(), ErrorCode> {
     match broker.checkpoint().await {
         // Deleting records is how a full disk is freed.
         Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
-            broker.complain(|| {
+            broker.log_client_fault(|| {
                 format!("a crash may bring deleted records back: {}", refusal.message)
             });
             Ok(())

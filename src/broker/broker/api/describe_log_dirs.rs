@@ -47,7 +47,7 @@ pub async fn respond(
     let result = match space(&directory) {
         Ok((total, usable)) => result.with_total_bytes(total).with_usable_bytes(usable),
         Err(error) => {
-            broker.complain(|| format!("{}: {error}", directory.display()));
+            broker.log_client_fault(|| format!("{}: {error}", directory.display()));
             result.with_error_code(ErrorCode::KafkaStorageError.to_wire())
         }
     };

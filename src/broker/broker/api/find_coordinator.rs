@@ -124,7 +124,8 @@ async fn coordinator(
             .with_port(i32::from(port))
             .with_error_message(Some(text(""))),
         Err(refused) => {
-            broker.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
+            broker
+                .log_client_fault(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
             nobody(key, &refused)
         }
     }

@@ -103,7 +103,7 @@ async fn relay(
     broker.served().await;
     let header = check(&frame, broker.invalid_ids())?;
     if let Err(refusal) = check_capacity(broker, &header, &frame) {
-        broker.mention(|| format!("a request is not forwarded: {}", refusal.message));
+        broker.log_once_a_minute(|| format!("a request is not forwarded: {}", refusal.message));
         return refuse(frame, refusal.code.to_wire());
     }
     let id = header.correlation_id.to_be_bytes();
@@ -134,7 +134,8 @@ async fn relay(
             });
         }
         Err(refusal) => {
-            broker.mention(|| format!("a request can't be forwarded: {}", refusal.message));
+            broker
+                .log_once_a_minute(|| format!("a request can't be forwarded: {}", refusal.message));
             refusal.code
         }
     };

@@ -271,7 +271,7 @@ async fn search(
         None => partition.offset_of_max_timestamp().await,
     };
     let local = local.map_err(|error: ReadError| {
-        broker.complain(|| format!("{}: {error}", partition.directory().display()));
+        broker.log_client_fault(|| format!("{}: {error}", partition.directory().display()));
         errors::of_read(&error)
     })?;
     let least = time.or(local.map(|it| it.0)).unwrap_or(Timestamp::NONE);

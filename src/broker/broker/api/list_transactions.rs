@@ -50,8 +50,9 @@ pub async fn respond(
             .with_unknown_state_filters(unknown)
             .with_transaction_states(listed.iter().map(state).collect()),
         Err(why) => {
-            broker
-                .complain(|| format!("ListTransactions: the pattern {pattern} is refused: {why}"));
+            broker.log_client_fault(|| {
+                format!("ListTransactions: the pattern {pattern} is refused: {why}")
+            });
             let code = ErrorCode::InvalidRegularExpression;
             ListTransactionsResponse::default().with_error_code(code.to_wire())
         }

@@ -163,7 +163,7 @@ async fn create_missing(
     }
     let partitions = u64_of(wanted.len()) * u64::from(broker.shared.config.partitions_default);
     if let Err(refusal) = new_topics::check_at_once(partitions) {
-        broker.complain(|| format!("{} topics are not made: {refusal}", wanted.len()));
+        broker.log_client_fault(|| format!("{} topics are not made: {refusal}", wanted.len()));
         return;
     }
     let topics = wanted.into_iter().map(|name| new_topics::automatic(name, &broker.shared.config));
@@ -171,7 +171,7 @@ async fn create_missing(
     {
         // Of two clients that ask for one new topic at a time, one finds it made.
         if refusal.code != ErrorCode::TopicAlreadyExists {
-            broker.complain(|| format!("automatic creation of a topic failed: {refusal}"));
+            broker.log_client_fault(|| format!("automatic creation of a topic failed: {refusal}"));
         }
     }
 }

@@ -32,9 +32,9 @@ pub fn log_refusal(broker: &BrokerShard, code: ErrorCode, line: impl FnOnce() ->
         | ErrorCode::NotEnoughReplicas
             if broker.is_member() =>
         {
-            broker.mention(line);
+            broker.log_once_a_minute(line);
         }
-        _ => broker.complain(line),
+        _ => broker.log_client_fault(line),
     }
 }
 

@@ -93,7 +93,7 @@ fn begin(
     let broker = broker.clone();
     runtime::spawn(async move {
         if let Err(why) = create(&broker, &names).await {
-            broker.mention(|| format!("automatic creation of a topic failed: {why}"));
+            broker.log_once_a_minute(|| format!("automatic creation of a topic failed: {why}"));
         }
         tokio::time::sleep(PAUSE).await;
         let mut creating = broker.controller_calls.creating.borrow_mut();

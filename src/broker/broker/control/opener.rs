@@ -226,7 +226,7 @@ async fn raise_epochs(broker: Rc<BrokerShard>) {
         let awaited = raised.iter_mut().filter_map(|it| it.opened.take());
         awaited.for_each(|opened| broker.shared.progress.done(opened));
         if let Some(refusal) = outcomes.into_iter().find_map(Result::err) {
-            broker.mention(|| format!("leader epochs can't be raised yet: {refusal}"));
+            broker.log_once_a_minute(|| format!("leader epochs can't be raised yet: {refusal}"));
             tokio::time::sleep(RAISE_AGAIN_AFTER).await;
             broker.openings.raised.borrow_mut().append(&mut raised);
             broker.openings.has_raised.notify_one();

@@ -79,7 +79,9 @@ impl Exchange {
                     Ok(claims) => Ok((String::new(), Some(holder(claims, acts_as)?))),
                     Err(error) => {
                         // Told now: some clients leave without another word.
-                        broker.complain(|| format!("{}: OAUTHBEARER: {error}", connection.peer));
+                        broker.log_client_fault(|| {
+                            format!("{}: OAUTHBEARER: {error}", connection.peer)
+                        });
                         *self = Exchange::Acknowledgement;
                         Ok((INVALID_TOKEN.to_owned(), None))
                     }

@@ -75,7 +75,7 @@ async fn step(broker: Rc<BrokerShard>, frame: BytesMut, connection: ConnectionIn
     match failure {
         LoginFailure::Malformed(reason) => Response::Close(reason),
         LoginFailure::Denied(reason, frame) => {
-            broker.complain(|| format!("{}: login failed: {reason}", connection.peer));
+            broker.log_client_fault(|| format!("{}: login failed: {reason}", connection.peer));
             // A client that tries in a loop is slowed by its own wait; nobody else is.
             tokio::time::sleep(listener.policy.refusal_delay).await;
             frame.map_or(Response::Nothing, Response::bytes)

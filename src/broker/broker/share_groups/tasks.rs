@@ -56,7 +56,7 @@ async fn run(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTa
     let exists = |key: &ShareKey| broker.image().topic_by_id(key.topic).is_some();
     if let Some((key, error)) = failures.find(|(key, _)| exists(key)) {
         let name = broker.partition_name((key.topic, key.partition));
-        broker.complain(|| format!("share group {:?}, {name}: {error}", key.group));
+        broker.log_client_fault(|| format!("share group {:?}, {name}: {error}", key.group));
     }
     let report = Request::Share(task.group.to_string(), ShareRequest::Finished(task, failed));
     while broker.coordinators.groups.ask_partition(partition, report.clone()).await.is_err() {

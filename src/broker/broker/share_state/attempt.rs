@@ -61,7 +61,7 @@ pub async fn ask_here(
     }
     let full = |why: &str| {
         let partition = || broker.partition_name((key.topic, key.partition));
-        broker.complain(|| {
+        broker.log_client_fault(|| {
             format!("share group {:?} is held up in {}: {why}", key.group, partition())
         });
         ErrorCode::PolicyViolation

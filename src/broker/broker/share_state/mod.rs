@@ -266,7 +266,7 @@ async fn ensure_topic(broker: &Rc<BrokerShard>) -> Result<(), ErrorCode> {
     broker.served().await;
     if !broker.is_member() {
         if let Err(refusal) = ensure_internal_topic(broker, Kind::ShareState).await {
-            broker.complain(|| format!("share groups get no records: {}", refusal.message));
+            broker.log_client_fault(|| format!("share groups get no records: {}", refusal.message));
             return Err(refusal.code);
         }
         return Ok(());

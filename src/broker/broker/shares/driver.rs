@@ -128,7 +128,7 @@ async fn load(
     let log_end = find(broker, &loaded.key)?.0.cursors().next;
     // No cut explains this, so a reset has chosen the offset.
     if log_end < reached {
-        broker.complain(|| {
+        broker.log_client_fault(|| {
             format!(
                 "{} has reached offset {reached}, but the log ends at {log_end}, so the group \
                  skips new records; stop its members and run `uringlog group reset`",

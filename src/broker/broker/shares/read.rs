@@ -137,7 +137,8 @@ impl Read<'_> {
         if matches!(error, ReadError::Log(OffsetOutOfRange { .. } | Offline(Cause::Closed))) {
             return Miss::Pending;
         }
-        self.broker.complain(|| format!("{}: {error}", self.partition.directory().display()));
+        self.broker
+            .log_client_fault(|| format!("{}: {error}", self.partition.directory().display()));
         Miss::Failed
     }
 }

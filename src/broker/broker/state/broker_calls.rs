@@ -142,7 +142,9 @@ impl<E: CallEntry> Queues<E> {
         let registration = image.broker(id)?;
         let listener = &config.inter_broker_listener;
         let Some(endpoint) = registration.endpoint(listener) else {
-            broker.mention(|| format!("broker {id} lacks the inter-broker listener {listener}"));
+            broker.log_once_a_minute(|| {
+                format!("broker {id} lacks the inter-broker listener {listener}")
+            });
             return None;
         };
         let address = join_address(&endpoint.host, endpoint.port.into());

@@ -474,7 +474,7 @@ impl BrokerShard {
     }
 
     /// Writes a line about a client's fault, within the limit.
-    pub fn complain(&self, line: impl FnOnce() -> String) {
+    pub fn log_client_fault(&self, line: impl FnOnce() -> String) {
         self.complaints.write(Instant::now(), line);
     }
 
@@ -494,7 +494,7 @@ impl BrokerShard {
     }
 
     /// Writes a line about what clients do again and again in good faith, once a minute.
-    pub fn mention(&self, line: impl FnOnce() -> String) {
+    pub fn log_once_a_minute(&self, line: impl FnOnce() -> String) {
         self.complaints.write_rarely(Instant::now(), line);
     }
 

@@ -95,7 +95,9 @@ fn is_done(
             true
         }
         Err(code) => {
-            broker.mention(|| format!("transaction {id:?}: marker for {partition}: {code}"));
+            broker.log_once_a_minute(|| {
+                format!("transaction {id:?}: marker for {partition}: {code}")
+            });
             false
         }
     }

@@ -183,9 +183,10 @@ impl Asker<'_> {
         match error {
             // Sessions end with a restart, and their epochs part when a connection is lost.
             ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => {
-                self.broker.mention(|| "a client has to begin a new fetch session".to_owned());
+                self.broker
+                    .log_once_a_minute(|| "a client has to begin a new fetch session".to_owned());
             }
-            _ => self.broker.complain(|| format!("Fetch: {error}")),
+            _ => self.broker.log_client_fault(|| format!("Fetch: {error}")),
         }
         join(&FetchResponse { error, ..self.empty() }, Vec::new())
     }

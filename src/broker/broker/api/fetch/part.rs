@@ -363,7 +363,7 @@ pub fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) ->
     };
     // A fetch that was waiting when the server stopped has found no fault.
     if !matches!(error, ReadError::Log(log::ReadError::Offline(Cause::Closed))) {
-        broker.complain(|| format!("{}: {error}", partition.directory().display()));
+        broker.log_client_fault(|| format!("{}: {error}", partition.directory().display()));
     }
     errors::of_read(&error)
 }

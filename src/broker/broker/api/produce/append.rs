@@ -94,9 +94,9 @@ impl PartitionAppend {
                 match error {
                     // A new leader gets the batches that were in flight after a refused one.
                     AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
-                        broker.mention(line);
+                        broker.log_once_a_minute(line);
                     }
-                    _ => broker.complain(line),
+                    _ => broker.log_client_fault(line),
                 }
                 with_log_start(&partition, failed(broker, index, &error)).into()
             }

@@ -130,8 +130,8 @@ fn a_replica_ends_with_the_batches_and_the_state_of_its_leader() {
     for mode in MODES {
         let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(mode) });
         assert_eq!(replica.log.last_epoch(), None);
-        for answer in batches.chunks(7) {
-            let stored = feed(&mut replica, copies(answer));
+        for response in batches.chunks(7) {
+            let stored = feed(&mut replica, copies(response));
             replica.log.follow_high_watermark(end);
             replica.settle();
             assert_eq!(replica.log.stored_end(), stored);
@@ -229,12 +229,12 @@ fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
     ];
     // The entries must not depend on where the leader's answers end.
     let answers = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
-    for ((epochs, expected), answer_batches) in answers {
+    for ((epochs, expected), response_batches) in answers {
         let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
         let mut replica = replica(config(Durability::Device));
         let mut end = Offset(0);
-        for answer in sent.chunks(answer_batches) {
-            end = feed(&mut replica, copies(answer));
+        for response in sent.chunks(response_batches) {
+            end = feed(&mut replica, copies(response));
         }
         replica.log.follow_high_watermark(end);
         for _ in 0..2 {

@@ -241,9 +241,9 @@ impl Asking {
     async fn responses(&mut self) -> (Vec<Shard>, Host) {
         let mut shards = Vec::new();
         for source in &mut self.shards {
-            shards.push(Shard { is_up: source.responses().await, census: source.last.clone() });
+            shards.push(Shard { is_up: source.responds().await, census: source.last.clone() });
         }
-        let is_fresh = self.host.responses().await;
+        let is_fresh = self.host.responds().await;
         (shards, self.host.last.filter(|_| is_fresh).unwrap_or_default())
     }
 }
@@ -262,7 +262,7 @@ impl<T> Respondent<T> {
     }
 
     /// Waits for what is owed; whether it came.
-    async fn responses(&mut self) -> bool {
+    async fn responds(&mut self) -> bool {
         let Some((owed, until)) = &mut self.owed else { return false };
         let Ok(response) = tokio::time::timeout_at((*until).into(), owed).await else {
             return false;

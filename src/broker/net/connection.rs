@@ -266,7 +266,7 @@ impl Connection {
 
 /// Serves one connection to its end.
 pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
-    runtime::spawn(responses(server.clone(), connection.clone()));
+    runtime::spawn(send_responses(server.clone(), connection.clone()));
     runtime::spawn(requests(server, connection, head));
 }
 
@@ -381,7 +381,7 @@ async fn take<S: Service>(
     pipelined || connection.below(1).await
 }
 
-async fn responses<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
+async fn send_responses<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
     while !connection.broken.get() {
         let pending = connection.queue.borrow_mut().pop_front();
         let Some(pending) = pending else {

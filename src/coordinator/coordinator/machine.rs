@@ -104,7 +104,7 @@ impl<A, F> Output<A, F> {
     }
 
     /// One response and nothing else.
-    pub fn response(ticket: Ticket, response: A) -> Output<A, F> {
+    pub fn respond(ticket: Ticket, response: A) -> Output<A, F> {
         Output { responses: vec![(ticket, response)], ..Output::default() }
     }
 

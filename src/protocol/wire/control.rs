@@ -405,7 +405,7 @@ impl ControlResponse for InitProducerIdResponse {
 
 /// A request that the client sends.
 pub trait Ask: Encodable {
-    /// What comes back.
+    /// The response. It keeps this name because the stable `Connection::call` returns it.
     type Answer: ControlResponse;
 }
 

@@ -76,7 +76,7 @@ fn frames_up_to_socket_request_max_bytes_are_taken_and_no_larger_ones() {
     let overhead = fitting(limit - 200).len() - 4 - (limit - 200);
     let largest = fitting(limit - overhead);
     assert_eq!(largest.len() - 4, limit);
-    assert!(matches!(broker.connect().outcome(&largest), Outcome::Answer(_)));
+    assert!(matches!(broker.connect().outcome(&largest), Outcome::Response(_)));
     assert_eq!(witness.end(TOPIC, 0), 1);
     assert_closes(&broker, &fitting(limit - overhead + 1), "one byte too many");
     assert_eq!(witness.end(TOPIC, 0), 1);
@@ -123,7 +123,7 @@ fn an_unknown_api_or_version_ends_the_connection_and_apiversions_answers_any_ver
     }
     for version in [-1, 5, i16::MAX] {
         let outcome = broker.connect().outcome(&frame(api::API_VERSIONS, version, false, &[]));
-        let Outcome::Answer(response) = outcome else { panic!("ApiVersions {version}: closed") };
+        let Outcome::Response(response) = outcome else { panic!("ApiVersions {version}: closed") };
         let error = i16::from_be_bytes([response[4], response[5]]);
         assert_eq!(error, 35, "ApiVersions {version}: UNSUPPORTED_VERSION, in version 0");
     }

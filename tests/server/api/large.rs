@@ -253,7 +253,7 @@ fn many_large_requests_at_once_are_all_served_within_the_budget() {
     }
     for client in clients {
         let outcome = client.join().expect("it doesn't panic");
-        assert!(matches!(outcome, Outcome::Answer(_)), "it is served");
+        assert!(matches!(outcome, Outcome::Response(_)), "it is served");
     }
     let peak = broker.memory_kib("VmHWM");
     // The budget, one large frame over it, and a response that names everything again.

@@ -164,10 +164,10 @@ fn four_shards_answer_a_fetch_as_one_does() {
             });
             requests.map(|request| (client.call(&request, FETCH), request)).collect()
         };
-        let expected = responds(&broker);
+        let expected = responses(&broker);
         assert_eq!(broker.count("handovers"), 0);
         let broker = broker.stop().1.shards(4).start();
-        for ((found, request), (expected, _)) in responds(&broker).into_iter().zip(expected) {
+        for ((found, request), (expected, _)) in responses(&broker).into_iter().zip(expected) {
             let [one, other] = [&found, &expected].map(|it| counts(&it.responses[0].partitions));
             assert!(found == expected, "{engine}: {one:?}, not {other:?}, for {request:?}");
         }

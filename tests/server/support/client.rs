@@ -157,7 +157,7 @@ impl Client {
         // The server may close before it has read everything.
         let _ = self.send(bytes);
         match self.receive() {
-            Ok(response) => Outcome::Answer(response),
+            Ok(response) => Outcome::Response(response),
             Err(error) => {
                 let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
                 assert!(closed.contains(&error.kind()), "neither answered nor closed: {error}");

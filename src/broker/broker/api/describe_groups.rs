@@ -16,7 +16,7 @@ use crate::broker::api::groups::{all_of, ask_named};
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::respond;
+use crate::coordinator::group::response;
 use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;

@@ -46,9 +46,9 @@ impl ForwardedDeletion {
 
     /// Logs the topics that the controller has deleted. `response` begins with its header.
     pub fn log_response(mut self, response: &Bytes) {
-        let Some(raw_response) = decode(response.clone(), self.version) else { return };
+        let Some(decoded) = decode(response.clone(), self.version) else { return };
         let mut has_timed_out = false;
-        for result in &raw_response.responses {
+        for result in &decoded.responses {
             if result.error_code == ErrorCode::RequestTimedOut.to_wire() {
                 has_timed_out = true;
                 continue;

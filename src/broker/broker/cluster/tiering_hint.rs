@@ -21,11 +21,11 @@ pub fn amend_creation(response: &[u8], version: i16) -> Option<BytesMut> {
     let mut body = Bytes::copy_from_slice(response);
     ResponseHeader::decode(&mut body, CreateTopicsResponse::header_version(version)).ok()?;
     let mut amended = BytesMut::from(&response[..response.len() - body.len()]);
-    let mut raw_response = CreateTopicsResponse::decode(&mut body, version).ok()?;
-    for message in raw_response.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
+    let mut decoded = CreateTopicsResponse::decode(&mut body, version).ok()?;
+    for message in decoded.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
         *message = amend(message).into();
     }
-    raw_response.encode(&mut amended, version).ok()?;
+    decoded.encode(&mut amended, version).ok()?;
     Some(amended)
 }
 
@@ -42,8 +42,8 @@ mod tests {
                 let message = Some(message.to_owned().into());
                 let topic = CreatableTopicResult::default().with_error_message(message);
                 let mut bytes = BytesMut::from(header);
-                let raw_response = CreateTopicsResponse::default().with_topics(vec![topic]);
-                raw_response.encode(&mut bytes, version).expect("valid");
+                let body = CreateTopicsResponse::default().with_topics(vec![topic]);
+                body.encode(&mut bytes, version).expect("valid");
                 bytes
             };
             let expected = response(&format!("{REFUSAL} {REMEDY}"));

@@ -16,7 +16,7 @@ use crate::logger;
 use crate::units::{u64_of, usize_of};
 
 /// The limit of loading, as a multiple of the portion.
-const LOADED_SHARES_MAX: usize = 2;
+const LOADED_PORTIONS_MAX: usize = 2;
 
 /// New groups and ids leave this fraction of the portion to the existing ones.
 const RESERVED_FRACTION: usize = 8;
@@ -141,7 +141,7 @@ impl Pool {
         let Some(portion) = self.portion else { return true };
         let total = self.used.get().saturating_add(bytes);
         total <= portion
-            || (total <= LOADED_SHARES_MAX * portion && !process_memory::is_full(&self.budget))
+            || (total <= LOADED_PORTIONS_MAX * portion && !process_memory::is_full(&self.budget))
     }
 
     /// Notes that a coordinator has been loaded.
@@ -195,7 +195,7 @@ impl Pool {
     /// The budget that loads everything, with a margin for what was only estimated.
     fn needed_budget(&self) -> u64 {
         let budget = self.budget.bytes.map_or(0, |bytes| bytes.0);
-        let loaded_max = u64_of(LOADED_SHARES_MAX * self.portion.unwrap_or(0)).max(1);
+        let loaded_max = u64_of(LOADED_PORTIONS_MAX * self.portion.unwrap_or(0)).max(1);
         let state = u64_of(self.used.get() + self.unloaded.get());
         let needed = state.saturating_mul(budget / loaded_max).max(budget);
         (needed + needed / 8).next_multiple_of(ADVICE_STEP_BYTES)

@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 1024;
 /// A quota. Its entity has two maps of its own: one for its names, and one for its quotas.
 const QUOTA_BYTES: usize = 4096;
 
-/// A topic's config. All images portion it, and a topic's configs portion one node of their map.
+/// A topic's config. All images share it, and a topic's configs share one node of their map.
 const TOPIC_CONFIG_BYTES: usize = 256;
 
 /// A text is in the published image, in the working one, in the next one, and in a snapshot.

@@ -10,21 +10,21 @@
 //!     question: "When does a segment roll by age, and what does that cost?",
 //!     parameters: PARAMETERS,                    // &[Parameter]: typed, bounded, with help
 //!     engines: EngineName::ALL,                  // &[]: not one cell for each engine
-//!     tiers: Tier::ALL,                          // &[]: not one cell for each durability tier
+//!     modes: Mode::ALL,                          // &[]: not one cell for each durability mode
 //!     file_systems: true,                        // false: on the first --fs only
 //!     seconds: Scaled { quick: 2, normal: 10, full: 60 },     // of one cell, about
 //!     run,
 //! };
 //!
-//! fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> { .. }
+//! fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> { .. }
 //! ```
 //!
 //! 2. Add it to [`EXPERIMENTS`], in the order of the reports. Nothing else is to be touched.
 //!
 //! # What the function gets and gives
 //!
-//! It is called once for each *cell*: engine x tier x file system x round, engines by turns. The
-//! [`Context`] says which cell it is (`engine()`, `tier()`, `round`), how large it may be
+//! It is called once for each *cell*: engine x mode x file system x round, engines by turns. The
+//! [`Context`] says which cell it is (`engine()`, `mode()`, `round`), how large it may be
 //! (`scale`), what was set (`parameters`), and has an empty `folder` on the file system under test
 //! that is removed afterwards. `context.check()?` in every loop, at least once a second, makes
 //! Ctrl-C work; `context.progress(total, what)` shows how far it is.
@@ -45,8 +45,8 @@
 //! back from names and sizes, and `measure` has clocks and cores. A `Latency` is filled by
 //! `record(took)`, or `record_at(at, took)` where the schedule counts.
 //!
-//! A [`Failure`] ends the cell, not the run; what was recorded before it stays, marked as partial.
-//! `Failure::Skipped` says why a cell can't be had here, which is no failure.
+//! A [`ExperimentError`] ends the cell, not the run; what was recorded before it stays, marked as
+//! partial. `ExperimentError::Skipped` says why a cell can't be had here, which is no failure.
 //!
 //! [`Context`]: crate::cell::Context
 //! [`Recorder`]: crate::record::Recorder
@@ -55,7 +55,7 @@ use itertools::Itertools;
 
 use crate::cell::Experiment;
 use crate::experiments;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 
 /// Measurements that are commands, with options of their own.
 pub use experiments::{load, uring::journal, uring::replay};
@@ -92,12 +92,12 @@ pub const EXPERIMENTS: &[&Experiment] = &[
 ///
 /// # Errors
 /// An unknown name, with the known ones.
-pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, Failure> {
+pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, ExperimentError> {
     for name in names.iter().filter(|name| *name != "all") {
         if !EXPERIMENTS.iter().any(|it| it.name == name) {
             let known = EXPERIMENTS.iter().map(|it| it.name).join(", ");
             let text = format!("unknown experiment {name}; there are: all, {known}");
-            return Err(Failure::Usage(text));
+            return Err(ExperimentError::Usage(text));
         }
     }
     let is_chosen = |name: &str| names.iter().any(|it| it == "all" || it == name);

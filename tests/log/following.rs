@@ -26,7 +26,7 @@ use uringlog::units::{
 
 use crate::support::{CLEAN, KILLED, START, Store, batch, config, idempotent, spec};
 
-const TIERS: [Durability; 2] = [Durability::Device, Durability::PageCache];
+const MODES: [Durability; 2] = [Durability::Device, Durability::PageCache];
 
 type Sim = Store<SimDisk>;
 
@@ -127,11 +127,11 @@ fn a_replica_ends_with_the_batches_and_the_state_of_its_leader() {
     let mut leader = leader();
     let batches = leader.batches_from(Offset(0));
     let end = leader.log.cursors().log_end;
-    for tier in TIERS {
-        let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(tier) });
+    for mode in MODES {
+        let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(mode) });
         assert_eq!(replica.log.last_epoch(), None);
-        for answer in batches.chunks(7) {
-            let stored = feed(&mut replica, copies(answer));
+        for response in batches.chunks(7) {
+            let stored = feed(&mut replica, copies(response));
             replica.log.follow_high_watermark(end);
             replica.settle();
             assert_eq!(replica.log.stored_end(), stored);
@@ -160,16 +160,16 @@ fn unusual() -> Vec<RecordBatch> {
     batches
 }
 
-fn compacted(tier: Durability) -> LogConfig {
-    let mut config = LogConfig { batch_bytes_max: ByteCount(1_000), ..config(tier) };
+fn compacted(mode: Durability) -> LogConfig {
+    let mut config = LogConfig { batch_bytes_max: ByteCount(1_000), ..config(mode) };
     config.cleanup_policy.compact = true;
     config
 }
 
 #[test]
 fn gaps_and_batches_beyond_the_limits_are_stored_as_they_are() {
-    for tier in TIERS {
-        let mut replica = replica(compacted(tier));
+    for mode in MODES {
+        let mut replica = replica(compacted(mode));
         let end = feed(&mut replica, unusual());
         replica.log.follow_high_watermark(end);
         replica.settle();
@@ -229,12 +229,12 @@ fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
     ];
     // The entries must not depend on where the leader's answers end.
     let answers = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
-    for ((epochs, expected), answer_batches) in answers {
+    for ((epochs, expected), response_batches) in answers {
         let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
         let mut replica = replica(config(Durability::Device));
         let mut end = Offset(0);
-        for answer in sent.chunks(answer_batches) {
-            end = feed(&mut replica, copies(answer));
+        for response in sent.chunks(response_batches) {
+            end = feed(&mut replica, copies(response));
         }
         replica.log.follow_high_watermark(end);
         for _ in 0..2 {

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use uringlog::Durability;
 
-use super::{EngineName, Tier};
-use crate::failure::{Doing, Failure};
+use super::{EngineName, Mode};
+use crate::failure::{Doing, ExperimentError};
 use crate::parameters::{Parameters, Scale};
 use crate::record::output::file_name;
 use crate::terminal::{Task, Terminal};
@@ -18,7 +18,7 @@ pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// From now on signals are caught.
-    pub fn listen() -> Result<Interrupt, Failure> {
+    pub fn listen() -> Result<Interrupt, ExperimentError> {
         let interrupt = Interrupt::default();
         for signal in [libc::SIGINT, libc::SIGTERM] {
             // In this order: the first signal finds the flag unset, and sets it.
@@ -47,11 +47,13 @@ impl Endings {
     }
 
     /// The failure with its cause, when a server's end is that and the failure doesn't say so.
-    pub fn explain(&self, failure: Failure) -> Failure {
+    pub fn explain(&self, failure: ExperimentError) -> ExperimentError {
         let endings = self.0.lock().expect("nobody panics with it");
         let said = failure.to_string();
         match endings.first() {
-            Some(how) if !said.contains(how.as_str()) => Failure::Wrong(format!("{how} ({said})")),
+            Some(how) if !said.contains(how.as_str()) => {
+                ExperimentError::Wrong(format!("{how} ({said})"))
+            }
             _ => failure,
         }
     }
@@ -80,7 +82,7 @@ pub struct Context {
     pub endings: Endings,
     // The runner sets these; experiments use the methods.
     pub(crate) engine: Option<EngineName>,
-    pub(crate) tier: Option<Tier>,
+    pub(crate) mode: Option<Mode>,
     pub(crate) terminal: Terminal,
     pub(crate) interrupt: Interrupt,
 }
@@ -91,34 +93,34 @@ impl Context {
         self.engine
     }
 
-    /// The cell's tier; `None` for experiments without cells for tiers.
-    pub fn tier(&self) -> Option<Tier> {
-        self.tier
+    /// The cell's mode; `None` for experiments without cells for modes.
+    pub fn mode(&self) -> Option<Mode> {
+        self.mode
     }
 
-    /// Returns a copy of this context with a tier, for an experiment without cells for tiers.
-    pub fn in_tier(&self, tier: Tier) -> Context {
-        Context { tier: Some(tier), ..self.clone() }
+    /// Returns a copy of this context with a mode, for an experiment without cells for modes.
+    pub fn in_mode(&self, mode: Mode) -> Context {
+        Context { mode: Some(mode), ..self.clone() }
     }
 
     /// The cell as a part of files' names.
     pub fn file_name(&self, name: &str) -> String {
         let engine = self.engine.map_or("none", EngineName::name);
-        let tier = self.tier.map_or("none", Tier::name);
-        file_name(&format!("{name}.{engine}.{tier}.{}.r{}", self.file_system, self.round))
+        let mode = self.mode.map_or("none", Mode::name);
+        file_name(&format!("{name}.{engine}.{mode}.{}.r{}", self.file_system, self.round))
     }
 
-    /// The cell's tier as the library takes it; `device` where the experiment has none.
+    /// The cell's mode as the library takes it; `device` where the experiment has none.
     pub fn durability(&self) -> Durability {
-        self.tier.unwrap_or(Tier::Device).durability()
+        self.mode.unwrap_or(Mode::Device).durability()
     }
 
     /// To be asked in every loop, at least once a second.
     ///
     /// # Errors
-    /// [`Failure::Interrupted`] after Ctrl-C.
-    pub fn check(&self) -> Result<(), Failure> {
-        if self.interrupt.is_set() { Err(Failure::Interrupted) } else { Ok(()) }
+    /// [`ExperimentError::Interrupted`] after Ctrl-C.
+    pub fn check(&self) -> Result<(), ExperimentError> {
+        if self.interrupt.is_set() { Err(ExperimentError::Interrupted) } else { Ok(()) }
     }
 
     /// A bar that shows itself when the task takes longer than two seconds.
@@ -138,13 +140,13 @@ mod tests {
 
     #[test]
     fn a_servers_end_is_the_cause_of_what_fails_then() {
-        let lost = || Failure::Wrong("the connection is lost".to_owned());
+        let lost = || ExperimentError::Wrong("the connection is lost".to_owned());
         let endings = Endings::default();
         assert_eq!(endings.explain(lost()).to_string(), "wrong: the connection is lost");
         endings.add("the server has ended".to_owned());
         let text = endings.explain(lost()).to_string();
         assert_eq!(text, "wrong: the server has ended (wrong: the connection is lost)");
-        let said = endings.explain(Failure::Wrong("the server has ended".to_owned()));
+        let said = endings.explain(ExperimentError::Wrong("the server has ended".to_owned()));
         assert_eq!(said.to_string(), "wrong: the server has ended");
     }
 }

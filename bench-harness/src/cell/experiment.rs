@@ -1,7 +1,7 @@
 //! What an experiment declares about itself.
 
-use super::{Context, EngineName, Tier};
-use crate::failure::Failure;
+use super::{Context, EngineName, Mode};
+use crate::failure::ExperimentError;
 use crate::parameters::{Declared, Parameter, Scaled};
 use crate::record::Recorder;
 
@@ -15,14 +15,14 @@ pub struct Experiment {
     pub parameters: &'static [Parameter],
     /// Engines that it can run on, one cell for each; empty: one cell, whose engine is "none".
     pub engines: &'static [EngineName],
-    /// Tiers that it tells apart, one cell for each; empty: one cell, whose tier is "none".
-    pub tiers: &'static [Tier],
+    /// Modes that it tells apart, one cell for each; empty: one cell, whose mode is "none".
+    pub modes: &'static [Mode],
     /// Whether there is a cell for each file system; otherwise the first one is used.
     pub file_systems: bool,
     /// How long a cell takes, roughly, in seconds.
     pub seconds: Scaled<u64>,
     /// Carries out one cell.
-    pub run: fn(&Context, &mut Recorder) -> Result<(), Failure>,
+    pub run: fn(&Context, &mut Recorder) -> Result<(), ExperimentError>,
 }
 
 impl Experiment {

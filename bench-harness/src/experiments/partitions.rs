@@ -37,9 +37,9 @@ mod keys;
 mod sticky;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -50,7 +50,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                offsets count records?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: false,
     seconds: Scaled { quick: 2, normal: 5, full: 120 },
     run,
@@ -97,7 +97,7 @@ const PARAMETERS: &[Parameter] = &[
     flag("compacted", true, "take away all but the newest record of each key"),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     keys::check(context)?;
     reach::by_each(context, recorder, async |reach, recorder| {
         keys::run(context, reach, recorder).await?;

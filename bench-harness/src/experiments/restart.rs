@@ -38,7 +38,7 @@
 //!
 //! [`startup`], for each `startup_partitions`, `startup_bytes` and `case` (killed or stopped, warm
 //! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
-//! `longest_connect` and `longest_answer`; with `startup_repeats`, for each `repeat`. With
+//! `longest_connect` and `longest_response`; with `startup_repeats`, for each `repeat`. With
 //! `part=syncs` instead, for each `case` of [`syncs`]: `load_rate`, the latency `load`, and the
 //! machine's `written_share` of the load and `stolen_cores`. With `part=segments`, for each `case`
 //! of [`segments`]: `all_ready`, `first_ack` and `stop` in seconds, `descriptors`, and
@@ -54,8 +54,8 @@ mod startup;
 mod syncs;
 
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
-use crate::cell::{Context, EngineName, Experiment, Tier};
-use crate::failure::Failure;
+use crate::cell::{Context, EngineName, Experiment, Mode};
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, choice, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -66,7 +66,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                it take by partitions and by data?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 7, normal: 90, full: 1800 },
     run,
@@ -158,7 +158,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     match context.parameters.choice("part") {
         "all" => {}
         "segments" => return segments::run(context, recorder),

@@ -9,9 +9,9 @@ mod prepared;
 pub mod workload;
 
 use super::through::{THROUGH, uses_library};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::reach;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -24,7 +24,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                append that rolls cost?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 4, normal: 10, full: 600 },
     run,
@@ -92,7 +92,7 @@ const PARAMETERS: &[Parameter] = &[
     flag("preallocate", false, "Kafka's preallocate, where rolls are timed"),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let asked = Workload::asked(parameters, &KIB_RECORDS)?;
     let mut workloads = vec![asked.clone()];

@@ -40,10 +40,10 @@ use uringlog::client::timestamp;
 use super::load::drive;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Tally};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, decimal, number, same, scaled};
 use crate::record::Recorder;
@@ -58,7 +58,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                with retention on?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 66, full: 3661 },
     run,
@@ -109,7 +109,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     pictures::declare(recorder);
     let check = context.parameters.number("retention_check_ms").to_string();
     let settings = [
@@ -148,7 +148,7 @@ fn soak(
     server: &mut Server,
     findings: &mut Findings,
     recorder: &mut Recorder,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     /// Looks in a slice.
     const LOOKS: u32 = 10;
     let plan = plan(context, server);
@@ -200,7 +200,7 @@ fn retention(
     server: &Server,
     written: u64,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let most = parameters.number("partitions")
         * MIB

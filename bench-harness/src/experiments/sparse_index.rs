@@ -28,7 +28,7 @@
 //!
 //! Figures of the lookup at `lookup_ms`, times in ms since the first record: `time_floor_ms`,
 //! `time_floor_offset`, `time_walk_from_position`, `time_walk_headers`, `time_batch_offset`,
-//! `time_batch_position`, `time_found_offset` (the engine's or server's answer),
+//! `time_batch_position`, `time_found_offset` (the engine's or server's response),
 //! `time_index_entries`, `time_index_file_bytes`, `time_offset_index_bytes`; latencies
 //! `read_at_offset`, `read_at_offset_cold`, `find_timestamp`; `read_at_offset_cold_device_bytes`.
 //!
@@ -61,11 +61,11 @@ use uringlog::{LogConfig, Timestamp};
 use super::roll_by_size::workload::{KIB_RECORDS, TOPIC, Workload};
 use super::roll_by_size::{DETAILS, reads_files};
 use super::through::THROUGH;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
@@ -76,8 +76,8 @@ pub const EXPERIMENT: Experiment = Experiment {
                does index.interval.bytes=4096 lie between memory and scanning?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    // What is looked up is in the page cache or dropped from it: both tiers are the same here.
-    tiers: &[],
+    // What is looked up is in the page cache or dropped from it: both modes are the same here.
+    modes: &[],
     file_systems: true,
     seconds: Scaled { quick: 3, normal: 25, full: 900 },
     run,
@@ -162,7 +162,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let workload = Workload::asked(&context.parameters, &KIB_RECORDS)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
@@ -191,7 +191,7 @@ fn by_library(
     context: &Context,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
     // Nothing here is synced, so nothing would be written to it.
     options.journals.mode = JournalMode::Never;
@@ -215,7 +215,7 @@ fn through_the_wire(
     context: &Context,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<(), Failure> {
+) -> Result<(), ExperimentError> {
     let server = Server::start_writing_through(context, "server", &[])?;
     let first = server::block_on(async {
         let sink = Sink::wire(&server, TOPIC, 1, &workload.settings()).await?;
@@ -225,7 +225,7 @@ fn through_the_wire(
     })?;
     server.stop()?;
     // Default settings, and nothing in the write cache, which would answer without the index.
-    let server = Server::start(&context.in_tier(Tier::Device), "server", &[])?;
+    let server = Server::start(&context.in_mode(Mode::Device), "server", &[])?;
     server::block_on_last_core(async {
         let times = Sink::attach(&server, times::TOPIC, 1).await?;
         times::latencies(context, &times, first, server.pid(), recorder).await
@@ -240,7 +240,7 @@ async fn both(
     times: &Sink,
     workload: &Workload,
     recorder: &mut Recorder,
-) -> Result<Timestamp, Failure> {
+) -> Result<Timestamp, ExperimentError> {
     workload.play(context, sink).await?;
     let offset = context.parameters.number("lookup_offset");
     phenomenon::record(sink, workload, offset, recorder).await?;

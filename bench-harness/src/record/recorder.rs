@@ -11,7 +11,7 @@ use super::latency::{self, Latency};
 use super::line::{Line, Place};
 use super::output::{Output, RECORD_FILE, SERIES_FILE, file_name, json_line};
 use super::picture::Picture;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::terminal::Terminal;
 
@@ -63,7 +63,7 @@ pub struct Recorder {
     mismatches: Vec<String>,
     histograms: usize,
     flushed: Instant,
-    broken: Option<Failure>,
+    broken: Option<ExperimentError>,
 }
 
 impl Recorder {
@@ -187,8 +187,8 @@ impl Recorder {
     fn file_name(&mut self, name: &str) -> String {
         self.histograms += 1;
         let number = self.histograms;
-        let Place { engine, tier, file_system, round, .. } = &self.place;
-        file_name(&format!("{name}.{engine}.{tier}.{file_system}.r{round}.{number}"))
+        let Place { engine, mode, file_system, round, .. } = &self.place;
+        file_name(&format!("{name}.{engine}.{mode}.{file_system}.r{round}.{number}"))
     }
 
     /// A value of a series, now.
@@ -233,8 +233,8 @@ impl Recorder {
     /// A table; the terminal shows that of the first round.
     pub fn table(&mut self, table: Table) {
         if self.place.round == 0 {
-            let Place { engine, tier, file_system, .. } = &self.place;
-            let of = format!("{} ({engine}, {tier}, {file_system})", table.title);
+            let Place { engine, mode, file_system, .. } = &self.place;
+            let of = format!("{} ({engine}, {mode}, {file_system})", table.title);
             self.terminal.print_table(&of, &aligned(&table));
         }
         self.line(Line::Table {
@@ -281,19 +281,19 @@ impl Recorder {
         }
     }
 
-    fn keep(&mut self, outcome: Result<(), Failure>) {
+    fn keep(&mut self, outcome: Result<(), ExperimentError>) {
         if let Err(failure) = outcome {
             self.broken.get_or_insert(failure);
         }
     }
 
     /// The cell is over: its figures, and whether all was written and as expected.
-    pub fn finish(mut self) -> (Vec<Figure>, Result<(), Failure>) {
+    pub fn finish(mut self) -> (Vec<Figure>, Result<(), ExperimentError>) {
         self.flush();
         let outcome = match (self.broken, self.mismatches.is_empty()) {
             (Some(failure), _) => Err(failure),
             (None, true) => Ok(()),
-            (None, false) => Err(Failure::Wrong(self.mismatches.join("; "))),
+            (None, false) => Err(ExperimentError::Wrong(self.mismatches.join("; "))),
         };
         (self.figures, outcome)
     }

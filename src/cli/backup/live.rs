@@ -15,7 +15,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::error::{BackupError, failed};
 use super::reuse::Known;
-use super::source::{self, Partition, ROOT_NAMES, Segment, SmallFile, Source, SourceState};
+use super::source::{self, BackupContents, Partition, ROOT_NAMES, Segment, SmallFile, SourceState};
 use super::{Job, files, tiered};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
 use crate::disk::lock::LOCK_FILE;
@@ -32,7 +32,7 @@ const START_MAX: Duration = Duration::from_secs(10);
 const CONNECT_EVERY: Duration = Duration::from_millis(50);
 
 /// How long the server may be silent. It may be serving another backup.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 
 /// The process that has the directory's lock: 0 if it is in another namespace. Takes no lock, so
 /// that it keeps no server from starting.
@@ -72,12 +72,16 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     if !((0 < process && peer.pid == process) || [0, owner].contains(&peer.uid)) {
         return Err(io::Error::other(format!("process {} has taken its socket", peer.pid)));
     }
-    socket.set_read_timeout(Some(ANSWER_MAX))?;
-    socket.set_write_timeout(Some(ANSWER_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_MAX))?;
+    socket.set_write_timeout(Some(RESPONSE_MAX))?;
     Ok(socket)
 }
 
-pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Source, BackupError> {
+pub fn open(
+    job: &Job<'_>,
+    known: &Known,
+    mut socket: &UnixStream,
+) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     let mut input = BufReader::new(socket);
     let mut points = Vec::new();
@@ -103,7 +107,7 @@ pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Sou
     let mut tell = move || {
         if protocol::SILENCE_MAX / 10 < told.elapsed() {
             told = Instant::now();
-            // If the server is gone, its last answer is missing too.
+            // If the server is gone, its last response is missing too.
             let _ = socket.write_all(&[OPENING]);
         }
     };
@@ -126,7 +130,7 @@ pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Sou
     // A running server names its missing partitions itself, as offline ones.
     let state = SourceState::Running;
     let checkpointed = BTreeSet::new();
-    Ok(Source { state, time, partitions, root_files, metadata, checkpointed })
+    Ok(BackupContents { state, time, partitions, root_files, metadata, checkpointed })
 }
 
 fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError> {

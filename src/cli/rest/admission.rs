@@ -17,7 +17,7 @@ use super::activity::{Activity, Phase};
 use super::bodies::{RequestBody, ResponseBody};
 use super::caller::Caller;
 use super::error::RestError;
-use super::gateway::{Gateway, Shared, Stage};
+use super::gateway::{Gateway, ServerPhase, Shared};
 use super::login::Login;
 use super::{browser, page, protocol, read};
 
@@ -51,7 +51,7 @@ impl Drop for InProgress<'_> {
 }
 
 impl Peer {
-    pub async fn answer(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+    pub async fn respond(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let Shared { browsers, logins, traffic, in_progress, .. } = &*self.gateway.shared;
         // Before the stage is read, so that a stop either sees the request or has refused it.
         let _in_progress = InProgress::begin(in_progress);
@@ -119,9 +119,9 @@ impl Peer {
         let mut login = self.identity.clone()?;
         let stage = *shared.stage.borrow();
         match stage {
-            Stage::Starting => return Err(RestError::unavailable("the server is starting")),
-            Stage::Stopping => return Err(RestError::unavailable("the server is stopping")),
-            Stage::Serving => {}
+            ServerPhase::Starting => return Err(RestError::unavailable("the server is starting")),
+            ServerPhase::Stopping => return Err(RestError::unavailable("the server is stopping")),
+            ServerPhase::Serving => {}
         }
         if shared.logins.are_demanded() {
             login = shared.logins.prove(&request.headers, self.address).await?;

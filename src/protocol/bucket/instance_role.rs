@@ -9,11 +9,11 @@ use url::Url;
 use super::configured::INSTANCE_ROLE;
 use super::endpoint::origin;
 use super::environment::{INSTANCE_ROLE_VARIABLE, Settings};
-use super::error::{Failure, FailureKind, SettingError};
+use super::error::{AttemptError, FailureKind, SettingError};
 use super::refusal::Refusal;
 use super::retry::Retries;
 use super::session::Session;
-use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
+use super::transport::{ERROR_BYTES_MAX, HttpResponse, Outgoing, Payload, Transport};
 
 const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
 const ENDPOINT_DEFAULT: &str = "http://169.254.169.254";
@@ -57,21 +57,31 @@ impl InstanceRole {
     }
 
     /// See [`Session::renewed`].
-    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, Failure> {
+    pub fn renewed(
+        &self,
+        session: Option<Session>,
+        now: SystemTime,
+    ) -> Result<Session, AttemptError> {
         Session::renewed(session, now, &self.retries, &|| self.fetch(now))
     }
 
-    fn fetch(&self, now: SystemTime) -> Result<Session, Failure> {
-        let text = |answer: Answer| String::from_utf8_lossy(&answer.body).trim().to_owned();
+    fn fetch(&self, now: SystemTime) -> Result<Session, AttemptError> {
+        let text =
+            |response: HttpResponse| String::from_utf8_lossy(&response.body).trim().to_owned();
         let lifetime = ("x-aws-ec2-metadata-token-ttl-seconds", "300");
         let token = text(self.ask(Method::PUT, "/latest/api/token", lifetime)?);
         let token = ("x-aws-ec2-metadata-token", token.as_str());
         let role = text(self.ask(Method::GET, ROLES, token)?);
-        let answer = self.ask(Method::GET, &format!("{ROLES}{role}"), token)?;
-        read_session(&answer, now).ok_or_else(|| self.refusal(&answer))
+        let response = self.ask(Method::GET, &format!("{ROLES}{role}"), token)?;
+        read_session(&response, now).ok_or_else(|| self.refusal(&response))
     }
 
-    fn ask(&self, method: Method, path: &str, header: (&str, &str)) -> Result<Answer, Failure> {
+    fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        header: (&str, &str),
+    ) -> Result<HttpResponse, AttemptError> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
         let request = Outgoing {
@@ -79,33 +89,33 @@ impl InstanceRole {
             method,
             url: &url,
             headers: &[header],
-            answer_bytes_max: ERROR_BYTES_MAX,
+            response_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         };
         match self.transport.exchange(&request) {
-            Ok(answer) if answer.status == 200 => Ok(answer),
-            Ok(answer) => Err(self.refusal(&answer)),
-            Err(Failure { kind: FailureKind::Timeout, .. }) => {
+            Ok(response) if response.status == 200 => Ok(response),
+            Ok(response) => Err(self.refusal(&response)),
+            Err(AttemptError { kind: FailureKind::Timeout, .. }) => {
                 let why = format!(
                     "the metadata service at {} does not answer; in a container, raise the \
                      instance's metadata hop limit to 2",
                     self.origin()
                 );
-                Err(Failure::new(FailureKind::Timeout, why))
+                Err(AttemptError::new(FailureKind::Timeout, why))
             }
             Err(failure) => Err(failure),
         }
     }
 
     /// The body may hold keys, so only the status is shown.
-    fn refusal(&self, answer: &Answer) -> Failure {
+    fn refusal(&self, response: &HttpResponse) -> AttemptError {
         let why = format!(
             "the metadata service at {} gave no keys (HTTP {}); attach an IAM role to the \
              instance, and enable IMDSv2",
             self.origin(),
-            answer.status
+            response.status
         );
-        Failure::new(Refusal::read(answer).kind(), why)
+        AttemptError::new(Refusal::read(response).kind(), why)
     }
 }
 
@@ -118,12 +128,12 @@ fn service_url(settings: &Settings<'_>) -> Result<Url, SettingError> {
     }
 }
 
-fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
-    let document: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
+fn read_session(response: &HttpResponse, now: SystemTime) -> Option<Session> {
+    let document: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
     let field = |name: &str| document[name].as_str();
     let id = field("AccessKeyId")?;
     let secret = field("SecretAccessKey")?;
     let keys = Credentials::new_with_token(id, secret, field("Token")?);
     let expiry = field("Expiration")?.parse().ok()?;
-    Some(Session::issued(keys, expiry, answer, now))
+    Some(Session::issued(keys, expiry, response, now))
 }

@@ -55,7 +55,7 @@ use md5::{Digest, Md5};
 use client::Client;
 use configured::Configured;
 use environment::Environment;
-use error::{Cause, Failure};
+use error::{AttemptError, Cause};
 use listing::{Listing, Page};
 use request::Action;
 use transport::Payload;
@@ -104,7 +104,7 @@ impl Bucket {
         self.client.endpoint().url("").into()
     }
 
-    /// The time in milliseconds since the epoch, on the clock that the store's last answer has
+    /// The time in milliseconds since the epoch, on the clock that the store's last response has
     /// shown. It is exact to about a second.
     pub fn store_time_ms(&self) -> i64 {
         self.client.store_seconds() * 1000
@@ -150,7 +150,7 @@ impl Bucket {
     /// is cut to `bytes_max + 1` bytes.
     ///
     /// # Errors
-    /// The store refused, or no attempt got a complete answer.
+    /// The store refused, or no attempt got a complete response.
     pub fn get(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, BucketError> {
         self.send(key, Action::Get { bytes_max })
     }
@@ -266,11 +266,11 @@ impl Bucket {
         location: &Location,
         key: &str,
         action: Action<'_>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, AttemptError> {
         // A URL resolves `.` and `..`, so a request for such a key would reach another object.
         if key.is_empty() || key.split('/').any(|part| matches!(part, "." | "..")) {
             let why = "no URL can name this key; remove it with another tool";
-            return Err(Failure::permanent(why.to_owned()));
+            return Err(AttemptError::permanent(why.to_owned()));
         }
         let full_key = format!("{}{key}", location.root());
         let outcome = self.client.send(&full_key, action, &Ok);
@@ -296,7 +296,7 @@ impl Bucket {
         prefix: &str,
         after: Option<&str>,
         is_enough: &mut dyn FnMut(&mut Listing) -> bool,
-    ) -> Result<Listing, Failure> {
+    ) -> Result<Listing, AttemptError> {
         let root = location.root();
         let prefix = format!("{root}{prefix}");
         let parse =
@@ -313,7 +313,7 @@ impl Bucket {
         }
     }
 
-    fn error(&self, key: &str, failure: &Failure) -> BucketError {
+    fn error(&self, key: &str, failure: &AttemptError) -> BucketError {
         let slash = if key.is_empty() { "" } else { "/" };
         let message = format!("{}{slash}{key}: {}", self.location, failure.why);
         BucketError::new(failure.cause, &message)

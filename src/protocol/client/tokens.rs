@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::error::ClientError;
-use crate::security::http::{Endpoint, Failure, Post};
+use crate::security::http::{Endpoint, HttpFailure, Post};
 use crate::security::tls::{SettingError, TlsSettings};
 use crate::security::{jwt, quoted, unix_seconds};
 use crate::tasks;
@@ -113,10 +113,11 @@ impl Tokens {
         loop {
             let request = self.request.clone();
             let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
-            let Failure { why, is_transient, body } = match fetched.map_err(|it| it.to_string())? {
-                Ok(text) => return Ok(text),
-                Err(failure) => failure,
-            };
+            let HttpFailure { why, is_transient, body } =
+                match fetched.map_err(|it| it.to_string())? {
+                    Ok(text) => return Ok(text),
+                    Err(failure) => failure,
+                };
             if !is_transient || self.retry_max < started.elapsed() + pause {
                 return Err(why + &self.reasons(&serde_json::from_str(&body).unwrap_or_default()));
             }
@@ -128,29 +129,29 @@ impl Tokens {
     /// The token in a text, and its lifetime. Nothing else of the text may reach a broker: it can
     /// hold a refresh token.
     fn granted(&self, text: &str) -> Result<(String, Duration), String> {
-        let answer: Value = serde_json::from_str(text).unwrap_or_default();
-        let field = |name: &str| answer[name].as_str().map(str::trim).filter(|it| !it.is_empty());
+        let response: Value = serde_json::from_str(text).unwrap_or_default();
+        let field = |name: &str| response[name].as_str().map(str::trim).filter(|it| !it.is_empty());
         let is_token = |it: &&str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_graphic());
         let is_bare = |it: &&str| !it.trim_end_matches('=').contains(['=', '"', '<', '{', '[']);
         let token = field("access_token").or(field("id_token"));
         let Some(token) = token.or(Some(text.trim()).filter(is_bare)).filter(is_token) else {
             let why = "it gives neither a token nor JSON with access_token or id_token";
-            return Err(format!("{why}{}", self.reasons(&answer)));
+            return Err(format!("{why}{}", self.reasons(&response)));
         };
         let left = jwt::unverified_expiry(token).map(|it| it.saturating_sub(unix_seconds()));
-        let seconds = left.into_iter().chain(answer["expires_in"].as_i64()).min();
+        let seconds = left.into_iter().chain(response["expires_in"].as_i64()).min();
         let seconds = u64::try_from(seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT)).unwrap_or(0);
         Ok((token.to_owned(), Duration::from_secs(seconds)))
     }
 
     /// The provider's own words for an error, in the fields of RFC 6749, 5.2 or in Okta's.
-    fn reasons(&self, answer: &Value) -> String {
+    fn reasons(&self, response: &Value) -> String {
         let fields = ["error", "error_description", "errorCode", "errorSummary"];
         let shown = |text: &str| match self.secret.as_str() {
             "" => format!(", {}", quoted(text)),
             secret => format!(", {}", quoted(&text.replace(secret, "(hidden)"))),
         };
-        fields.into_iter().filter_map(|name| answer[name].as_str()).map(shown).collect()
+        fields.into_iter().filter_map(|name| response[name].as_str()).map(shown).collect()
     }
 }
 

@@ -91,11 +91,11 @@ fn check(launch: &Launch, sent_again: i32) -> (Cluster, u64) {
 
 /// Pitfalls C5, C8: after a kill every active segment is read whole.
 ///
-/// Pitfall F5: the page-cache tier leaves dirty pages to pile up. A point needs them synced.
+/// Pitfall F5: the page-cache mode leaves dirty pages to pile up. A point needs them synced.
 #[test]
 fn a_start_reads_nothing_before_the_point_and_knows_all_producers() {
-    for (engine, tier) in [("uring", "device"), ("plain-file", "page-cache")] {
-        let launch = fill(&launch(engine).with(&["--durability", tier])).kill();
+    for (engine, mode) in [("uring", "device"), ("plain-file", "page-cache")] {
+        let launch = fill(&launch(engine).with(&["--durability", mode])).kill();
         let (cluster, headers) = check(&launch, 5);
         assert_eq!((headers, cluster.stable("kept", 0)), (0, 22), "{engine}");
         stop(cluster.broker);
@@ -276,8 +276,8 @@ pub fn delete_records(client: &mut Client, topic: &str, index: i32, to: i64) {
     let topic = DeleteRecordsTopic::default()
         .with_name(text(topic).into())
         .with_partitions(vec![partition]);
-    let answer = client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
-    assert_eq!(answer.topics[0].partitions[0].low_watermark, to);
+    let response = client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
+    assert_eq!(response.topics[0].partitions[0].low_watermark, to);
 }
 
 const PARTITIONS: i32 = 200;
@@ -337,8 +337,8 @@ fn during_recovery_all_are_answered_and_batches_keep_their_order() {
         }
     }
     for offset in 2..21 {
-        let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
-        assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+        let response = only(producer.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+        assert_eq!((response.error_code, response.base_offset), (0, offset));
     }
     assert_eq!(server.wait_until_ready(|| false).map(|it| it.len()), Some(201));
     server.stop().expect("a clean stop");

@@ -5,11 +5,11 @@ use std::time::SystemTime;
 
 use super::clients::{Load, TOPIC, connect, leave_first_core, quantile};
 use super::{Part, Rows, settle, with_server};
-use crate::cell::{Context, Tier};
+use crate::cell::{Context, Mode};
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::engines::usage::Usage;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::unit;
 
@@ -20,7 +20,7 @@ pub const PART: Part = Part {
              shard on an empty directory, and for Kafka with a heap of up to 512 MB on a formatted \
              one; memory is what is resident then. One client produces one record of 100 bytes at \
              a time, after five times as many that warm the server up.",
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     columns: &[
         ("start", unit::SECONDS, "start, s", 1.0),
         ("memory", unit::BYTES.told(), "memory, MB", 1e6),
@@ -30,7 +30,7 @@ pub const PART: Part = Part {
     run,
 };
 
-fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
     let batches = context.parameters.number("round_trips");
     let load = Load { partitions: &[0], record_bytes: 100, in_flight: 1, batches };
     let asked = SystemTime::now();
@@ -42,7 +42,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             let start = launched.and_then(|it| it.modified()).unwrap_or(asked).elapsed();
             let start = start.unwrap_or_default().as_secs_f64();
             settle(context)?;
-            let ended = || Failure::Wrong("the server has ended".to_owned());
+            let ended = || ExperimentError::Wrong("the server has ended".to_owned());
             let memory = f64_of(Usage::of(server.pid()).ok_or_else(ended)?.memory_bytes);
             let topic = Sink::wire(server, TOPIC, 1, &[]).await?;
             leave_first_core()?;

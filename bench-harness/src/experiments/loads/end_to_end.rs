@@ -2,7 +2,7 @@
 //! does the server take for it?
 //!
 //! The load is open-loop (`bench-harness load`): requests have a schedule that doesn't wait for
-//! answers, and latency counts from the time that the schedule names. The maximum is found first,
+//! responses, and latency counts from the time that the schedule names. The maximum is found first,
 //! closed-loop: with as many requests under way as the connections allow, the next is sent as soon
 //! as one is answered. Then shares of it are offered, `percents`, and fixed `rates`, at which
 //! engines and rounds can be compared. The same load drives uringlog's server with both engines,
@@ -11,7 +11,7 @@
 //! `load` is one of `produce` (until the batch is acknowledged), `fetch` (at offsets that jump
 //! about in `fetch_data_mib` of data) and `produce-to-consume` (until a consumer that follows has
 //! the batch). `varied` names the factor in which a load differs from the base: `nothing`,
-//! `batch_records`, `partitions` or `acks`; full runs vary each, one at a time. Engine, tier and
+//! `batch_records`, `partitions` or `acks`; full runs vary each, one at a time. Engine, mode and
 //! file system are cells. An interrupted run goes on with `--resume`.
 //!
 //! The figures are those of a [`point`], for each `load` and `varied`, and for each `percent` or
@@ -25,11 +25,11 @@ use std::time::Duration;
 use itertools::{Itertools, iproduct};
 
 use super::point::{self, Points, name};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{Server, block_on};
 use crate::experiments::load::served::{Observed, explained};
 use crate::experiments::load::{self, Kind, Pace, Plan};
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::parameters::{
     Parameter, Parameters, Scale, Scaled, choice, decimal, number, numbers, same, scaled,
@@ -43,7 +43,7 @@ pub const EXPERIMENT: Experiment = Experiment {
                and what does that cost the server?",
     parameters: PARAMETERS,
     engines: EngineName::SERVERS,
-    tiers: Tier::ALL,
+    modes: Mode::ALL,
     file_systems: true,
     seconds: scaled(4, 89, 1300),
     run,
@@ -161,7 +161,7 @@ struct Sweep<'a> {
     acks: &'a str,
 }
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     pictures::declare(context, recorder);
     notes(recorder);
@@ -278,7 +278,7 @@ impl Sweep<'_> {
         points: &mut Points<'_>,
         server: &mut Server,
         plan: &Plan,
-    ) -> Result<Option<f64>, Failure> {
+    ) -> Result<Option<f64>, ExperimentError> {
         let parameters = &points.context.parameters;
         if self.kind == Kind::Fetch {
             let batches = (parameters.number("fetch_data_mib") * MIB).div_ceil(plan.batch_bytes());
@@ -294,7 +294,7 @@ impl Sweep<'_> {
             maximum = Some(found.bytes_rate().round());
         }
         if rate <= 0.0 {
-            return Err(Failure::Wrong(format!(
+            return Err(ExperimentError::Wrong(format!(
                 "no request that counts was answered while the maximum of {} was looked for; \
                  raise --set maximum_seconds",
                 name(self.kind)
@@ -329,7 +329,7 @@ fn offer(
     server: &mut Server,
     mut plan: Plan,
     label: &str,
-) -> Result<Observed, Failure> {
+) -> Result<Observed, ExperimentError> {
     if plan.kind == Kind::Fetch {
         return points.measure(server, plan, label);
     }
@@ -358,7 +358,7 @@ fn limit(plan: &mut Plan, bytes_max: u64) -> bool {
     share < 1.0
 }
 
-fn delete(server: &mut Server, topic: &str) -> Result<(), Failure> {
+fn delete(server: &mut Server, topic: &str) -> Result<(), ExperimentError> {
     let deleted = block_on(async { Ok(server.client().await?.delete_topic(topic).await?) });
     deleted.map_err(|failure| explained(server, failure))
 }

@@ -11,12 +11,12 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::Cores;
 use super::steady::{self, Entrant};
 use super::work::IN_FLIGHT;
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::topic;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled, sweep};
 use crate::record::Recorder;
@@ -27,7 +27,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "What does the same load cost on 10 partitions, and on 10,000?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 950, full: 2500 },
     run,
@@ -44,7 +44,7 @@ const PARAMETERS: &[Parameter] = &[
     warm::REST,
 ];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     let parameters = &context.parameters;
@@ -74,7 +74,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     servers.into_iter().try_for_each(Server::discard)
 }
 
-fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), Failure> {
+fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), ExperimentError> {
     entrant.server.resume()?;
     block_on(async {
         let client = entrant.server.client().await?;

@@ -9,12 +9,12 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::{Cores, run_on};
 use super::steady::{self, Entrant};
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, keyed_batch_bytes, paced};
-use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::cgroup::Parent;
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server};
 use crate::experiments::load::{Kind, Plan, Reach};
 use crate::experiments::warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, same, scaled};
 use crate::record::Recorder;
@@ -25,7 +25,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "How does one broker compare with Kafka, with and without syncs, and with the floor?",
     parameters: PARAMETERS,
     engines: &[],
-    tiers: &[Tier::Device],
+    modes: &[Mode::Device],
     file_systems: true,
     seconds: Scaled { quick: 10, normal: 2000, full: 5000 },
     run,
@@ -55,7 +55,7 @@ const PARAMETERS: &[Parameter] = &[
 const RETENTION: [(&str, &str); 2] =
     [("log.initial.task.delay.ms", "0"), ("log.retention.check.interval.ms", "10000")];
 
-fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `LOAD_latency_p50` ... `_max` | from the intended send time; `LOAD` with underscores |
 //! | `produce_to_consume_acknowledged_p50` ... | the same to the acknowledgement |
-//! | `offered_rate`, `answered_rate` | requests/s by the schedule, and until the last answer |
+//! | `offered_rate`, `answered_rate` | requests/s by the schedule, and until the last response |
 //! | `throughput` | bytes/s of records that were answered |
 //! | `scheduled_requests` | warm-up included; checked to be what the rate says |
 //! | `unanswered_requests` | 10 s after the last one was due |
@@ -33,7 +33,7 @@ use crate::experiments::load::drive::scheduled;
 use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Tally};
 use crate::experiments::warm::Warm;
-use crate::failure::Failure;
+use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -59,8 +59,8 @@ impl<'a> Points<'a> {
         context: &'a Context,
         recorder: &'a mut Recorder,
         title: &str,
-        work: impl FnOnce(&mut Points<'a>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        work: impl FnOnce(&mut Points<'a>) -> Result<T, ExperimentError>,
+    ) -> Result<T, ExperimentError> {
         let columns = [
             "point",
             "requests/s",
@@ -89,7 +89,7 @@ impl<'a> Points<'a> {
         server: &mut Server,
         plan: Plan,
         label: &str,
-    ) -> Result<Observed, Failure> {
+    ) -> Result<Observed, ExperimentError> {
         let load = name(plan.kind);
         let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
         self.table.row(row(label, &observed));
@@ -105,7 +105,7 @@ impl<'a> Points<'a> {
                 "Partial: {load} at {label} broke off after {after:.1} s, with {} requests \
                  answered and {} not: {failure}. Points before it are whole; those after it are \
                  missing.",
-                tally.answers() - tally.failed_count(),
+                tally.responses() - tally.failed_count(),
                 tally.open() + tally.failed_count(),
             ));
             return Err(failure);
@@ -131,7 +131,7 @@ impl<'a> Points<'a> {
         server: &mut Server,
         plan: Plan,
         event: &str,
-    ) -> Result<Observed, Failure> {
+    ) -> Result<Observed, ExperimentError> {
         let every =
             (plan.length() / SAMPLES).clamp(Duration::from_millis(20), Duration::from_secs(1));
         let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(bytes_expected(&plan)));
@@ -157,7 +157,7 @@ impl<'a> Points<'a> {
 }
 
 /// Runs a load that is not recorded: a warm-up, or the data for fetches.
-pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), Failure> {
+pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), ExperimentError> {
     let observed = observe(context, server, plan, Duration::from_secs(1), &mut |_, _, _| ())?;
     observed.measured.broken_off.map_or(Ok(()), Err)
 }

@@ -13,7 +13,7 @@ use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::usize_of;
 use crate::record::{Recorder, Table, unit};
 
@@ -26,7 +26,7 @@ const DEFINITION: &str = "the offset's definition";
 const FETCH_BYTES: i32 = 1 << 20;
 
 /// What the server said.
-struct Answers {
+struct Responses {
     log_start: i64,
     high_watermark: i64,
     earliest: u64,
@@ -36,24 +36,28 @@ struct Answers {
 }
 
 /// Produces all records, consumes some of them, stops the server.
-pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    workload: &Workload,
+    recorder: &mut Recorder,
+) -> Result<(), ExperimentError> {
     let server = Server::start(context, "server", &[])?;
-    let answers = server::block_on(answers(context, &server, workload))?;
+    let responses = server::block_on(responses(context, &server, workload))?;
     let checkpoint = server.data.join(CHECKPOINT);
     server.stop()?;
     let recovery_point = recovery_point(&checkpoint)?;
-    let Answers { earliest, latest, committed, position, .. } = answers;
+    let Responses { earliest, latest, committed, position, .. } = responses;
     recorder.expect("latest_offset", latest, workload.records, DEFINITION);
-    recorder.expect("high_watermark", answers.high_watermark, workload.records, DEFINITION);
+    recorder.expect("high_watermark", responses.high_watermark, workload.records, DEFINITION);
     recorder.expect("position", position, workload.consumed, DEFINITION);
     recorder.expect("committed_offset", committed, workload.committed(), DEFINITION);
     recorder.expect("recovery_point_after_stop", recovery_point, workload.records, DEFINITION);
     let mut table = Table::new("What a server says of offsets", &["offset", "asked by", "value"]);
     let stop = "its file, after a clean stop";
     for (figure, name, by, value) in [
-        ("log_start_offset", "log start", "Fetch", Value::from(answers.log_start)),
+        ("log_start_offset", "log start", "Fetch", Value::from(responses.log_start)),
         ("earliest_offset", "earliest", "ListOffsets", earliest.into()),
-        ("high_watermark", "high watermark", "Fetch", answers.high_watermark.into()),
+        ("high_watermark", "high watermark", "Fetch", responses.high_watermark.into()),
         ("latest_offset", "latest", "ListOffsets", latest.into()),
         ("committed_offset", "committed", "OffsetFetch", committed.into()),
         ("position", "position", "the consumer", position.into()),
@@ -66,11 +70,11 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
     Ok(())
 }
 
-async fn answers(
+async fn responses(
     context: &Context,
     server: &Server,
     workload: &Workload,
-) -> Result<Answers, Failure> {
+) -> Result<Responses, ExperimentError> {
     let sink = Sink::wire(server, TOPIC, 1, &[]).await?;
     let value = batches::bytes(usize_of(workload.record_size), context.seed);
     for count in workload.batches(workload.records) {
@@ -89,12 +93,12 @@ async fn answers(
         // All of a batch comes; only so many of its records are taken.
         let end = end_of(&fetched.records)?.unwrap_or(position);
         if end <= position && position < workload.consumed {
-            return Err(Failure::Wrong("an acknowledged record can't be read".to_owned()));
+            return Err(ExperimentError::Wrong("an acknowledged record can't be read".to_owned()));
         }
         position = position.max(end.min(workload.consumed));
         if position == workload.consumed {
             let committed = committed(&client, workload.committed()).await?;
-            return Ok(Answers {
+            return Ok(Responses {
                 committed,
                 log_start: fetched.log_start,
                 high_watermark: fetched.high_watermark,
@@ -108,21 +112,21 @@ async fn answers(
 
 /// Commits an offset for a group, and asks what it has committed: a group without members, as the
 /// consumer was given its partition.
-async fn committed(client: &Client, offset: u64) -> Result<i64, Failure> {
+async fn committed(client: &Client, offset: u64) -> Result<i64, ExperimentError> {
     let at = TopicPartition::new(TOPIC, 0);
     let offset = i64::try_from(offset).expect("records are few");
     let place = [at.clone()];
     let commit = Committed { at, offset, leader_epoch: -1, metadata: String::new() };
     client.commit_offsets(GROUP, &[commit]).await?;
     let found = client.committed_offsets_of(GROUP, &place).await?;
-    let nothing = || Failure::Wrong("what was committed is not there".to_owned());
+    let nothing = || ExperimentError::Wrong("what was committed is not there".to_owned());
     found.first().map(|it| it.offset).ok_or_else(nothing)
 }
 
 /// Reads the recovery point of the topic's only partition.
-fn recovery_point(path: &Path) -> Result<u64, Failure> {
+fn recovery_point(path: &Path) -> Result<u64, ExperimentError> {
     let bytes = std::fs::read(path).doing_to("read", path)?;
-    let wrong = |what: String| Failure::Wrong(format!("{}: {what}", path.display()));
+    let wrong = |what: String| ExperimentError::Wrong(format!("{}: {what}", path.display()));
     let offsets = checkpoint::parse_offsets(&bytes).map_err(|error| wrong(error.to_string()))?;
     let of_topic = offsets.iter().find(|it| it.topic.as_str() == TOPIC);
     let found = of_topic.ok_or_else(|| wrong(format!("it has no entry for {TOPIC}")))?;

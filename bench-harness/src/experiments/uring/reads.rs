@@ -14,7 +14,7 @@ use rustix::fs::{Advice, fadvise};
 use super::cost::{Named, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
-use crate::failure::{Doing, Failure};
+use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, u64_of};
 use crate::record::{Better, Recorder, Unit};
 use many::{Many, fill, measure_many};
@@ -33,7 +33,7 @@ const DEVICE_BYTES: Unit = Unit { name: "bytes", better: Better::None };
 #[derive(Clone, Copy)]
 struct Point {
     sweep: &'static str,
-    answer_bytes: u64,
+    response_bytes: u64,
     connections: u64,
     is_cold: bool,
 }
@@ -42,7 +42,7 @@ struct Point {
 ///
 /// # Errors
 /// Whatever the network or the disk refuses, and wrong bytes.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     if measure::cores() < 2 {
         recorder.note("uring, reads: left out, as server and readers need a core each.");
         return Ok(());
@@ -55,7 +55,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let progress = context.progress(u64_of(points.len() * WAYS.len()), "reads in every way");
     for point in points {
         recorder.vary("sweep", point.sweep);
-        recorder.vary("answer_bytes", point.answer_bytes);
+        recorder.vary("answer_bytes", point.response_bytes);
         recorder.vary("connections", point.connections);
         recorder.vary("cache", point.cache());
         let mut outcomes = Vec::new();
@@ -64,8 +64,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             outcomes.push(measure_way(context, &file, point, way, recorder)?);
             progress.advance(1);
         }
-        let Point { answer_bytes, connections, .. } = point;
-        let label = format!("{connections} x {answer_bytes} B, {}", point.cache());
+        let Point { response_bytes, connections, .. } = point;
+        let label = format!("{connections} x {response_bytes} B, {}", point.cache());
         ratios.point(recorder, &label, &outcomes);
     }
     ratios.finish(recorder);
@@ -73,25 +73,25 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     super::remove(&path)
 }
 
-fn points(context: &Context) -> Result<Vec<Point>, Failure> {
+fn points(context: &Context) -> Result<Vec<Point>, ExperimentError> {
     let parameters = &context.parameters;
-    let answer_bytes = parameters.number("middle_answer_bytes");
+    let response_bytes = parameters.number("middle_answer_bytes");
     let connections = parameters.number("middle_connections");
     let mut points = Vec::new();
     for is_cold in [false, true] {
-        let middle = Point { sweep: "answer_bytes", answer_bytes, connections, is_cold };
-        for answer_bytes in parameters.numbers("answer_bytes") {
-            points.push(Point { answer_bytes, ..middle });
+        let middle = Point { sweep: "answer_bytes", response_bytes, connections, is_cold };
+        for response_bytes in parameters.numbers("answer_bytes") {
+            points.push(Point { response_bytes, ..middle });
         }
         for connections in parameters.numbers("connections") {
             points.push(Point { sweep: "connections", connections, ..middle });
         }
     }
-    match points.iter().find(|it| !it.answer_bytes.is_multiple_of(8)) {
+    match points.iter().find(|it| !it.response_bytes.is_multiple_of(8)) {
         None => Ok(points),
-        Some(it) => Err(Failure::Usage(format!(
+        Some(it) => Err(ExperimentError::Usage(format!(
             "--set answer_bytes, middle_answer_bytes: answers are multiples of 8 bytes, not {}",
-            it.answer_bytes
+            it.response_bytes
         ))),
     }
 }
@@ -108,7 +108,7 @@ fn measure_way(
     point: Point,
     Named { way: mode, name: way, side }: Named<Mode>,
     recorder: &mut Recorder,
-) -> Result<Outcome, Failure> {
+) -> Result<Outcome, ExperimentError> {
     if point.is_cold {
         fadvise(file, 0, None, Advice::DontNeed).doing("drop the file from the page cache")?;
     } else {
@@ -117,7 +117,7 @@ fn measure_way(
     let many = Many {
         mode,
         connections: u32::try_from(point.connections).expect("at most 1,024"),
-        answer_bytes: point.answer_bytes,
+        response_bytes: point.response_bytes,
         file_bytes: context.parameters.number("read_bytes"),
         is_once: point.is_cold,
         time: point_time(context),
@@ -134,7 +134,7 @@ fn measure_way(
 }
 
 /// All of the file is in the page cache.
-fn touch(mut file: &File) -> Result<(), Failure> {
+fn touch(mut file: &File) -> Result<(), ExperimentError> {
     use std::io::{Seek, SeekFrom};
     file.seek(SeekFrom::Start(0)).doing("rewind the served file")?;
     std::io::copy(&mut file, &mut std::io::sink()).doing("read the served file").map(drop)

@@ -27,7 +27,7 @@ pub const DIRECT: Contender = ("plain-direct", "plain files with direct I/O");
 pub type Only = [(String, Value)];
 
 /// The figures of one experiment in one run, durability mode and file system.
-pub struct Source<'a> {
+pub struct ExperimentFigures<'a> {
     pub run: &'a Run,
     /// Its engine and round mean nothing.
     pub place: &'a Place,
@@ -46,19 +46,19 @@ pub struct Row<'a> {
     figures: Vec<&'a Figure>,
 }
 
-impl<'a> Source<'a> {
+impl<'a> ExperimentFigures<'a> {
     /// From the first run that has the experiment: its first file system, in device mode if it can.
-    pub fn of(runs: &'a [Run], experiment: &str) -> Option<Source<'a>> {
+    pub fn of(runs: &'a [Run], experiment: &str) -> Option<ExperimentFigures<'a>> {
         runs.iter().find_map(|run| {
             let places = run.figures.iter().map(|it| &it.place);
             let places = places.filter(|it| it.experiment == experiment);
-            Some(Source { run, place: places.min_by_key(|it| it.tier != "device")? })
+            Some(ExperimentFigures { run, place: places.min_by_key(|it| it.mode != "device")? })
         })
     }
 
     pub fn has(&self, place: &Place, parameters: &BTreeMap<String, Value>, only: &Only) -> bool {
-        let Place { experiment, tier, file_system, .. } = self.place;
-        (experiment, tier, file_system) == (&place.experiment, &place.tier, &place.file_system)
+        let Place { experiment, mode, file_system, .. } = self.place;
+        (experiment, mode, file_system) == (&place.experiment, &place.mode, &place.file_system)
             && only.iter().all(|(name, it)| parameters.get(name).unwrap_or(&Value::Null) == it)
     }
 

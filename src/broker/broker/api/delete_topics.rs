@@ -1,6 +1,6 @@
 //! DeleteTopics (20), versions 1 to 6: by name, and by name or id from version 6 on.
 //!
-//! The answer leaves when the topic is gone from the metadata log and its directories have their
+//! The response leaves when the topic is gone from the metadata log and its directories have their
 //! `-delete` names; the files follow after `file.delete.delay.ms`.
 
 use std::collections::HashMap;
@@ -28,7 +28,7 @@ use crate::wire::error::ErrorCode;
 const STATES_FROM: i16 = 6;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteTopicsRequest,
@@ -84,7 +84,7 @@ pub(super) fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTo
 
 /// The topic, if the caller may delete it. Only who may describe it learns that a name exists, or
 /// which name an id has.
-fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> Wanted {
+fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> TopicToDelete {
     let check = |operation, name: &str| {
         caller
             .check_either(Operation::Delete, operation, Resource::Topic(name))
@@ -101,7 +101,7 @@ fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) ->
     right.map(|()| topic)
 }
 
-pub(super) fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
+pub(super) fn find(image: &Image, state: &DeleteTopicState) -> TopicToDelete {
     let id = TopicId(state.topic_id.into_bytes());
     match (&state.name, id == TopicId::ZERO) {
         (Some(name), true) => image.topic(name.as_str()).cloned().ok_or_else(|| {
@@ -117,10 +117,10 @@ pub(super) fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
     }
 }
 
-type Wanted = Result<std::sync::Arc<Topic>, Refusal>;
+type TopicToDelete = Result<std::sync::Arc<Topic>, Refusal>;
 
 /// A topic that a request names by its name and by its id is not deleted, as in Kafka.
-fn refuse_repeated(found: &mut [Wanted]) {
+fn refuse_repeated(found: &mut [TopicToDelete]) {
     let times = times(found.iter().flatten().map(|topic| topic.id));
     for wanted in found {
         if wanted.as_ref().is_ok_and(|topic| 1 < times[&topic.id]) {
@@ -149,7 +149,7 @@ mod tests {
     use crate::broker::metadata::image::Overrides;
     use crate::format::names::TopicName;
 
-    fn topic(id: u8) -> Wanted {
+    fn topic(id: u8) -> TopicToDelete {
         Ok(std::sync::Arc::new(Topic {
             name: TopicName::new("topic").expect("a legal name"),
             id: TopicId([id; 16]),

@@ -1,10 +1,10 @@
 //! Metadata (3), versions 0 to 13: brokers, topics, leaders.
 //!
 //! - Topics: null means all; an empty list means all in version 0 and none later. By id from
-//!   version 10 in the answer and 12 in the request, where the name is then null.
+//!   version 10 in the response and 12 in the request, where the name is then null.
 //! - Brokers and replicas are as `topology` has them for the request's listener.
 //! - A topic asked for by name that isn't there is made, when the broker allows it and the request
-//!   doesn't forbid it (version 4 on). A standalone broker's answer already shows it, unlike
+//!   doesn't forbid it (version 4 on). A standalone broker's response already shows it, unlike
 //!   Kafka's. None is made of those that would have more than 10,000 partitions together.
 
 use std::collections::HashSet;
@@ -39,7 +39,7 @@ use crate::wire::topics::NodeEndpoint;
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn respond(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     request: MetadataRequest,
@@ -51,7 +51,7 @@ pub async fn answer(
     let mut wanted = wanted(request.topics, version);
     let creates = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
-    if let Wanted::Listed(listed) = &mut wanted {
+    if let TopicSelection::Listed(listed) = &mut wanted {
         let image = broker.image_for_clients();
         denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
         if creates {
@@ -64,10 +64,10 @@ pub async fn answer(
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
-        Wanted::All => {
+        TopicSelection::All => {
             image.topics().filter(is_visible).map(|topic| describe(view, topic)).collect()
         }
-        Wanted::Listed(listed) => {
+        TopicSelection::Listed(listed) => {
             listed.into_iter().map(|topic| find(view, &image, topic)).collect()
         }
     };
@@ -93,16 +93,16 @@ struct View<'a> {
 }
 
 /// Which topics a request wants to see.
-enum Wanted {
+enum TopicSelection {
     All,
     Listed(Vec<MetadataRequestTopic>),
 }
 
-fn wanted(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> Wanted {
+fn wanted(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> TopicSelection {
     match topics {
-        None => Wanted::All,
-        Some(listed) if listed.is_empty() && version == 0 => Wanted::All,
-        Some(listed) => Wanted::Listed(once_each(listed)),
+        None => TopicSelection::All,
+        Some(listed) if listed.is_empty() && version == 0 => TopicSelection::All,
+        Some(listed) => TopicSelection::Listed(once_each(listed)),
     }
 }
 
@@ -139,7 +139,7 @@ fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
 }
 
 /// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
-/// answer, which looks again.
+/// response, which looks again.
 async fn create_missing(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
@@ -163,7 +163,7 @@ async fn create_missing(
     }
     let partitions = u64_of(wanted.len()) * u64::from(broker.shared.config.partitions_default);
     if let Err(refusal) = new_topics::check_at_once(partitions) {
-        broker.complain(|| format!("{} topics are not made: {refusal}", wanted.len()));
+        broker.log_client_fault(|| format!("{} topics are not made: {refusal}", wanted.len()));
         return;
     }
     let topics = wanted.into_iter().map(|name| new_topics::automatic(name, &broker.shared.config));
@@ -171,7 +171,7 @@ async fn create_missing(
     {
         // Of two clients that ask for one new topic at a time, one finds it made.
         if refusal.code != ErrorCode::TopicAlreadyExists {
-            broker.complain(|| format!("automatic creation of a topic failed: {refusal}"));
+            broker.log_client_fault(|| format!("automatic creation of a topic failed: {refusal}"));
         }
     }
 }
@@ -257,9 +257,11 @@ mod tests {
 
     #[test]
     fn null_means_all_and_an_empty_list_none_except_in_version_0() {
-        assert!(matches!(wanted(None, 1), Wanted::All));
-        assert!(matches!(wanted(Some(Vec::new()), 0), Wanted::All));
-        assert!(matches!(wanted(Some(Vec::new()), 1), Wanted::Listed(list) if list.is_empty()));
+        assert!(matches!(wanted(None, 1), TopicSelection::All));
+        assert!(matches!(wanted(Some(Vec::new()), 0), TopicSelection::All));
+        assert!(
+            matches!(wanted(Some(Vec::new()), 1), TopicSelection::Listed(list) if list.is_empty())
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Produce (0), versions 3 to 13 (advertised from 0, see the version table).
 //!
-//! - The batches are appended, or on their way to their shards, before the call returns; the answer
-//!   waits until all of them are as durable as their partitions promise, and as `acks` asks.
+//! - The batches are appended, or on their way to their shards, before the call returns; the
+//!   response waits until all of them are as durable as their partitions promise, and as `acks`
+//!   asks.
 //! - The request's timeout bounds the wait for followers. A stalled disk has a limit of its own.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
@@ -17,12 +18,12 @@ mod txn_verification;
 
 mod append;
 mod pending;
-mod shares;
+mod shard_batches;
 
 mod acks;
 mod advice;
-mod answers;
 mod gaps;
+mod responses;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ use smallvec::SmallVec;
 use self::acks::Acks;
 use self::append::PartitionAppend;
 use self::pending::{Patience, Pending, Pendings};
-use self::shares::Shares;
+use self::shard_batches::BatchesByShard;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
@@ -47,11 +48,11 @@ use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::internals::Clocks;
 use crate::log::AppendError;
-use crate::net::{Answer, ConnectionInfo, Reply};
+use crate::net::{ConnectionInfo, Reply, Response};
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
-use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, ProducePartition};
+use crate::wire::produce::{PartitionResponse, ProduceFrame, ProducePartition, ProduceResponse};
 use crate::wire::topics::TopicGroups;
 use crate::wire::versions::api::PRODUCE;
 
@@ -66,7 +67,7 @@ const REQUEST_MEMORY_BYTES: usize = 1536;
 const BATCH_MEMORY_BYTES: usize = 768;
 
 /// Appends the batches of a request.
-pub fn answer(
+pub fn respond(
     broker: &Rc<BrokerShard>,
     header: RequestHeader,
     throttle_ms: i32,
@@ -78,12 +79,12 @@ pub fn answer(
         let connection = connection.clone();
         return Reply::Blocking(Box::pin(async move {
             broker.served().await;
-            answer(&broker, header, throttle_ms, &connection, body)
+            respond(&broker, header, throttle_ms, &connection, body)
         }));
     }
     let frame = match ProduceFrame::walk(body, header.version, broker.invalid_ids()) {
         Ok(frame) => frame,
-        Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
+        Err(error) => return Reply::Ready(Response::Close(format!("Produce: {error}"))),
     };
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
@@ -115,15 +116,15 @@ struct Request {
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
-    /// A request without an answer has none.
+    /// A request without a response has none.
     patience: Option<Patience>,
     hints: Hints,
 }
 
 impl Request {
     fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
-        let refused = frame.partitions.iter().map(|it| PartitionAnswer::refused(it.index, error));
-        self.reply(frame.topics, refused.map(Pending::from).collect(), Shares::default())
+        let refused = frame.partitions.iter().map(|it| PartitionResponse::refused(it.index, error));
+        self.reply(frame.topics, refused.map(Pending::from).collect(), BatchesByShard::default())
     }
 
     /// Takes the request apart: each batch goes to its partition.
@@ -140,7 +141,7 @@ impl Request {
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let count = frame.partitions.len();
         let mut pendings = Pendings::with_capacity(count);
-        let mut shares = Shares::default();
+        let mut by_shard = BatchesByShard::default();
         let mut partitions = frame.partitions.into_iter();
         let mut shards = SmallVec::<[_; 8]>::new();
         for group in &frame.topics {
@@ -172,20 +173,20 @@ impl Request {
                         }
                         match self.check(sent, topic, location, verified, follows_gap) {
                             Ok(it) if location.shard == broker.shard => it.append(&broker, now),
-                            Ok(it) => shares.add(&broker, it, place, count),
+                            Ok(it) => by_shard.add(&broker, it, place, count),
                             Err(refused) => refused.into(),
                         }
                     }
                     (&Err(code), _) | (_, Err(code)) => {
-                        PartitionAnswer::refused(sent.index, code).into()
+                        PartitionResponse::refused(sent.index, code).into()
                     }
                 };
                 pendings.push(gaps::in_order(|| connection.notes(), sequenced, deliver));
             }
         }
         connection.wants(shards.iter().copied());
-        shares.send(&broker, self.patience);
-        let reply = self.reply(frame.topics, pendings, shares);
+        by_shard.send(&broker, self.patience);
+        let reply = self.reply(frame.topics, pendings, by_shard);
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
@@ -206,7 +207,7 @@ impl Request {
         location: Location,
         verified: Option<&Verified>,
         follows_gap: bool,
-    ) -> Result<PartitionAppend, PartitionAnswer> {
+    ) -> Result<PartitionAppend, PartitionResponse> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let header = batch.as_ref().map(RecordBatch::header);
         let version = self.header.version;
@@ -226,8 +227,8 @@ impl Request {
             Err(refusal) => {
                 let line = || format!("{}: {refusal}", name());
                 super::transactions::log_refusal(&self.broker, refusal.code, line);
-                let answer = PartitionAnswer::refused(index, refusal.code);
-                Err(PartitionAnswer { message: Some(refusal.message), ..answer })
+                let response = PartitionResponse::refused(index, refusal.code);
+                Err(PartitionResponse { message: Some(refusal.message), ..response })
             }
         }
     }
@@ -235,31 +236,36 @@ impl Request {
     /// Waits until every batch is due, or has timed out. The frame counts against the
     /// limits of connection and shard until all are, answered or not: else a producer that is
     /// faster than the disk would fill the memory.
-    fn reply(self, topics: TopicGroups, mut pendings: Pendings, mut shares: Shares) -> Reply {
+    fn reply(
+        self,
+        topics: TopicGroups,
+        mut pendings: Pendings,
+        mut by_shard: BatchesByShard,
+    ) -> Reply {
         Reply::Later(Box::pin(async move {
             let is_due_here = pending::wait(&self.broker, &mut pendings, self.patience).await;
-            let is_due = shares.wait(&mut pendings).await && is_due_here;
+            let is_due = by_shard.wait(&mut pendings).await && is_due_here;
             if self.acks == 0 {
-                let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
-                return failed.map_or(Answer::Nothing, unanswered);
+                let failed = pendings.iter().map(Pending::response).find(|it| !it.error.is_none());
+                return failed.map_or(Response::Nothing, unanswered);
             }
             match self.encode(&topics, &pendings) {
-                Answer::Parts(parts) if !is_due => {
+                Response::Parts(parts) if !is_due => {
                     let rest = async move {
                         pending::released(&self.broker, pendings).await;
-                        shares.released(&self.broker).await;
+                        by_shard.released(&self.broker).await;
                     };
-                    Answer::Early(parts, Box::pin(rest))
+                    Response::Early(parts, Box::pin(rest))
                 }
                 other => other,
             }
         }))
     }
 
-    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Answer {
-        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::answer).collect();
+    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Response {
+        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::response).collect();
         let nodes = self.hints.for_produce(&self.broker, topics, &mut partitions);
-        let answer = ProduceAnswer {
+        let response = ProduceResponse {
             version: self.header.version,
             correlation_id: self.header.correlation_id,
             topics,
@@ -267,17 +273,17 @@ impl Request {
             nodes: &nodes,
             throttle_ms: self.throttle_ms,
         };
-        match answer.encode_sharing(&mut self.broker.spare.borrow_mut()) {
-            Ok(frame) => Answer::bytes(frame.freeze()),
-            Err(error) => Answer::Close(format!("Produce: {error}")),
+        match response.encode_sharing(&mut self.broker.spare.borrow_mut()) {
+            Ok(frame) => Response::bytes(frame.freeze()),
+            Err(error) => Response::Close(format!("Produce: {error}")),
         }
     }
 }
 
-/// How a producer that waits for no answer learns of a failure.
-fn unanswered(PartitionAnswer { index, error, message, .. }: PartitionAnswer) -> Answer {
+/// How a producer that waits for no response learns of a failure.
+fn unanswered(PartitionResponse { index, error, message, .. }: PartitionResponse) -> Response {
     let detail = message.map_or_else(String::new, |message| format!(": {message}"));
-    Answer::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
+    Response::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
 }
 
 fn no_transactional_id() -> Refusal {

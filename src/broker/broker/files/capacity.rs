@@ -3,7 +3,7 @@
 //! For files that limits speed, not the number of partitions: further files are closed and
 //! opened again ([`crate::disk::reopening`]).
 
-use crate::config::{DescriptorShares, MemoryUse, ServerConfig};
+use crate::config::{DescriptorLimits, MemoryUse, ServerConfig};
 use crate::internals::OPENINGS_MAX;
 use crate::logger;
 use crate::ring::{RingOptions, limits};
@@ -61,7 +61,7 @@ fn divide_descriptors(config: &mut ServerConfig, limits: &limits::Limits, shards
     let Some(nofile) = limits.nofile else { return };
     let files_max = u64::from(config.ring_files_max) * u64_of(shards);
     let has_rest = config.rest.address.is_some();
-    let wanted = DescriptorShares {
+    let wanted = DescriptorLimits {
         files: u64_of(limits.descriptors_for_files()).min(files_max),
         connections: config.connections_max.into(),
         rest_connections: if has_rest { u64_of(config.rest.limits.connections_max) } else { 0 },
@@ -93,7 +93,7 @@ pub fn descriptors_max(config: &ServerConfig, shards: usize) -> usize {
     share.min(usize_of(u64::from(config.ring_files_max)))
 }
 
-/// Files that one shard lends to others at a time, for their answers: each takes a descriptor.
+/// Files that one shard lends to others at a time, for their responses: each takes a descriptor.
 pub fn lent_files_max(shards: usize) -> usize {
     let descriptors = limits::read().nofile.map_or(usize::MAX, usize_of);
     (descriptors / LENT_SHARE / shards).min(LENT_FILES_MAX)

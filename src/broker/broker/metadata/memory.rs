@@ -146,15 +146,15 @@ pub fn check_records(
 /// # Errors
 /// POLICY_VIOLATION.
 pub fn check_growth(image: &Image, bytes: usize, budget: &MemoryBudget) -> Result<(), Refusal> {
-    let Some(share) = budget.share(MemoryUse::Metadata) else { return Ok(()) };
+    let Some(portion) = budget.portion(MemoryUse::Metadata) else { return Ok(()) };
     if bytes == 0 {
         return Ok(());
     }
-    if share < u64_of(used_bytes(image) + bytes) {
+    if portion < u64_of(used_bytes(image) + bytes) {
         let message = format!(
             "configs, ACLs, quotas and credentials would exceed their {} of the memory budget; \
              delete unused ones, or give the server more memory",
-            Mebibytes(share)
+            Mebibytes(portion)
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }

@@ -15,22 +15,22 @@ use crate::client::{
     Isolation, last_offset,
 };
 
-/// Bytes of one partition in one answer, but for a first batch that is larger.
+/// Bytes of one partition in one response, but for a first batch that is larger.
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// How long a leader waits for new records before it answers that there are none.
 const WAIT_MAX_MS: i32 = 500;
 
 /// What is read, and how.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Source {
+pub(super) struct ReadScope {
     /// What a cursor's `topic` counts in.
     pub topics: Vec<String>,
     pub isolation: Isolation,
 }
 
-impl Source {
-    pub(super) fn of(options: &ConsumeOptions) -> Source {
-        Source { topics: options.topics.clone(), isolation: options.isolation }
+impl ReadScope {
+    pub(super) fn of(options: &ConsumeOptions) -> ReadScope {
+        ReadScope { topics: options.topics.clone(), isolation: options.isolation }
     }
 }
 
@@ -70,14 +70,14 @@ pub(super) struct Left {
     pub cursors: Vec<Cursor>,
     /// Why they aren't.
     pub error: Option<ClientError>,
-    /// Whether the leader had served them all before, if only with empty answers.
+    /// Whether the leader had served them all before, if only with empty responses.
     pub was_served: bool,
 }
 
 /// Reads until all cursors are done, the receiver is gone, or something fails.
 pub(super) async fn follow(
     connection: Connection,
-    source: Source,
+    source: ReadScope,
     mut cursors: Vec<Cursor>,
     chunks: mpsc::Sender<Chunk>,
 ) -> Left {
@@ -92,10 +92,10 @@ pub(super) async fn follow(
     Left { cursors, error: None, was_served }
 }
 
-/// A partition that fails does not keep the others of the answer from being read.
+/// A partition that fails does not keep the others of the response from being read.
 async fn read_once(
     connection: &Connection,
-    source: &Source,
+    source: &ReadScope,
     cursors: &mut [Cursor],
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), ClientError> {
@@ -117,7 +117,7 @@ async fn read_once(
 
 async fn fetch(
     connection: &Connection,
-    source: &Source,
+    source: &ReadScope,
     cursors: &[Cursor],
 ) -> Result<Vec<Fetched>, ClientError> {
     let from: Vec<_> = cursors

@@ -11,7 +11,7 @@ use std::time::Duration;
 use console::Term;
 use tokio::time::Instant;
 
-use super::follower::{Chunk, Cursor, Source};
+use super::follower::{Chunk, Cursor, ReadScope};
 use super::print::Printer;
 use super::printing::Printing;
 use super::reading::Reading;
@@ -50,7 +50,7 @@ pub(super) struct Own<'a> {
 /// Where the reader of a group stands.
 struct Reader<'a, W> {
     own: Own<'a>,
-    /// Fetches records. A Fetch that waits for more holds up every answer behind it, so questions
+    /// Fetches records. A Fetch that waits for more holds up every response behind it, so questions
     /// have connections of their own, those of `own`.
     fetching: Client,
     reading: Option<Reading>,
@@ -242,7 +242,7 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         self.nothing_until = waits.then(|| Instant::now() + NOTHING_PAUSE);
         let reads = !assigned.is_empty();
         let client = self.fetching.clone();
-        let source = Source::of(options);
+        let source = ReadScope::of(options);
         self.reading = reads.then(|| Reading::start(client, source, cursors));
         Ok(())
     }

@@ -42,7 +42,7 @@ use axum::routing::get;
 
 use self::backlog::Context;
 use self::reader::{Fetching, Reader};
-use self::request::Wanted;
+use self::request::ReadParameters;
 use self::shape::Shape;
 use super::place::Place;
 use super::{Caller, Gateway, Query, RestError};
@@ -63,7 +63,7 @@ async fn of_topic(
     let topic = place.topic.to_string();
     let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
     let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
-    let wanted = Wanted::of(query.parsed("partition")?, &query, &headers)?;
+    let wanted = ReadParameters::of(query.parsed("partition")?, &query, &headers)?;
     streamed(Context { gateway, caller, topic, shape }, &wanted).await
 }
 
@@ -84,21 +84,21 @@ async fn of_partition(
     let shape = shape.ok_or_else(refusal::not_acceptable)?;
     let context = Context { gateway, caller, topic, shape };
     if shape.is_array() {
-        return Ok(answer(shape, stateless::read(context, partition, &query).await?));
+        return Ok(response(shape, stateless::read(context, partition, &query).await?));
     }
-    streamed(context, &Wanted::of(Some(partition), &query, &headers)?).await
+    streamed(context, &ReadParameters::of(Some(partition), &query, &headers)?).await
 }
 
-async fn streamed(context: Context, wanted: &Wanted) -> Result<Response, RestError> {
+async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response, RestError> {
     let shape = context.shape;
     // EventSource comes back after every end of a stream, and stops at any status but 200.
     if shape == Shape::Events && wanted.is_over() {
         return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
     }
     match open(context, wanted).await {
-        Ok(body) => Ok(answer(shape, body)),
+        Ok(body) => Ok(response(shape, body)),
         Err(error) if shape == Shape::Events && refusal::may_pass(&error) => {
-            Ok(answer(shape, Body::from(shape::error_event(&error))))
+            Ok(response(shape, Body::from(shape::error_event(&error))))
         }
         Err(error) => Err(error),
     }
@@ -109,10 +109,10 @@ async fn streamed(context: Context, wanted: &Wanted) -> Result<Response, RestErr
 pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response> {
     let wanted = request::shape(&Query::default(), headers, |_| true).ok().flatten();
     (wanted == Some(Shape::Events) && refusal::may_pass(error))
-        .then(|| answer(Shape::Events, Body::from(shape::error_event(error))))
+        .then(|| response(Shape::Events, Body::from(shape::error_event(error))))
 }
 
-async fn open(context: Context, wanted: &Wanted) -> Result<Body, RestError> {
+async fn open(context: Context, wanted: &ReadParameters) -> Result<Body, RestError> {
     let gateway = context.gateway.clone();
     let shape = context.shape;
     let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;
@@ -132,7 +132,7 @@ async fn open(context: Context, wanted: &Wanted) -> Result<Body, RestError> {
     Ok(stream::body(reader, shape, ended))
 }
 
-fn answer(shape: Shape, body: Body) -> Response {
+fn response(shape: Shape, body: Body) -> Response {
     let headers = [
         ("content-type", shape.content_type()),
         ("cache-control", "no-store"),

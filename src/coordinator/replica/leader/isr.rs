@@ -34,11 +34,11 @@ impl LagTimer {
 #[derive(Debug)]
 pub(super) struct Pending {
     change: Change,
-    stage: Stage,
+    stage: ChangeProgress,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum ChangeProgress {
     Unsent,
     Queued,
     /// It was answered, and only the image can end it.
@@ -49,9 +49,9 @@ impl Leadership {
     /// Proposes to remove the followers that lag. To be called every half of the lag time.
     pub fn tick(&mut self, stored_end: Offset, now: Timestamp) {
         if let Some(pending) = &mut self.pending {
-            // No image follows if the answer came from a controller that was itself out of date.
-            if pending.stage == Stage::AwaitingImage {
-                pending.stage = Stage::Unsent;
+            // No image follows if the response came from a controller that was itself out of date.
+            if pending.stage == ChangeProgress::AwaitingImage {
+                pending.stage = ChangeProgress::Unsent;
             }
             return;
         }
@@ -66,8 +66,8 @@ impl Leadership {
 
     /// The change to put into the [`IsrQueue`](super::IsrQueue), if there is a new one.
     pub fn pop_change(&mut self) -> Option<Change> {
-        let pending = self.pending.as_mut().filter(|it| it.stage == Stage::Unsent)?;
-        pending.stage = Stage::Queued;
+        let pending = self.pending.as_mut().filter(|it| it.stage == ChangeProgress::Unsent)?;
+        pending.stage = ChangeProgress::Queued;
         Some(pending.change.clone())
     }
 
@@ -76,12 +76,12 @@ impl Leadership {
         self.pending.is_some()
     }
 
-    /// Takes the controller's answer. It counts only if its change is still the pending one.
+    /// Takes the controller's response. It counts only if its change is still the pending one.
     pub fn settle(&mut self, outcome: &Outcome, now: Timestamp) -> IsrMoves {
         let Some(pending) = self.pending.as_mut().filter(|it| it.change == outcome.change) else {
             return IsrMoves::default();
         };
-        pending.stage = Stage::AwaitingImage;
+        pending.stage = ChangeProgress::AwaitingImage;
         match &outcome.result {
             // A smaller ISR counts only from the image, which also has the min ISR by which the
             // controller has decided whether those who left may still be elected.
@@ -141,10 +141,10 @@ impl Leadership {
             followers: members.map(|it| (it.broker, it.broker_epoch())).collect(),
             serial: self.serial,
         };
-        self.pending = Some(Pending { change, stage: Stage::Unsent });
+        self.pending = Some(Pending { change, stage: ChangeProgress::Unsent });
     }
 
-    /// Whether an answer is a state of this leadership whose ISR is the maximal one.
+    /// Whether a response is a state of this leadership whose ISR is the maximal one.
     fn is_own_expansion(&self, state: &Committed) -> bool {
         (state.leader, state.leader_epoch) == (self.settings.broker, self.leader_epoch)
             && state.partition_epoch >= self.partition_epoch

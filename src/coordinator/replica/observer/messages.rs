@@ -35,19 +35,19 @@ impl LogEnd {
 /// A request for a controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// Has to come back with the answer.
+    /// Has to come back with the response.
     pub number: u64,
     /// Host and port.
     pub address: String,
     /// The quorum's epoch, as far as it is known.
     pub epoch: LeaderEpoch,
     /// What it asks for.
-    pub wanted: Wanted,
+    pub wanted: FetchTarget,
 }
 
 /// What a [`Request`] asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wanted {
+pub enum FetchTarget {
     /// A Fetch.
     Log {
         /// The end of the observer's log.
@@ -66,8 +66,8 @@ pub enum Wanted {
 
 /// The outcome of a [`Request`].
 #[derive(Clone, Debug)]
-pub enum Answer {
-    /// No answer, or an error that says nothing about the leader.
+pub enum ObserverResponse {
+    /// No response, or an error that says nothing about the leader.
     Failed,
     /// The controller doesn't lead in the request's epoch.
     NotLeader {
@@ -121,7 +121,7 @@ pub enum Action {
     Stop(Fault),
 }
 
-/// What is wrong with an answer.
+/// What is wrong with a response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Trouble {
     /// A controller lags, or has lost its data.

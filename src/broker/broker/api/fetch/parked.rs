@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Readings;
 use super::asker::Asker;
-use super::part::{Part, Reader, Wanted};
+use super::part::{Part, Reader, RequestedPartition};
 use crate::broker::clients::sessions::{Context, Terms};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
@@ -41,8 +41,8 @@ impl Asker<'_> {
         for Subscribed { place, subscription } in readings.subscribed.drain(..) {
             let seen = readings.seen[place];
             if seen.is_quiet {
-                let answer = seen.answer(request.partitions[place].index, false);
-                sessions.park(context, place, &answer, subscription);
+                let response = seen.respond(request.partitions[place].index, false);
+                sessions.park(context, place, &response, subscription);
             }
         }
     }
@@ -82,7 +82,7 @@ impl Part {
         &self,
         broker: &BrokerShard,
         feed: &Arc<Feed>,
-        Wanted { place, location, asked, feed_key }: &Wanted,
+        RequestedPartition { place, location, asked, feed_key }: &RequestedPartition,
     ) -> Option<Subscribed> {
         let key = (*feed_key)?;
         let partition = broker.open_partition(location.topic, location.partition)?;

@@ -6,10 +6,10 @@ use kafka_protocol::messages::delete_share_group_offsets_response::{
 };
 use uuid::Uuid;
 
-use super::{Failure, admit, ask};
+use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
+use crate::coordinator::group::share::{ShareRequest, ShareResponse};
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -17,16 +17,16 @@ use crate::wire::topics::TopicKey;
 
 const NO_OFFSETS: &str = "the group has no offsets in this topic";
 
-pub async fn answer(
+pub async fn respond(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let answer = DeleteShareGroupOffsetsResponse::default();
+    let response = DeleteShareGroupOffsetsResponse::default();
     match delete(broker, caller, &request).await {
-        Ok(topics) => answer.with_responses(topics),
+        Ok(topics) => response.with_responses(topics),
         Err(failure) => {
-            answer.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
+            response.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
         }
     }
 }
@@ -35,7 +35,7 @@ async fn delete(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &DeleteShareGroupOffsetsRequest,
-) -> Result<Vec<DeletedTopic>, Failure> {
+) -> Result<Vec<DeletedTopic>, CodedError> {
     admit(broker, caller, Operation::Delete, &request.group_id)?;
     let ids = Vec::from_iter(request.topics.iter().map(|wanted| {
         caller
@@ -43,14 +43,17 @@ async fn delete(
             .map(|topic| topic.id)
     }));
     let delete = ShareRequest::DeleteOffsets(ids.iter().flatten().copied().collect());
-    let ShareAnswer::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await? else {
+    let ShareResponse::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await?
+    else {
         unreachable!("a deletion is answered as one")
     };
     let topics = request.topics.iter().zip(ids).map(|(wanted, id)| {
-        let (id, Failure { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
-            Ok(Some((id, outcome))) => (*id, outcome.err().map_or(Failure::NONE, Failure::from)),
+        let (id, CodedError { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
+            Ok(Some((id, outcome))) => {
+                (*id, outcome.err().map_or(CodedError::NONE, CodedError::from))
+            }
             Ok(None) => {
-                (TopicId::ZERO, Failure::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
+                (TopicId::ZERO, CodedError::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
             }
             Err(code) => (TopicId::ZERO, code.into()),
         };

@@ -1,4 +1,4 @@
-//! A request's batches for other shards. Each shard gets its *share* in one call, and returns all
+//! A request's batches for other shards. Each shard gets its batches in one call, and returns all
 //! answers in one.
 //!
 //! That shard keeps the request's time limits, so a partition that is late makes only its own batch
@@ -9,20 +9,20 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-use super::answers::timed_out;
 use super::append::PartitionAppend;
 use super::pending::{self, Due, Patience, Pending, Pendings};
+use super::responses::timed_out;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::Asked;
 use crate::internals::Clocks;
 use crate::shard::runtime;
-use crate::wire::produce::PartitionAnswer;
+use crate::wire::produce::PartitionResponse;
 
-/// The shares of one request.
+/// One request's batches for other shards, grouped by shard.
 #[derive(Default)]
-pub struct Shares(Vec<Share>);
+pub struct BatchesByShard(Vec<ShardBatches>);
 
-struct Share {
+struct ShardBatches {
     shard: usize,
     /// Where its batches stand in the request.
     places: SmallVec<[usize; 1]>,
@@ -32,12 +32,12 @@ struct Share {
 }
 
 struct Outcome {
-    answers: SmallVec<[PartitionAnswer; 1]>,
+    responses: SmallVec<[PartitionResponse; 1]>,
     /// After a timeout, this is told when the batches take no more memory.
     late: Option<oneshot::Receiver<()>>,
 }
 
-impl Shares {
+impl BatchesByShard {
     /// Adds the batch at this place of a request that has `count` of them.
     pub fn add(
         &mut self,
@@ -47,40 +47,40 @@ impl Shares {
         count: usize,
     ) -> Pending {
         let shard = append.location.shard;
-        let answer = timed_out(append.index);
+        let response = timed_out(append.index);
         if broker.peers.is_unresponsive(shard) {
-            return answer.into();
+            return response.into();
         }
         let at = self.0.iter().position(|it| it.shard == shard).unwrap_or_else(|| {
             let room = (2 * count).div_ceil(broker.shared.shards);
             let places = SmallVec::with_capacity(room);
             let unsent = Vec::with_capacity(room);
-            self.0.push(Share { shard, places, unsent, asked: None, late: None });
+            self.0.push(ShardBatches { shard, places, unsent, asked: None, late: None });
             self.0.len() - 1
         });
         self.0[at].places.push(place);
         self.0[at].unsent.push(append);
-        Pending { answer, due: Due::Elsewhere }
+        Pending { response, due: Due::Elsewhere }
     }
 
-    /// Hands each share to its shard, after those of earlier requests.
+    /// Hands each shard its batches, after those of earlier requests.
     pub fn send(&mut self, broker: &BrokerShard, patience: Option<Patience>) {
-        for share in &mut self.0 {
-            let appends = std::mem::take(&mut share.unsent);
-            share.asked =
-                Some(broker.peers.ask(share.shard, move |it| append(it, appends, patience)));
+        for batches in &mut self.0 {
+            let appends = std::mem::take(&mut batches.unsent);
+            batches.asked =
+                Some(broker.peers.ask(batches.shard, move |it| append(it, appends, patience)));
         }
     }
 
-    /// Puts the other shards' answers in their places. Returns whether none of them is late.
+    /// Puts the other shards' responses in their places. Returns whether none of them is late.
     pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
-        for share in &mut self.0 {
-            let outcome = share.asked.take().expect("the shares were sent").await;
+        for batches in &mut self.0 {
+            let outcome = batches.asked.take().expect("the shares were sent").await;
             // The batches of an unresponsive shard have timed out.
-            let Ok(Outcome { answers, late }) = outcome else { continue };
-            share.late = late;
-            for (place, answer) in share.places.iter().zip(answers) {
-                pendings[*place] = answer.into();
+            let Ok(Outcome { responses, late }) = outcome else { continue };
+            batches.late = late;
+            for (place, response) in batches.places.iter().zip(responses) {
+                pendings[*place] = response.into();
             }
         }
         self.0.iter().all(|it| it.late.is_none())
@@ -88,7 +88,7 @@ impl Shares {
 
     /// Waits until the late batches take no more memory, or their shards are unresponsive.
     pub async fn released(self, broker: &BrokerShard) {
-        for Share { shard, late, .. } in self.0 {
+        for ShardBatches { shard, late, .. } in self.0 {
             if let Some(late) = late {
                 let _ = broker.peers.ask(shard, |_| late).await;
             }
@@ -96,7 +96,7 @@ impl Shares {
     }
 }
 
-/// Appends a share on its own shard, before the returned future is polled.
+/// Appends one shard's batches on that shard, before the returned future is polled.
 fn append(
     broker: Rc<BrokerShard>,
     appends: Vec<PartitionAppend>,
@@ -112,7 +112,7 @@ fn append(
     }
     async move {
         let is_due = pending::wait(&broker, &mut pendings, patience).await;
-        let answers = pendings.iter().map(Pending::answer).collect();
+        let responses = pendings.iter().map(Pending::response).collect();
         let late = (!is_due).then(|| {
             let (tell, told) = oneshot::channel();
             runtime::spawn(async move {
@@ -122,6 +122,6 @@ fn append(
             });
             told
         });
-        Outcome { answers, late }
+        Outcome { responses, late }
     }
 }

@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
-use serde_json::Value;
 
 use super::error::{BackupError, failed};
 use super::manifest::{self, Manifest, Piece};
@@ -301,23 +300,20 @@ impl Job<'_> {
         let root = &self.options.backup;
         let threads = affinity::allowed_cores().len();
         let options =
-            VerifyOptions { directory: root.clone(), threads, is_deep: false, json: true };
-        let mut lines = Vec::new();
-        verify::run(&options, &mut lines)?;
+            VerifyOptions { directory: root.clone(), threads, is_deep: false, json: false };
         let is_left_out = |path: &Path| {
             let name = path.strip_prefix(root).ok().and_then(|it| it.iter().next());
             name.is_some_and(|name| {
                 root.join(name).is_dir() && !listing.folders.iter().any(|it| name == it.as_str())
             })
         };
-        let finding = |line: Value| {
-            let file = line["file"].as_str()?;
-            let what = line["what"].as_str()?;
-            let counts = line["kind"] != "note" && !is_left_out(Path::new(file));
-            counts.then(|| format!("{file}: {what}"))
-        };
-        let lines = serde_json::Deserializer::from_slice(&lines).into_iter::<Value>();
-        Ok(lines.map(|it| it.expect("verify prints JSON")).filter_map(finding).collect())
+        let mut problems = Vec::new();
+        for finding in verify::findings(&options)? {
+            if finding.kind != verify::Kind::Note && !is_left_out(&finding.path) {
+                problems.push(format!("{}: {}", finding.path.display(), finding.what));
+            }
+        }
+        Ok(problems)
     }
 
     /// Returns the segments whose checksums differ from the manifest's.

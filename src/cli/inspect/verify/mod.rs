@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use committed::Committed;
-use finding::{Finding, Kind};
+pub(crate) use finding::{Finding, Kind};
 use look::Look;
 
 use crate::broker::files::member;
@@ -125,6 +125,23 @@ pub fn run_with_bucket(
     out: &mut dyn Write,
 ) -> Result<VerifyOutcome, VerifyError> {
     let started = Instant::now();
+    let Verification { findings, counts } = verify(options, bucket)?;
+    report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
+    Ok(outcome_of(&findings))
+}
+
+/// Verifies a directory, and returns the findings without printing them.
+pub(crate) fn findings(options: &VerifyOptions) -> Result<Vec<Finding>, VerifyError> {
+    Ok(verify(options, None)?.findings)
+}
+
+struct Verification {
+    /// The findings in the order of their paths and positions.
+    findings: Vec<Finding>,
+    counts: Counts,
+}
+
+fn verify(options: &VerifyOptions, bucket: Option<&Bucket>) -> Result<Verification, VerifyError> {
     let mut findings = Vec::new();
     // Before the logs are listed, which may roll meanwhile: what it promises must be there.
     let at_root = root::Root::read(&options.directory, &mut findings);
@@ -163,8 +180,7 @@ pub fn run_with_bucket(
         counts.remote = Some(remote::check(bucket, &folders, &mut findings));
     }
     findings.dyn_sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
-    report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
-    Ok(outcome_of(&findings))
+    Ok(Verification { findings, counts })
 }
 
 fn outcome_of(findings: &[Finding]) -> VerifyOutcome {

@@ -10,6 +10,6 @@ pub mod coordinator;
 pub mod replica;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
-use uringlog_engine::internals::{self, logger, sorting};
+use uringlog_engine::internals::{self, backoff, logger, sorting};
 use uringlog_engine::{log, units};
 use uringlog_metadata::format;

@@ -4,6 +4,8 @@
 
 pub mod units;
 
+mod backoff;
+
 mod sorting;
 
 mod tasks;

@@ -16,6 +16,7 @@ const TOPS: &[&str] = &[
 /// Ground floor first. A layer may use the layers before it, and nothing after.
 const LAYERS: &[&str] = &[
     "units",
+    "backoff",
     "sorting",
     "tasks",
     "logger",

@@ -12,6 +12,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use crate::backoff::Backoff;
 use crate::net::signal::Signal;
 use crate::net::transport::Transport;
 use crate::shard::runtime::Socket;
@@ -29,9 +30,8 @@ const LINGER_OF_PRODUCER_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for another client's end. It can repeat its requests without harm.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// The pause between two looks at the socket doubles from the first to the second.
-const LOOK_AFTER_MIN: Duration = Duration::from_millis(10);
-const LOOK_AFTER_MAX: Duration = Duration::from_millis(80);
+/// The pause between two checks of the socket.
+const POLL_BACKOFF: Backoff = Backoff::from_millis(10, 80);
 
 /// Every connection has such a buffer, also in a server with little memory.
 const DISCARD_BYTES: usize = 4 << 10;
@@ -92,11 +92,11 @@ impl Closing {
         let is_delivered = || transport.socket.undelivered_bytes() <= 1;
         let longest = if self.has_produced.get() { LINGER_OF_PRODUCER_MAX } else { LINGER_MAX };
         let end = Instant::now() + longest;
-        let mut pause = LOOK_AFTER_MIN;
+        let mut pause = POLL_BACKOFF.first;
         while Instant::now() < end {
             // First, so that input which is already there has been seen.
             let _ = tokio::time::timeout(pause, self.peer_ended.raised()).await;
-            pause = (2 * pause).min(LOOK_AFTER_MAX);
+            pause = POLL_BACKOFF.after(pause);
             let is_idle = !self.is_sending.get() && silence <= last_progress.elapsed();
             if self.has_peer_ended.get() || (is_idle && is_delivered()) {
                 return;

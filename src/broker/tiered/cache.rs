@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use crate::backoff::Backoff;
 use crate::format::remote::SegmentId;
 use crate::sorting::DynSort;
 use crate::units::Position;
@@ -21,8 +22,7 @@ const UNREAD_FOR: Duration = Duration::from_secs(2);
 const IDLE_MAX: Duration = Duration::from_secs(15);
 /// The pause before a failed download is repeated. It doubles up to the maximum, because stores
 /// charge for each download of a damaged block.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 15_000);
 /// The pause between two searches for room, each of which looks at all entries.
 const SEARCH_EVERY: Duration = Duration::from_millis(10);
 /// An entry counts as at least this large, which bounds their number.
@@ -214,7 +214,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             }
             Err(error) => {
                 self.bytes -= entry.bytes;
-                entry.retry_after = (2 * entry.retry_after).clamp(RETRY_AFTER, RETRY_AFTER_MAX);
+                entry.retry_after = BACKOFF.after(entry.retry_after);
                 entry.stage = EntryState::Failed(now + entry.retry_after);
                 entry.failure = Some(error);
             }
@@ -389,14 +389,14 @@ mod tests {
         let now = Instant::now();
         assert!(cache.begin_ahead(&[(key(0), MIB)], now));
         cache.finish(key(0), Err("away"), now);
-        for (now, download) in [(now, None), (now + RETRY_AFTER, Some(0))] {
+        for (now, download) in [(now, None), (now + BACKOFF.first, Some(0))] {
             assert_eq!(cache.get(Reader::default(), (key(0), MIB), || 0, now), Err("away"));
             assert_eq!(cache.next_download(now), download);
         }
         cache.finish(key(0), Err("away"), now);
         for (pauses, download) in [(1, None), (2, Some(0))] {
             assert_eq!(
-                cache.get(Reader::default(), (key(0), MIB), || 0, now + pauses * RETRY_AFTER),
+                cache.get(Reader::default(), (key(0), MIB), || 0, now + pauses * BACKOFF.first),
                 Err("away")
             );
             assert_eq!(cache.next_download(now), download);

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::backoff::Backoff;
 use crate::sorting::DynSort;
 use crate::units::{BrokerId, PartitionId, TopicId};
 
@@ -21,9 +22,8 @@ pub const PARTITIONS_PER_REQUEST_MAX: usize = 2250;
 /// How long the image may take to show an assignment before it is sent again.
 const SEND_AGAIN_MS: u64 = 2000;
 
-/// The pause after a failed request doubles from the first of these to the second.
-const BACKOFF_MS_MIN: u64 = 100;
-const BACKOFF_MS_MAX: u64 = 2000;
+/// The pause after a failed request.
+const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 
 /// A partition that has a replica on this broker.
 pub type ReplicaId = (TopicId, PartitionId);
@@ -257,7 +257,7 @@ impl Assignments {
 
     /// The request has failed as a whole.
     pub fn back_off(&mut self, now_ms: u64) {
-        self.backoff_ms = (2 * self.backoff_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+        self.backoff_ms = BACKOFF.after_ms(self.backoff_ms);
         self.paused_until_ms = now_ms + self.backoff_ms;
     }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::assignment::{Health, Replica, ReplicaId};
 use super::follower::Follower;
+use crate::backoff::Backoff;
 
 /// The delays of healing.
 #[derive(Clone, Copy, Debug)]
@@ -116,7 +117,8 @@ impl Healing {
         let is_due = last.is_none_or(|it| it.next_ms <= now_ms || (may_cut && !it.may_cut));
         if is_due {
             let Timing { pause_ms_min, pause_ms_max, .. } = self.timing;
-            let pause_ms = last.map_or(pause_ms_min, |it| (2 * it.pause_ms).min(pause_ms_max));
+            let backoff = Backoff::from_millis(pause_ms_min, pause_ms_max);
+            let pause_ms = backoff.after_ms(last.map_or(0, |attempt| attempt.pause_ms));
             let next_ms = now_ms + pause_ms;
             self.attempts.insert(replica.id, Attempt { next_ms, pause_ms, may_cut });
         }

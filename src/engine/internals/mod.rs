@@ -23,6 +23,10 @@ pub use crate::shard::truncation::RecordCut;
 
 // Private modules cannot be re-exported, but their public items can.
 
+pub mod backoff {
+    pub use crate::backoff::*;
+}
+
 pub mod sorting {
     pub use crate::sorting::*;
 }

@@ -31,8 +31,7 @@ const CUTS_MAX: usize = 4;
 const PREPARATION_MAX: Duration = Duration::from_secs(60);
 
 /// Meanwhile it looks at these intervals, each twice as long as the one before.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const BACKOFF: Backoff = Backoff::from_millis(1, 50);
 
 /// Why a log was not truncated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -186,7 +185,7 @@ impl Partition {
     /// Returns in the turn in which the log has become ready.
     async fn prepare_cut(&self) -> Result<(), TruncateError> {
         let began = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.first;
         loop {
             self.check_attached()?;
             let is_ready = self.core.in_turn(|logs| logs.prepare_cut(self.cell.number, now()))?;
@@ -200,7 +199,7 @@ impl Partition {
                 );
             }
             tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            pause = BACKOFF.after(pause);
         }
     }
 

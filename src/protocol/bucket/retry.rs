@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::environment::Settings;
 use super::error::{AttemptError, FailureKind, SettingError};
+use crate::backoff::Backoff;
 
 /// The pauses between this many attempts add up to about 25 seconds.
 const ATTEMPTS_DEFAULT: u32 = 10;
@@ -14,7 +15,7 @@ const ATTEMPTS_UNREACHED_DEFAULT: u32 = 4;
 const TIMEOUTS_MAX: u32 = 2;
 /// Changes of the region, the clock, the URL or the keys for one request.
 const CORRECTIONS_MAX: u32 = 5;
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), limit: PAUSE_MAX };
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The retry policy for one endpoint.
@@ -88,8 +89,7 @@ impl Retries {
 
 /// Half of the pause is random, so that throttled threads do not return together.
 fn backoff(attempts: u32, random: u8) -> Duration {
-    let factor = 2_u32.saturating_pow(attempts - 1);
-    let half = PAUSE_FIRST.saturating_mul(factor).min(PAUSE_MAX) / 2;
+    let half = BACKOFF.nth(attempts - 1) / 2;
     half + half * u32::from(random) / u32::from(u8::MAX)
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::error::ClientError;
+use crate::backoff::Backoff;
 use crate::security::http::{Endpoint, HttpFailure, Post};
 use crate::security::tls::{SettingError, TlsSettings};
 use crate::security::{jwt, quoted, unix_seconds};
@@ -109,7 +110,8 @@ impl Tokens {
 
     async fn fetch(&self) -> Result<String, String> {
         let started = Instant::now();
-        let mut pause = self.pause;
+        let backoff = Backoff { first: self.pause, limit: Duration::MAX };
+        let mut pause = backoff.first;
         loop {
             let request = self.request.clone();
             let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
@@ -122,7 +124,7 @@ impl Tokens {
                 return Err(why + &self.reasons(&serde_json::from_str(&body).unwrap_or_default()));
             }
             tokio::time::sleep(pause).await;
-            pause *= 2;
+            pause = backoff.after(pause);
         }
     }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::backoff::Backoff;
 use crate::broker::cluster::automatic_topics;
 use crate::broker::coordinator_routing::{ensure_internal_topic, internal_topic};
 use crate::broker::coordinators::Kind;
@@ -32,9 +33,8 @@ use crate::wire::share_state::StateOutcome;
 /// No operation is repeated later than this after the call.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 
-/// The pause before a retry doubles between these two.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(320);
+/// The pause before a request to the share coordinator is repeated.
+const BACKOFF: Backoff = Backoff::from_millis(10, 320);
 
 /// The operations of one call that are under way at a time.
 const IN_FLIGHT_MAX: usize = 500;
@@ -226,7 +226,7 @@ async fn ask(
     awaits: Awaits,
     until: Instant,
 ) -> StateOutcome {
-    let mut backoff = BACKOFF_MIN;
+    let mut pause = BACKOFF.first;
     loop {
         match attempt::ask(broker, key, operation.clone(), awaits).await {
             // The first copy may still arrive, and would empty the state after the second. Only a
@@ -237,11 +237,11 @@ async fn ask(
             Err(code) if is_retriable(broker, key, code) => {}
             outcome => return outcome,
         }
-        if until < Instant::now() + backoff {
+        if until < Instant::now() + pause {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        sleep(backoff).await;
-        backoff = BACKOFF_MAX.min(backoff * 2);
+        sleep(pause).await;
+        pause = BACKOFF.after(pause);
     }
 }
 

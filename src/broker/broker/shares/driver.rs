@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::{cuts, find, name, read, uptime};
+use crate::backoff::Backoff;
 use crate::broker::share_state::{self, CallError, lost};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::share_partitions::{LoadState, Loaded, Stall};
@@ -21,9 +22,8 @@ use crate::wire::error::ErrorCode;
 
 /// A share-partition without locks is unloaded when nobody has fetched it for so long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The pause after a failed load doubles between these bounds.
-const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
+/// The pause after a failed load.
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 /// After a full share coordinator has refused a write, the window stays small for so long.
 const NARROW_FOR: Duration = Duration::from_secs(60);
 
@@ -79,7 +79,7 @@ fn narrow_window(broker: &Rc<BrokerShard>, key: &ShareKey) {
 
 /// Returns when the share-partition is ready or unloaded.
 async fn load_with_retries(broker: &Rc<BrokerShard>, loaded: &Loaded, mut latest: Offset) {
-    let mut pause = RETRY_AFTER_MIN;
+    let mut pause = BACKOFF.first;
     let mut previous_failure = Instant::now();
     while is_wanted(broker, loaded) {
         let error = match Box::pin(load(broker, loaded, latest)).await {
@@ -92,7 +92,7 @@ async fn load_with_retries(broker: &Rc<BrokerShard>, loaded: &Loaded, mut latest
         loaded.enter(LoadState::Retrying);
         let is_awaited = previous_failure <= loaded.last_used.get();
         previous_failure = Instant::now();
-        let is_overdue = pause == RETRY_AFTER_MAX && is_awaited;
+        let is_overdue = pause == BACKOFF.limit && is_awaited;
         // The report lasts through the pauses of consumers that are busy with other partitions.
         if is_overdue || loaded.stalled_by.get().is_some() {
             loaded.stalled_by.set(diagnose(broker, &loaded.key, error).await);
@@ -107,7 +107,7 @@ async fn load_with_retries(broker: &Rc<BrokerShard>, loaded: &Loaded, mut latest
         {
             latest = partition.cursors().high_watermark;
         }
-        pause = (2 * pause).min(RETRY_AFTER_MAX);
+        pause = BACKOFF.after(pause);
     }
 }
 

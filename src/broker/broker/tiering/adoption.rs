@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use super::Job;
 use super::error::TieringError;
+use crate::backoff::Backoff;
 use crate::bucket::{BucketError, Object};
 use crate::format::remote::{Manifest, ObjectName, SegmentId, Span};
 use crate::format::stored;
@@ -114,8 +115,9 @@ impl Adoption {
                 Ok(Adopted::Nothing) => None,
                 Err(error) => Some(Rc::new(error)),
             };
-            let intervals = 2_u32.saturating_pow(wait.misses).min(PAUSE_INTERVALS_MAX);
-            wait.not_before = Instant::now() + job.tier.options.interval * intervals;
+            let interval = job.tier.options.interval;
+            let backoff = Backoff { first: interval, limit: interval * PAUSE_INTERVALS_MAX };
+            wait.not_before = Instant::now() + backoff.nth(wait.misses);
             wait.misses = wait.misses.saturating_add(1);
         }
         let outcome = wait.check(job);

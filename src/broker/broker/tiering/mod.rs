@@ -7,7 +7,7 @@ mod watched;
 
 mod schedule;
 
-mod backoff;
+mod retry_deadline;
 
 mod upload;
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::backoff::Backoff;
+use super::retry_deadline::RetryDeadline;
 use crate::broker::files::remote::ownership::{Claimant, Ownership, OwnershipError, RENEW_EVERY};
 use crate::broker::state::{BrokerShard, Shared};
 use crate::tiered::Tier;
@@ -22,7 +22,7 @@ const IDLE_CHECK_EVERY: Duration = Duration::from_secs(60);
 /// task renews the token, so no upload or deletion waits for a store that refuses the renewal.
 pub(super) async fn watch(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
     let retry_pause = RETRY_PERIODS * period(&tier);
-    let mut renewal_retry = Backoff::new(retry_pause, RENEW_EVERY);
+    let mut renewal_retry = RetryDeadline::new(retry_pause, RENEW_EVERY);
     loop {
         let began = Instant::now();
         let pause = if check(&broker, &tier).await.is_err() {
@@ -58,7 +58,7 @@ fn check_blocking(shared: &Shared, tier: &Tier) -> Result<(), String> {
 }
 
 /// Renews the token if that is due. Returns the pause until the next check.
-async fn renew(broker: &BrokerShard, tier: &Arc<Tier>, retry: &mut Backoff) -> Duration {
+async fn renew(broker: &BrokerShard, tier: &Arc<Tier>, retry: &mut RetryDeadline) -> Duration {
     let shared = broker.shared.clone();
     let Err(error) = tier.request(move |tier| renew_blocking(&shared, tier)).await else {
         tier.warnings.end_renewal_failure();

@@ -2,19 +2,20 @@
 
 use std::time::{Duration, Instant};
 
+use crate::backoff::Backoff;
+
 #[derive(Clone, Copy)]
-pub(super) struct Backoff {
-    first: Duration,
-    limit: Duration,
+pub(super) struct RetryDeadline {
+    backoff: Backoff,
     /// The current pause. It is zero after a reset.
     pause: Duration,
     not_before: Option<Instant>,
 }
 
-impl Backoff {
+impl RetryDeadline {
     /// The new deadline is due. No pause is longer than `limit`, not even the first.
-    pub fn new(first: Duration, limit: Duration) -> Backoff {
-        Backoff { first, limit, pause: Duration::ZERO, not_before: None }
+    pub fn new(first: Duration, limit: Duration) -> RetryDeadline {
+        RetryDeadline { backoff: Backoff { first, limit }, pause: Duration::ZERO, not_before: None }
     }
 
     pub fn is_due(&self, now: Instant) -> bool {
@@ -28,15 +29,15 @@ impl Backoff {
 
     /// Returns the pause until the new deadline.
     pub fn postpone(&mut self, now: Instant) -> Duration {
-        let doubled = self.pause.saturating_mul(2);
-        self.pause = doubled.max(self.first).min(self.limit);
+        self.pause = self.backoff.after(self.pause);
         self.not_before = Some(now + self.pause);
         self.pause
     }
 
     /// Makes the deadline due, and the next pause the first.
     pub fn reset(&mut self) {
-        *self = Backoff::new(self.first, self.limit);
+        self.pause = Duration::ZERO;
+        self.not_before = None;
     }
 }
 
@@ -47,13 +48,13 @@ mod tests {
     #[test]
     fn the_pause_doubles_up_to_the_limit_until_a_reset() {
         let now = Instant::now();
-        let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(7));
-        let pauses = [(); 4].map(|()| backoff.postpone(now).as_secs());
+        let mut deadline = RetryDeadline::new(Duration::from_secs(2), Duration::from_secs(7));
+        let pauses = [(); 4].map(|()| deadline.postpone(now).as_secs());
         assert_eq!(pauses, [2, 4, 7, 7]);
-        assert!(!backoff.is_due(now + Duration::from_secs(6)));
-        assert!(backoff.is_due(now + Duration::from_secs(7)));
-        backoff.reset();
-        assert!(backoff.is_due(now));
-        assert_eq!(backoff.postpone(now).as_secs(), 2);
+        assert!(!deadline.is_due(now + Duration::from_secs(6)));
+        assert!(deadline.is_due(now + Duration::from_secs(7)));
+        deadline.reset();
+        assert!(deadline.is_due(now));
+        assert_eq!(deadline.postpone(now).as_secs(), 2);
     }
 }

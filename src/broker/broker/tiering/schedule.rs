@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::adoption::Adoption;
-use super::backoff::Backoff;
 use super::error::TieringError;
+use super::retry_deadline::RetryDeadline;
 use super::{Job, RETRY_PAUSE_MAX, eviction, upload};
 use crate::broker::state::BrokerShard;
 use crate::config::Tiering;
@@ -47,7 +47,7 @@ pub(super) struct Schedules {
 struct Schedule {
     work: Work,
     is_running: Cell<bool>,
-    retry: Cell<Backoff>,
+    retry: Cell<RetryDeadline>,
 }
 
 /// The inputs of a partition's uploads and evictions, apart from the metadata. While they stay
@@ -138,7 +138,7 @@ impl Schedules {
 
 impl Schedule {
     fn new(work: Work, interval: Duration) -> Rc<Schedule> {
-        let retry = Cell::new(Backoff::new(interval, RETRY_PAUSE_MAX));
+        let retry = Cell::new(RetryDeadline::new(interval, RETRY_PAUSE_MAX));
         Rc::new(Schedule { work, is_running: Cell::new(false), retry })
     }
 

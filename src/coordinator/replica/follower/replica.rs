@@ -4,11 +4,12 @@ use std::mem::discriminant;
 
 use super::messages::{Ask, Bound, Ends, Ticket};
 use super::reason::Reason;
+use crate::backoff::Backoff;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
 
 /// The first delay after an error. Most errors only mean that the leader has not seen the same
 /// metadata yet, and producers wait for a follower in the ISR.
-const FIRST_DELAY_MS: i64 = 25;
+const FIRST_DELAY_MS: u64 = 25;
 
 /// What the image and the broker say about a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -166,5 +167,6 @@ impl Replica {
 
 /// The delay after so many earlier failures: it doubles until it is `backoff_ms`.
 pub(super) fn delay_ms(failures: u32, backoff_ms: i64) -> i64 {
-    FIRST_DELAY_MS.saturating_mul(2_i64.saturating_pow(failures)).min(backoff_ms)
+    let limit_ms = u64::try_from(backoff_ms).unwrap_or(0);
+    Backoff::from_millis(FIRST_DELAY_MS, limit_ms).nth_ms(failures)
 }

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 
 use super::messages::{Change, Committed, Outcome, code};
+use crate::backoff::Backoff;
 use crate::replica::follower::Key;
 
 /// Keeps a request's records well within the controller's limit of 10,000 for one operation.
 pub const CHANGES_PER_REQUEST_MAX: usize = 2000;
 
-/// The pause after a request that must be repeated doubles from the first of these to the second.
-const BACKOFF_MS_MIN: u64 = 50;
-const BACKOFF_MS_MAX: u64 = 1000;
+/// The pause after a request that must be repeated.
+const BACKOFF: Backoff = Backoff::from_millis(FIRST_PAUSE_MS, 1_000);
+const FIRST_PAUSE_MS: u64 = 50;
 
 /// The undecided changes. It holds at most one for each partition, apart from those in flight.
 #[derive(Default, Debug)]
@@ -66,7 +67,7 @@ impl IsrQueue {
         self.backoff_ms = 0;
         // A refused follower is proposed again with its very next fetch.
         if outcomes.iter().any(|it| it.result.is_err()) {
-            self.paused_until_ms = now_ms + BACKOFF_MS_MIN;
+            self.paused_until_ms = now_ms + FIRST_PAUSE_MS;
         }
         outcomes
     }
@@ -76,7 +77,7 @@ impl IsrQueue {
         while let Some((key, change)) = self.in_flight.pop_first() {
             self.waiting.entry(key).or_insert(change);
         }
-        self.backoff_ms = (2 * self.backoff_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+        self.backoff_ms = BACKOFF.after_ms(self.backoff_ms);
         self.paused_until_ms = now_ms + self.backoff_ms;
     }
 }

@@ -5,6 +5,7 @@
 //! still name it, so it is left out then: if it is only paused, each request costs a whole timeout.
 
 use super::messages::Settings;
+use crate::backoff::Backoff;
 
 /// The longest pause between two requests, unless the first pause is set longer.
 const BACKOFF_MS_MAX: u64 = 500;
@@ -52,8 +53,9 @@ impl Search {
 
     /// Asks the same controller again after a pause.
     pub(super) fn back_off(&mut self, now_ms: u64) {
-        let doubled = self.backoff_ms.saturating_mul(2).min(BACKOFF_MS_MAX);
-        self.backoff_ms = doubled.max(self.settings.backoff_ms).max(1);
+        let first_ms = self.settings.backoff_ms.max(1);
+        let backoff = Backoff::from_millis(first_ms, BACKOFF_MS_MAX.max(first_ms));
+        self.backoff_ms = backoff.after_ms(self.backoff_ms);
         self.not_before_ms = now_ms.saturating_add(self.backoff_ms);
     }
 

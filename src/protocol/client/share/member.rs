@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{call, check};
+use crate::backoff::Backoff;
 use crate::client::{Client, ClientError};
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -43,7 +44,10 @@ impl ShareMember {
         loop {
             tokio::time::sleep(pause).await;
             match self.beat(self.epoch, "stay in").await {
-                Ok(interval) => pause = (pause * 2).min(interval).max(PAUSE_MIN),
+                Ok(interval) => {
+                    let backoff = Backoff { first: PAUSE_MIN, limit: interval.max(PAUSE_MIN) };
+                    pause = backoff.after(pause);
+                }
                 Err(error) if self.epoch != JOINING && dropped.contains(&error.code()) => {
                     self.epoch = JOINING;
                     pause = PAUSE_MIN;

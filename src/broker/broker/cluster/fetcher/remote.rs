@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Driver;
 use super::link::Target;
+use crate::backoff::Backoff;
 use crate::broker::tiering::{Restart, place_guard};
 use crate::disk::reserve::Need;
 use crate::format::remote::RemotePartition;
@@ -24,7 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a failed attempt is as long as the attempt, up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// While the leader's offsets stay the same, the time between attempts doubles within these limits.
-const REPEAT_AFTER_MIN: Duration = Duration::from_secs(1);
+const REPEAT_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), limit: REPEAT_AFTER_MAX };
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// A failed attempt. Another would download all manifests again, and probably fail alike.
@@ -102,8 +103,8 @@ impl Attempt<'_> {
         let failures = &self.driver.failed_restarts;
         let pause = match failures.borrow().get(&self.key).filter(|it| it.leader == leader) {
             Some(last) if last.at.elapsed() < last.pause => return Err(last.message.clone()),
-            Some(last) => (2 * last.pause).min(REPEAT_AFTER_MAX),
-            None => REPEAT_AFTER_MIN,
+            Some(last) => REPEAT_BACKOFF.after(last.pause),
+            None => REPEAT_BACKOFF.first,
         };
         let start = self.prepare(tier).await;
         let mut failures = failures.borrow_mut();

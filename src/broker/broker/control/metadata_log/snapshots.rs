@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::snapshot_files;
 use super::state::State;
+use crate::backoff::Backoff;
 use crate::broker::metadata::image::Image;
 use crate::config::MetadataLogConfig;
 use crate::format::kraft_snapshot::SnapshotId;
@@ -242,7 +243,7 @@ impl Upkeep {
                 Err(_) => {}
             }
             sleep(pause).await;
-            pause = RETRY_AFTER_MAX.min(2 * pause);
+            pause = Backoff { first: RETRY_AFTER, limit: RETRY_AFTER_MAX }.after(pause);
         }
         None
     }

@@ -32,7 +32,7 @@ use self::schedule::{Depth, Due};
 use self::sweep::{Outcome, Sweep};
 use self::timers::Timers;
 use self::unlisted::Unlisted;
-use super::backoff::Backoff;
+use super::retry_deadline::RetryDeadline;
 use super::{RETRY_PAUSE_MAX, ownership};
 use crate::broker::state::BrokerShard;
 use crate::format::remote::RemotePartition;
@@ -71,7 +71,7 @@ struct Target {
 
 /// The task of the first shard.
 pub(super) async fn run(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
-    let mut retry = Backoff::new(tier.options.interval, RETRY_PAUSE_MAX);
+    let mut retry = RetryDeadline::new(tier.options.interval, RETRY_PAUSE_MAX);
     let mut collector = Collector::new(broker.clone(), tier.clone());
     loop {
         let outcome = collector.round().await;

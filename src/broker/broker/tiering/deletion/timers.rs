@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::schedule::Depth;
 use crate::broker::files::remote::deletions::step_of;
-use crate::broker::tiering::backoff::Backoff;
+use crate::broker::tiering::retry_deadline::RetryDeadline;
 use crate::tiered::TierOptions;
 
 /// Work that waits for a backup, a folder or a remedy is tried again after so many intervals.
@@ -16,15 +16,15 @@ const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PINS_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Timers {
-    pub survey: Backoff,
+    pub survey: RetryDeadline,
     /// The next reading of pins that keep expired segments.
-    pub pins: Backoff,
+    pub pins: RetryDeadline,
     /// The next survey that also looks at deleted topics and repeats failed sweeps.
-    thorough: Backoff,
+    thorough: RetryDeadline,
     /// Whether a thorough survey follows as soon as it may, even if nothing changes.
     needs_thorough: bool,
     /// The next survey while a delay runs, so that it ends on time.
-    delay_step: Backoff,
+    delay_step: RetryDeadline,
 }
 
 impl Timers {
@@ -32,11 +32,11 @@ impl Timers {
         let retry_pause = options.interval.saturating_mul(RETRY_INTERVALS).min(PINS_PAUSE_MAX);
         let step = step_of(options.delete_delay).min(SURVEY_PAUSE_MAX);
         Timers {
-            survey: Backoff::new(options.interval, SURVEY_PAUSE_MAX),
-            pins: Backoff::new(retry_pause, PINS_PAUSE_MAX),
-            thorough: Backoff::new(retry_pause, retry_pause),
+            survey: RetryDeadline::new(options.interval, SURVEY_PAUSE_MAX),
+            pins: RetryDeadline::new(retry_pause, PINS_PAUSE_MAX),
+            thorough: RetryDeadline::new(retry_pause, retry_pause),
             needs_thorough: false,
-            delay_step: Backoff::new(step, step),
+            delay_step: RetryDeadline::new(step, step),
         }
     }
 

@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use super::process::Ending;
+use crate::backoff::Backoff;
 
 /// EX_DATAERR of sysexits.h: the input is wrong.
 const REJECTING_STATUS: i32 = 65;
@@ -41,9 +42,9 @@ impl Outcome {
 
 /// The time for which a record stays locked after this attempt has failed.
 pub(super) fn retry_pause(attempt: i16) -> Duration {
-    let doublings = u32::try_from(attempt.saturating_sub(1)).unwrap_or(0);
-    let factor = 2_u32.saturating_pow(doublings);
-    RETRY_PAUSE_MIN.saturating_mul(factor).min(RETRY_PAUSE_MAX)
+    let earlier_attempts = u32::try_from(attempt.saturating_sub(1)).unwrap_or(0);
+    let backoff = Backoff { first: RETRY_PAUSE_MIN, limit: RETRY_PAUSE_MAX };
+    backoff.nth(earlier_attempts)
 }
 
 impl fmt::Display for Ending {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::backoff::Backoff;
 use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::share::admin::Waiting;
@@ -17,7 +18,7 @@ use crate::logger;
 use crate::units::Offset;
 
 /// The pause after a failed task. It doubles with each further failure.
-const RETRY_MIN_MS: i64 = 1_000;
+const BACKOFF: Backoff = Backoff::from_millis(1_000, RETRY_MAX_MS.unsigned_abs());
 const RETRY_MAX_MS: i64 = 30_000;
 
 /// A reset overtakes no higher state epoch than this, so that the group never runs out of epochs.
@@ -95,8 +96,7 @@ impl Transition<'_> {
         if failed.is_empty() {
             self.group.failures = 0;
         } else {
-            let pause_ms = 2_i64.saturating_pow(self.group.failures).saturating_mul(RETRY_MIN_MS);
-            self.retry_after(pause_ms.min(RETRY_MAX_MS));
+            self.retry_after(BACKOFF.nth_ms(self.group.failures));
             self.group.failures = self.group.failures.saturating_add(1);
         }
         match running.waiting {

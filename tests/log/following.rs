@@ -228,8 +228,8 @@ fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
         (&[1, 7, 7, 2, 2, 3], "0\n3\n1 0\n2 3\n3 5\n"),
     ];
     // The entries must not depend on where the leader's answers end.
-    let answers = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
-    for ((epochs, expected), response_batches) in answers {
+    let responses = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
+    for ((epochs, expected), response_batches) in responses {
         let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
         let mut replica = replica(config(Durability::Device));
         let mut end = Offset(0);

@@ -31,8 +31,8 @@ pub enum Purpose {
 /// The remedy, if the kind is the wrong one for the purpose.
 pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> {
     use Purpose::{
-        Accept, BackUpTo, CopyFrom, CopyTo, Join, Leave, ManPages, Recover, Remote, RepairInPlace,
-        Seed, Serve, StoredImage,
+        Accept, BackUpTo, CopyFrom, CopyTo, Found, Join, Leave, ManPages, Recover, Remote,
+        RepairInPlace, Seed, Serve,
     };
     let path = shell_word(&directory.to_string_lossy());
     Some(match (kind, purpose) {
@@ -45,33 +45,30 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
                 .to_owned()
         }
         (_, ManPages) => "name a directory for man pages".to_owned(),
-        (
-            Kind::UnfinishedTakeover,
-            Recover | RepairInPlace | Remote | StoredImage | Leave | Accept,
-        )
+        (Kind::UnfinishedTakeover, Recover | RepairInPlace | Remote | Found | Leave | Accept)
         | (Kind::UnfinishedTakeover, Join | CopyFrom) => {
             format!("a standalone `uringlog serve --dir {path}` finishes that")
         }
-        (Kind::Store, Remote | StoredImage | Leave | Accept) => format!(
+        (Kind::Store, Remote | Found | Leave | Accept) => format!(
             "this command needs a server's directory. `uringlog serve --dir {path}` makes it one, \
              which the library no longer opens"
         ),
-        (Kind::Empty | Kind::Foreign, Recover | Remote | StoredImage | Leave | Accept) => {
+        (Kind::Empty | Kind::Foreign, Recover | Remote | Found | Leave | Accept) => {
             match kind::enclosed(directory) {
                 Some(inner) => format!("did you mean {}?", inner.display()),
                 None => "name the --dir of `uringlog serve`".to_owned(),
             }
         }
-        (Kind::Partition, Serve | Join | Recover | Remote | StoredImage | Leave | Accept) => {
+        (Kind::Partition, Serve | Join | Recover | Remote | Found | Leave | Accept) => {
             "name the data directory that has it; only `uringlog repair` takes one partition"
                 .to_owned()
         }
         (Kind::Controller, Serve | Join | Recover | RepairInPlace | Remote)
-        | (Kind::Controller, StoredImage | Leave | Accept) => format!(
+        | (Kind::Controller, Found | Leave | Accept) => format!(
             "only kafka-server-start.sh runs on it, and `uringlog cluster image {path}` reads it; \
              name a broker's own directory"
         ),
-        (Kind::Backup, Recover | RepairInPlace | Remote | StoredImage | Leave | Accept) => format!(
+        (Kind::Backup, Recover | RepairInPlace | Remote | Found | Leave | Accept) => format!(
             "this command would change it. Run `uringlog restore {path} NEW_DIR`, and use NEW_DIR"
         ),
         (Kind::Backup, Serve) if super::is_member(directory) => format!(
@@ -96,10 +93,7 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
              destination"
                 .to_owned()
         }
-        (
-            _,
-            Serve | Join | Recover | RepairInPlace | Remote | StoredImage | Seed | Leave | Accept,
-        )
+        (_, Serve | Join | Recover | RepairInPlace | Remote | Found | Seed | Leave | Accept)
         | (_, CopyFrom | BackUpTo) => return None,
     })
 }

@@ -10,23 +10,15 @@ pub mod load;
 pub mod mount;
 pub mod process;
 pub mod rest;
+mod sampling;
 pub mod tls;
 pub mod wait;
 
 use process::Launch;
-
-use crate::size::sized;
+pub use sampling::sampled;
 
 /// The engines, as `--engine` takes them.
 pub const ENGINES: [&str; 2] = ["uring", "plain-file"];
-
-/// Returns all variants of a test at the large size, and one at the small size. The caller's line
-/// chooses it, so that the tests share the variants out and a commit always runs the same ones.
-#[track_caller]
-pub fn sampled<T, const N: usize>(variants: [T; N]) -> impl Iterator<Item = T> {
-    let line = usize::try_from(std::panic::Location::caller().line()).expect("a file is short");
-    variants.into_iter().skip(sized((line + 1) % N, 0)).take(sized(1, N))
-}
 
 /// The ways to serve: both engines, and a host that refuses io_uring, where the network side is
 /// another one, too.

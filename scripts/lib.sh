@@ -13,6 +13,19 @@ missing() {
   exit 3
 }
 
+# Reports a test or suite that this host cannot run: NAME REASON. `scripts/test` counts the file's lines.
+skip() {
+  echo "skipped: $1: $2"
+  printf '%s\t%s\n' "$1" "$2" >>"${TEST_SKIPS:-/dev/null}"
+}
+
+# Ends a suite that this host cannot run: NAME REASON.
+skip_suite() {
+  skip "$@"
+  echo "0 passed, 0 failed, 1 skipped"
+  exit 0
+}
+
 # Installs Debian packages when this can be done without asking.
 install_debian() {
   local absent=()

@@ -12,6 +12,10 @@
 //! [`registry`] says how an experiment is added, [`record`] what a run leaves behind, [`compare`]
 //! how two runs are judged.
 
+#[cfg(test)]
+#[path = "../../tests/data/skip.rs"]
+mod skip;
+
 // Lowest first. Each uses only those before it, and only `registry` uses `experiments`; a test
 // reads the order from here.
 

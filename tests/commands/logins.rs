@@ -200,7 +200,7 @@ fn an_https_provider_needs_no_authorities_of_the_system() {
         command
     };
     if !unshare().arg("true").output().is_ok_and(|it| it.status.success()) {
-        return eprintln!("skipped: there are no user namespaces");
+        return crate::skip::skip("there are no user namespaces");
     }
     let script = r#"for it in /etc/ssl /etc/pki; do [ ! -d $it ] || mount -t tmpfs none $it; done
         exec "$0" config check settings --set "$1""#;

@@ -36,6 +36,8 @@ mod routine;
 mod serving;
 #[path = "../data/size.rs"]
 mod size;
+#[path = "../data/skip.rs"]
+mod skip;
 mod slow_output;
 mod starting;
 mod stores;

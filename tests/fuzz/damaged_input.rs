@@ -207,6 +207,8 @@ fn huge_sparse_files_are_passed_over() {
         let opened = fs::File::options().write(true).open(&file).expect("writable");
         if opened.set_len(1 << 40).is_ok() {
             run_all(&root, &file);
+        } else {
+            crate::skip::skip("this file system has no files of 1 TiB");
         }
         opened.set_len(length).expect("shorter again");
     }

@@ -9,6 +9,8 @@ mod damaged_input;
 mod segments;
 #[path = "../data/size.rs"]
 mod size;
+#[path = "../data/skip.rs"]
+mod skip;
 mod targets;
 
 #[global_allocator]

@@ -342,6 +342,9 @@ impl Drop for Mounted {
 
 #[test]
 fn a_full_file_system_is_told_from_a_broken_one() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for kind in ["tmpfs", "ext4"] {
         for (name, mut disk) in disks(|| None).into_iter().filter(|(name, _)| *name != "simulated")
         {

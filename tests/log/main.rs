@@ -19,6 +19,8 @@ mod golden;
 mod histories;
 mod index_checks;
 mod journal_segment_syncs;
+#[path = "../data/mounting.rs"]
+mod mounting;
 mod partition_log;
 mod programs;
 mod recovery;
@@ -30,6 +32,8 @@ mod runtime;
 mod simulation;
 #[path = "../data/size.rs"]
 mod size;
+#[path = "../data/skip.rs"]
+mod skip;
 mod store;
 mod support;
 mod tiering;

@@ -5,6 +5,9 @@ mod mutants;
 mod pages;
 mod readme;
 mod results;
+mod runner;
 mod scripts;
+#[path = "../data/skip.rs"]
+mod skip;
 mod tidy;
 mod words;

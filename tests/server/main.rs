@@ -8,10 +8,14 @@ mod damage;
 mod durability;
 mod host;
 mod monitor;
+#[path = "../data/mounting.rs"]
+mod mounting;
 mod rest;
 mod restart;
 mod security;
 #[path = "../data/size.rs"]
 mod size;
+#[path = "../data/skip.rs"]
+mod skip;
 mod support;
 mod wire;

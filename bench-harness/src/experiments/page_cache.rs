@@ -93,6 +93,9 @@ mod tests {
         assert_eq!(fs::read(&path).expect("it is there"), vec![7; 1 << 20]);
         let kind = crate::measure::file_system(folder.path()).expect("a name");
         let read = device_bytes() - before;
-        assert!(kind == "tmpfs" || kind == "overlay" || 1 << 20 <= read, "{read} bytes of {kind}");
+        if kind == "tmpfs" || kind == "overlay" {
+            return crate::skip::skip("tmpfs and overlayfs count no reads of a device");
+        }
+        assert!(1 << 20 <= read, "{read} bytes of {kind}");
     }
 }

@@ -486,10 +486,12 @@ fn every_load_does_what_its_name_says() {
     check("shards", "keyed-all-shards", if cores == 1 { 1.0..9.0 } else { 2.0..9.0 });
     if numbers(&out, "capped", &[]) == [1.0] {
         check("memory_with_cache", "keyed", 1e6..1.4e8);
+    } else {
+        crate::skip::skip("the check of memory needs a memory cgroup");
     }
     // A quick run doesn't build librdkafka, and says so.
     if text.contains("missing: librdkafka's performance example") {
-        return;
+        return crate::skip::skip("the loads of librdkafka need scripts/dev/rdkafka-performance");
     }
     for load in ["large", "tail-1", "tail-3", "retention"] {
         check("throughput", load, 1.0..1e12);

@@ -6,4 +6,6 @@ mod loads;
 mod phenomena;
 mod reports;
 mod runs;
+#[path = "../../../tests/data/skip.rs"]
+mod skip;
 mod support;

@@ -28,7 +28,7 @@ fn check_all(folder: &Path, holds: impl Fn(&fs::Metadata) -> bool) {
 fn root_leaves_files_that_the_owner_can_use_under_any_umask() {
     let place = Place::new();
     if place.path("").metadata().expect("it is there").uid() != 0 {
-        eprintln!("skipped: only root can give files away");
+        crate::skip::skip("only root can give files away");
         return;
     }
     drop(place.filled(3));

@@ -35,7 +35,7 @@ fn a_read_only_mount_is_restored_into_an_empty_mount_point() {
         command
     };
     if !unshare().arg("true").output().is_ok_and(|it| it.status.success()) {
-        eprintln!("skipped: this user may not make a mount namespace");
+        crate::skip::skip("this user may not make a mount namespace");
         return;
     }
     let place = Place::new();

@@ -162,6 +162,9 @@ fn a_short_direct_write_keeps_whole_blocks_and_ends_its_plan() {
 /// The file system is unmounted while its disk lives, so no file may be left in a scratch slot.
 #[test]
 fn a_direct_write_fills_a_file_system_and_goes_on_when_there_is_room() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let large = blocks(1, 1280);
     let small = blocks(7, 2);
     for kind in ["tmpfs", "ext4"] {

@@ -59,6 +59,9 @@ fn a_file_that_is_not_open_is_refused() {
 /// The bytes change on the device, below the file system: seen only when the page cache lets go.
 #[test]
 fn the_next_read_shows_the_bytes_of_the_device() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for (name, mut disk) in disks(|| None).into_iter().filter(|(name, _)| *name != "simulated") {
         let mounted = Mounted::new("ext4");
         let finished = disk.run(plan(vec![

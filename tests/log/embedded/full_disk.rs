@@ -19,11 +19,17 @@ const IN_FLIGHT: u64 = 32;
 
 #[test]
 fn a_full_disk_loses_nothing_and_can_be_freed() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     run_children(true);
 }
 
 #[test]
 fn a_full_disk_loses_nothing_and_can_be_freed_without_io_uring() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     run_children(false);
 }
 

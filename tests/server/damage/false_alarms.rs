@@ -76,6 +76,9 @@ fn a_restart_brings_back_a_partition_whose_write_has_failed() {
 
 #[test]
 fn a_batch_that_a_full_disk_has_cut_short_is_no_loss() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for (engine, preallocate) in ENGINES.into_iter().zip(["false", "true"]) {
         let mount = Mount::tmpfs("size=16m");
         let launch = Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper());

@@ -298,6 +298,9 @@ fn a_directory_in_a_journals_place_makes_the_server_do_without() {
 
 #[test]
 fn a_disk_without_room_for_the_journal_makes_the_server_do_without() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for engine in ENGINES {
         let mount = Mount::tmpfs("size=12m");
         let data = mount.path().join("data");

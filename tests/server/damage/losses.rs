@@ -241,6 +241,9 @@ fn a_pass_goes_on_after_a_restart_and_fills_no_page_cache() {
     let path = folder(&launch).join("00000000000000000010.log");
     let cached = || Command::new("fincore").arg(&path).output().ok().map(|it| it.stdout);
     let before = cached();
+    if before.is_none() {
+        crate::skip::skip("the check of the page cache needs fincore");
+    }
     let broker = scrubbing(&launch).start();
     await_pass(&broker);
     assert_eq!(reported(&folder(&launch)), ["damaged 33 34", "damaged 3 4", "missing 20 30"]);

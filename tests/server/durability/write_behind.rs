@@ -58,6 +58,9 @@ fn threads(broker: &Broker) -> usize {
 
 #[test]
 fn segments_are_written_directly_by_few_threads() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let loads = [(1, 1_000_000, 24), (1, 10_000, 2_400), (16, 16_000, 200)];
     let mounts = [Mount::ext4(600), Mount::xfs(600)];
     for (mount, (partitions, value_bytes, requests)) in mounts.iter().cycle().zip(loads) {
@@ -83,6 +86,9 @@ fn segments_are_written_directly_by_few_threads() {
 
 #[test]
 fn the_plain_file_engine_writes_directly_only_on_request() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for (writes, is_direct) in [("buffered", false), ("direct", true)] {
         let mount = Mount::ext4(200);
         let launch = launch("plain-file", &mount).set(&format!("uringlog.plain.writes={writes}"));
@@ -95,6 +101,9 @@ fn the_plain_file_engine_writes_directly_only_on_request() {
 
 #[test]
 fn a_fallback_to_plain_files_writes_directly() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let filter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/without_io_uring.py");
     for (engine, is_direct) in [("auto", true), ("plain-file", false)] {
         let mount = Mount::ext4(200);
@@ -109,6 +118,9 @@ fn a_fallback_to_plain_files_writes_directly() {
 
 #[test]
 fn a_consumer_at_the_end_is_served_from_the_cache_on_any_shard() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for engine in ENGINES {
         let mount = Mount::ext4(200);
         let launch =
@@ -133,6 +145,9 @@ fn a_consumer_at_the_end_is_served_from_the_cache_on_any_shard() {
 
 #[test]
 fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for shards in [1, 2] {
         let mount = Mount::ext4(400);
         let limit = 16 * MIB * u64::from(shards);
@@ -163,6 +178,9 @@ fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
 
 #[test]
 fn more_busy_partitions_than_the_cache_has_chunks_for_lose_nothing() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(200);
     let launch = launch("uring", &mount).set("uringlog.write.cache.bytes.max=262144");
     let broker = started(&launch, 100);
@@ -175,6 +193,9 @@ fn more_busy_partitions_than_the_cache_has_chunks_for_lose_nothing() {
 
 #[test]
 fn tools_see_everything_of_an_idle_server_and_no_damage_of_a_busy_one() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(600);
     let launch = launch("uring", &mount).set("uringlog.sync.interval.ms=0");
     let broker = started(&launch, 1);
@@ -215,6 +236,9 @@ fn tools_see_everything_of_an_idle_server_and_no_damage_of_a_busy_one() {
 
 #[test]
 fn kafka_is_kept_out_until_the_journals_are_replayed() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(200);
     let launch = launch("uring", &mount);
     let guard = mount.outside("data").join(KAFKA_GUARD_NAME);
@@ -234,6 +258,9 @@ fn kafka_is_kept_out_until_the_journals_are_replayed() {
 
 #[test]
 fn retention_frees_a_disk_that_is_too_full_for_what_was_acknowledged() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(64);
     let launch = launch("uring", &mount).set("uringlog.reserve.bytes=2097152");
     let launch = launch.set("log.retention.check.interval.ms=100");
@@ -255,6 +282,9 @@ fn retention_frees_a_disk_that_is_too_full_for_what_was_acknowledged() {
 
 #[test]
 fn an_answer_from_the_cache_outlives_its_topic() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(200);
     let broker = started(&launch("uring", &mount), 1);
     let mut client = broker.connect();
@@ -283,6 +313,9 @@ fn an_answer_from_the_cache_outlives_its_topic() {
 
 #[test]
 fn a_full_disk_after_the_acknowledgement_loses_nothing() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let endings = ["room", "kill", "stop"];
     for (engine, ending) in ENGINES.into_iter().flat_map(|it| endings.map(|ending| (it, ending))) {
         let mount = if ending == "kill" { Mount::xfs(320) } else { Mount::ext4(64) };
@@ -325,6 +358,9 @@ fn a_full_disk_after_the_acknowledgement_loses_nothing() {
 
 #[test]
 fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(200);
     let bin = directory();
     let launch = launch("uring", &mount).binary(public_binary(&bin));
@@ -339,6 +375,9 @@ fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
 
 #[test]
 fn a_fallback_works_and_says_which_way_is_used() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let cases = [
         (Mount::tmpfs("size=64m"), "journal.enable=true", "neither ext4 nor XFS"),
         (

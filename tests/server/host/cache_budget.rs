@@ -32,7 +32,7 @@ print(total)";
 #[test]
 fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget() {
     if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return eprintln!("skipped: on tmpfs the page cache is the file");
+        return crate::skip::skip("on tmpfs the page cache is the file");
     }
     for (engine, durability) in ENGINES.into_iter().zip(["page-cache", "device"]) {
         let launch = Launch::new(engine).with(&["--durability", durability]);
@@ -72,7 +72,7 @@ fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget(
 #[test]
 fn the_budget_keeps_the_newest_records_of_a_preallocated_segment_and_not_its_zeros() {
     if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return eprintln!("skipped: on tmpfs the page cache is the file");
+        return crate::skip::skip("on tmpfs the page cache is the file");
     }
     let launch = Launch::new("uring").with(&["--durability", "page-cache"]);
     let logs = [launch.place().join(format!("topic-0/{:020}.log", 0))];

@@ -73,7 +73,7 @@ fn bytes_read_by(broker: &Broker, name: &str) -> u64 {
 #[test]
 fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
     if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return eprintln!("skipped: on tmpfs the page cache is the file");
+        return crate::skip::skip("on tmpfs the page cache is the file");
     }
     let batch_bytes = u64_of(batch::large(0, LARGE_VALUE_BYTES).len());
     for engine in ENGINES {

@@ -172,17 +172,26 @@ fn everything_frees_a_disk_that_is_kept_full(engine: &str, mount: &Mount) {
 
 #[test]
 fn retention_and_deletions_free_an_ext4_that_is_kept_full() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     everything_frees_a_disk_that_is_kept_full("uring", &Mount::ext4(128));
 }
 
 #[test]
 fn retention_and_deletions_free_an_xfs_that_is_kept_full() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     everything_frees_a_disk_that_is_kept_full("plain-file", &Mount::xfs(320));
 }
 
 /// Its records were acknowledged from the journal, and their segment never had room for them.
 #[test]
 fn a_kill_after_the_deletion_of_an_unwritten_segment_keeps_the_offsets() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::xfs(320);
     let broker = started("uring", &mount);
     let mut client = broker.connect();
@@ -216,6 +225,9 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
 
 #[test]
 fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(96);
     let broker = started("uring", &mount);
     let mut client = broker.connect();
@@ -236,6 +248,9 @@ fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
 
 #[test]
 fn writing_resumes_although_the_reserve_cannot_be_refilled() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::ext4(96);
     let broker = started("uring", &mount);
     let mut client = broker.connect();
@@ -258,6 +273,9 @@ fn writing_resumes_although_the_reserve_cannot_be_refilled() {
 
 #[test]
 fn the_reserve_is_not_given_up_for_lack_of_inodes() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     let mount = Mount::image(96, "mkfs.ext4 -qF -b 4096 -m 0 -N 128", "defaults");
     let broker = started("uring", &mount);
     let mut client = broker.connect();

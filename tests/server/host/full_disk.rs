@@ -47,6 +47,9 @@ fn assert_stored(client: &mut Client, count: i64) {
 /// Pitfall D1: a full disk halts the broker.
 #[test]
 fn a_full_file_system_refuses_writes_serves_reads_and_resumes_by_itself() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for engine in ENGINES {
         let mount = Mount::tmpfs("size=48m");
         let data = mount.path().join("data");
@@ -85,6 +88,9 @@ fn a_full_file_system_refuses_writes_serves_reads_and_resumes_by_itself() {
 /// back over, or beside, what was stored since.
 #[test]
 fn what_was_refused_on_a_full_file_system_does_not_come_back_from_the_journal() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for (engine, is_killed_when_full) in [("uring", false), ("plain-file", false), ("uring", true)]
     {
         let mount = Mount::tmpfs("size=72m");
@@ -147,6 +153,9 @@ fn fill_by(client: &mut Client, load: &mut Load) {
 
 #[test]
 fn a_directory_on_a_full_file_system_is_refused_with_the_remedy() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("size=1m");
     // Fills it to the last page; what the error is doesn't matter.
     let _ = fs::write(mount.outside("filler"), vec![1; 2 << 20]);
@@ -157,6 +166,9 @@ fn a_directory_on_a_full_file_system_is_refused_with_the_remedy() {
 
 #[test]
 fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for (engine, segment_bytes) in ENGINES.into_iter().flat_map(|it| [(it, 1 << 20), (it, 1 << 30)])
     {
         let mount = Mount::tmpfs("size=8m");
@@ -184,6 +196,9 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
 
 #[test]
 fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause_and_comes_up() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("size=16m");
     let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
     let broker = launch.journal(false).set("uringlog.reserve.bytes=0").start();

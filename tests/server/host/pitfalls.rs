@@ -220,7 +220,7 @@ fn file_systems_without_direct_or_nonblocking_io_are_served() {
             .status()
             .is_ok_and(|it| it.success())
         {
-            println!("skipped: this host does not allow `{mount}`");
+            crate::skip::skip(&format!("this host does not allow `{mount}`"));
             continue;
         }
         let output = serves(&launch.wrapped(wrapper));
@@ -253,7 +253,7 @@ fn the_first_batch_comes_whole_whatever_the_limits_are() {
 #[test]
 fn little_or_no_locked_memory_is_enough() {
     if !rustix::process::geteuid().is_root() {
-        return println!("skipped: running as another user takes root");
+        return crate::skip::skip("running as another user takes root");
     }
     let bin = directory();
     let binary = public_binary(&bin);
@@ -294,6 +294,9 @@ fn all_who_wait_for_a_failed_sync_get_its_error() {
 /// Pitfall D2: a start on a full disk crashes, until somebody deletes a file by hand.
 #[test]
 fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for (engine, is_killed) in ENGINES.into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let mount = Mount::tmpfs("size=16m");
         let launch =
@@ -319,6 +322,9 @@ fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
 /// Without a reserve it names the cause, and all is there once there is room.
 #[test]
 fn a_recovery_without_space_says_so_and_costs_nothing() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     for engine in ENGINES {
         let mount = Mount::tmpfs("size=4m");
         let launch =

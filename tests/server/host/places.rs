@@ -59,6 +59,9 @@ fn a_directory_without_permission_is_named_with_the_remedy() {
 
 #[test]
 fn a_file_system_that_has_shut_down_is_named_as_failed() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     const SHUT_DOWN: &str = "import fcntl, os, sys\n\
                              fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, bytes(4))";
     let mount = Mount::xfs(320);
@@ -78,6 +81,9 @@ fn a_file_system_that_has_shut_down_is_named_as_failed() {
 
 #[test]
 fn a_directory_on_a_read_only_file_system_is_named_with_the_remedy() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("ro");
     for path in [mount.path().to_owned(), mount.path().join("data")] {
         let output = Launch::at("auto", &path).wrapped(mount.wrapper()).refusal();

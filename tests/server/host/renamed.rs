@@ -69,6 +69,9 @@ fn work(broker: &Broker, load: &mut Load, own: &Path) {
 
 #[test]
 fn a_server_stays_in_its_directory_whatever_takes_the_name() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for (engine, is_link, is_copy) in
         [("uring", false, true), ("plain-file", true, true), ("uring", true, false)]
     {
@@ -117,6 +120,9 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
 
 #[test]
 fn direct_writes_stay_with_their_segment_when_a_copy_takes_the_name_of_its_folder() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
     for engine in ["uring", "plain-file"] {
         let mount = Mount::ext4(200);
         let launch = launch(engine, &mount).set("uringlog.plain.writes=direct");

@@ -206,6 +206,9 @@ fn past_the_bound_the_largest_keep_their_series_and_totals_stay_whole() {
 
 #[test]
 fn a_full_disk_shows_as_free_space_and_a_read_only_partition() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("size=12m");
     let broker = Launch::at("uring", &mount.path().join("data")).wrapped(mount.wrapper()).start();
     let mut client = broker.connect();

@@ -102,7 +102,7 @@ fn links_copies_and_edited_text_are_served_whole() {
 /// Moves files to `$disk`, and gives a launch that mounts them back; `None` where none may mount.
 fn mounted(kept: &Kept, moving: &str, mounting: &str) -> Option<Launch> {
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success()) {
-        println!("skipped: this host allows no mount namespace");
+        crate::skip::skip("this host allows no mount namespace");
         return None;
     }
     kept.shell(moving);

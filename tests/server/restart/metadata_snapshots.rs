@@ -313,6 +313,9 @@ fn kills_lose_no_change_whose_segment_is_deleted() {
 
 #[test]
 fn a_full_disk_postpones_the_snapshot() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("size=16m");
     let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
     let launch = launch.journal(false).set("uringlog.reserve.bytes=0").set(AT_EVERY_CHANGE);

@@ -15,7 +15,7 @@ pub struct Cgroup {
 }
 
 impl Cgroup {
-    /// `None`, with the reason printed, where no memory cgroup can be made.
+    /// `None`, with the test reported as skipped, where no memory cgroup can be made.
     pub fn limited(mib: u64) -> Option<Cgroup> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name =
@@ -34,9 +34,7 @@ impl Cgroup {
             fs::create_dir(cgroup.child())
         });
         if made.is_err() {
-            // Not by `eprintln!`, which the test runner swallows.
-            let text = "skipped: it needs root and a memory cgroup";
-            writeln!(std::io::stderr(), "{text}").expect("stderr");
+            crate::skip::skip("it needs root and a memory cgroup");
         }
         made.ok().map(|()| cgroup)
     }

@@ -22,7 +22,7 @@ pub struct FaultyDisk {
 pub struct Fault<'a>(&'a mut FaultyDisk);
 
 impl FaultyDisk {
-    /// `None`, with the reason printed, where FUSE can't be mounted.
+    /// `None`, with the test reported as skipped, where FUSE can't be mounted.
     pub fn mount() -> Option<FaultyDisk> {
         let below = directory();
         let at = directory();
@@ -34,8 +34,7 @@ impl FaultyDisk {
         let answers = BufReader::new(holder.stdout.take().expect("it is piped")).lines();
         let mut disk = FaultyDisk { holder, answers, below, at, ext4: None };
         if disk.answers.next().is_none() {
-            // Not by `eprintln!`, which the test runner swallows.
-            writeln!(std::io::stderr(), "skipped: it needs root and /dev/fuse").expect("stderr");
+            crate::skip::skip("it needs root and /dev/fuse");
             return None;
         }
         Some(disk)
@@ -43,6 +42,9 @@ impl FaultyDisk {
 
     /// Mounts a faulty disk with an ext4 on top, so that faults come through the page cache.
     pub fn with_ext4() -> Option<FaultyDisk> {
+        if !crate::mounting::can_mount_images() {
+            return None;
+        }
         let mut disk = FaultyDisk::mount()?;
         disk.ext4 = Some(directory());
         let image = disk.below().join("image");

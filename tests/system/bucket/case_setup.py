@@ -8,7 +8,8 @@ from system.bucket.source import large_values
 from system.bucket.store import ACCESS_KEY, SECRET_KEY
 from system.bucket.trial import FIRST
 from system.support import lib
-from system.support.cases import Skipped, case, equal, full_case
+from system.support.cases import case, equal, full_case
+from system.support.skips import Skipped
 
 
 def check_every_command_fails(trial, source, url, *words):

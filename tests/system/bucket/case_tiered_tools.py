@@ -11,7 +11,8 @@ from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
 from system.bucket.tiered_sample import COMMITTED, evict, fill_with_transactions
 from system.bucket.trial import flipped
 from system.support import lib, raw, record_batch
-from system.support.cases import Skipped, case, equal, full_case
+from system.support.cases import case, equal, full_case
+from system.support.skips import Skipped
 
 GUARD = "RUN_uringlog_remote_download_BEFORE_STARTING_KAFKA"
 

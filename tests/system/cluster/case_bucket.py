@@ -9,6 +9,7 @@ from system.cluster.case_founding import make_standalone, values
 from system.cluster.cases import LEADING, case
 from system.cluster.tiering import NO_MINIO
 from system.support import lib
+from system.support.skips import Skipped
 
 URL = f"s3://{BUCKET}/broker"
 
@@ -16,8 +17,7 @@ URL = f"s3://{BUCKET}/broker"
 @case(needs=LEADING)
 def a_running_and_a_stopped_broker_are_restored_as_standalone_servers(cluster):
     if not (minio := shutil.which("minio")):
-        print(f"  SKIPPED: {NO_MINIO}")
-        return
+        raise Skipped(NO_MINIO)
     node, topic = cluster.node(1), cluster.topic([[1, 2]])
     with Store(cluster.work / "store", Path(minio)) as store:
         environment = {name: it for name, it in os.environ.items() if not name.startswith("AWS_")}

@@ -11,6 +11,7 @@ from system.cluster.cases import LEADING, MIXED, NOTHING, case
 from system.cluster.cluster import Layout
 from system.cluster.observing import described, metrics, serve_http, status
 from system.support import lib
+from system.support.skips import Skipped
 
 DEGRADED, REFUSING_WRITES = 3, 4
 WAIT = f"--wait={lib.DEADLINE_S}s"
@@ -117,8 +118,7 @@ def a_dead_controller_a_wiped_one_and_a_lost_quorum_are_named(cluster):
 def a_broker_that_is_cut_off_is_not_believed(cluster):
     """Runs this file as a program, because it needs network namespaces."""
     if obstacle := hosts.obstacle():
-        print(f"  SKIPPED: {obstacle}")
-        return
+        raise Skipped(obstacle)
     command = lib.python("cluster.case_health", cluster.work / "cut", cluster.binary)
     subprocess.run(["setpriv", "--pdeathsig", "KILL", *command], check=True)
 

@@ -5,6 +5,7 @@ import subprocess
 from system.cluster import hosts, replicas
 from system.cluster.cases import NOTHING, case
 from system.support import lib
+from system.support.skips import Skipped
 
 
 @case(quick=True)
@@ -35,8 +36,7 @@ def the_comparison_finds_a_dropped_batch_and_a_wrong_epoch(cluster):
 def run_checker(cluster, arguments):
     """As a program of its own, because it leaves this one's namespaces."""
     if obstacle := hosts.obstacle():
-        print(f"  SKIPPED: {obstacle}")
-        return
+        raise Skipped(obstacle)
     command = lib.python("cluster.main", "--binary", cluster.binary)
     command += f"--history uringlog --controllers 1 --minutes 0.001 {arguments}".split()
     command += ["--cores", "0", "--patience", str(lib.DEADLINE_S)]

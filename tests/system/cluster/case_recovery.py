@@ -15,6 +15,7 @@ from system.cluster.machines import Machine, blocks, recipe
 from system.cluster.readers import Reader
 from system.support import lib
 from system.support.protocol import ask
+from system.support.skips import Skipped
 
 PAGE = "cluster-recovery.md"
 CONTROLLERS_LOST = "Most or all controllers lost"
@@ -123,8 +124,7 @@ def on_hosts(function):
     @functools.wraps(function)
     def run(cluster):
         if obstacle := machines.obstacle():
-            print(f"  SKIPPED: {obstacle}")
-            return
+            raise Skipped(obstacle)
         arguments = function.__name__, cluster.work, cluster.binary
         command = lib.python("cluster.case_recovery", *arguments)
         subprocess.run(["setpriv", "--pdeathsig", "KILL", *command], check=True)

@@ -7,6 +7,7 @@ from system.cluster.queue_load import QueueLoad
 from system.cluster.queues import place
 from system.support import lib
 from system.support.sharing import STATE_TOPIC, Error
+from system.support.skips import Skipped
 
 # The broker that takes a role over, and has no other.
 SUCCESSOR = 2
@@ -77,8 +78,7 @@ def uringlog_takes_all_roles_from_a_killed_apache_broker(cluster):
 @case(needs=NOTHING)
 def a_release_without_share_groups_is_upgraded_broker_by_broker(cluster):
     if not (released := os.environ.get("TEST_RELEASED_BINARY")):
-        print("  SKIPPED: TEST_RELEASED_BINARY does not name a build of uringlog 0.3.0")
-        return
+        raise Skipped("TEST_RELEASED_BINARY does not name a build of uringlog 0.3.0")
     with cluster.another("old", brokers=1, uringlogs=2) as old:
         old.binary = released
         old.start().place_internal_topics()

@@ -25,20 +25,19 @@ from system.cluster.observing import metrics, serve_http, status
 from system.cluster.readers import values_at
 from system.support import lib
 from system.support.protocol import ask
+from system.support.skips import Skipped
 
 
 @contextlib.contextmanager
 def own_file_system(node):
-    """Yields whether the node has one, which takes the right to a loop device."""
+    """Gives the node one, which takes the right to a loop device."""
     node.data.mkdir(parents=True)
     image = node.work / "image"
     script = 'mkfs.ext4 -q -b4096 "$0" 300m && mount -o loop "$0" "$1"'
     if subprocess.run(["sh", "-c", script, image, node.data], check=False).returncode:
-        print("  SKIPPED: no ext4 can be mounted on a loop device")
-        yield False
-        return
+        raise Skipped("no ext4 can be mounted on a loop device")
     try:
-        yield True
+        yield
     finally:
         node.kill()
         subprocess.run(["umount", "--lazy", node.data], check=True)
@@ -58,9 +57,7 @@ def frozen(node):
 def through_a_hang(cluster, has_last_replica, **flags):
     settings = "broker.session.timeout.ms=3000", "journal.bytes=8388608", "uringlog.reserve.bytes=0"
     admin, node = cluster.admin, cluster.uringlog(*settings, shards=2, **flags)
-    with own_file_system(node) as is_mounted, ThreadPoolExecutor() as pool:
-        if not is_mounted:
-            return
+    with own_file_system(node), ThreadPoolExecutor() as pool:
         serve_http(node)
         led, followed = (cluster.topic([it]) for it in ([node.id, 1, 2], [1, 2, node.id]))
         own = [cluster.topic([[node.id]])] if has_last_replica else []

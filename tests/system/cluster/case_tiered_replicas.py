@@ -17,6 +17,7 @@ from system.cluster.readers import Reader, values_at
 from system.cluster.writers import Writer
 from system.support import lib
 from system.support.fetching import KAFKA_STORAGE_ERROR
+from system.support.skips import Skipped
 
 
 class Scene:
@@ -90,8 +91,7 @@ def tiered_case(quick=False, needs=LEADING):
         @functools.wraps(function)
         def run(cluster):
             if not shutil.which("minio"):
-                print(f"  SKIPPED: {tiering.NO_MINIO}")
-                return
+                raise Skipped(tiering.NO_MINIO)
             with tiering.Bucket(cluster.work) as bucket:
                 scene = Scene(cluster, bucket)
                 function(scene, *scene.nodes)

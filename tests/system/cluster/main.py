@@ -8,12 +8,13 @@ import sys
 import tempfile
 import time
 import traceback
+from collections import Counter
 from pathlib import Path
 
 from system.cluster import benchmark, cases, checker, faults, hosts, samples
 from system.cluster.cluster import Cluster, Layout
 from system.cluster.tiered_history import TieredRun
-from system.support import lib
+from system.support import lib, skips
 from system.support.nodes import Uringlog
 
 
@@ -66,7 +67,8 @@ def chosen(given):
     ]
 
 
-def passes(name, run, cluster):
+def play(name, run, cluster):
+    """Returns the outcome in libtest's words."""
     began = time.monotonic()
     before = {it: it.log.stat().st_size for it in cluster.brokers if isinstance(it, Uringlog)}
 
@@ -78,21 +80,24 @@ def passes(name, run, cluster):
         run(cluster)
         for node, said in logs():
             assert "panicked" not in said, f"{node} has panicked"
-        is_passed = True
+        outcome = "ok"
+    except skips.Skipped as reason:
+        skips.report(name, reason)
+        outcome = "ignored"
     except Exception:  # noqa: BLE001 - the trace is the report
         traceback.print_exc()
         for node, said in logs():
             print(f"The end of {node.log}:\n{said[-3000:]}")
-        is_passed = False
+        outcome = "FAILED"
     seconds = time.monotonic() - began
-    print(f"test {name} ... {'ok' if is_passed else 'FAILED'} <{seconds:.1f}s>", flush=True)
-    return is_passed
+    print(f"test {name} ... {outcome} <{seconds:.1f}s>", flush=True)
+    return outcome
 
 
 def run_in_turn(selected, cluster, given):
     for case in selected:
         try:
-            yield passes(case.name, case.run, cluster)
+            yield play(case.name, case.run, cluster)
         finally:
             if given.attach or not sys.exc_info()[0]:
                 cluster.clean_up()
@@ -123,12 +128,13 @@ def run_cases(given, work):
         yield from run_on_common_cluster(common, given, work / "common")
     for case in (it for it in selected if it.needs == cases.NOTHING):
         with Cluster(work / case.run.__name__, given.binary) as cluster:
-            yield passes(case.name, case.run, cluster)
+            yield play(case.name, case.run, cluster)
 
 
 def run_checker(given, work):
     given.minutes = given.minutes or 10
-    yield checker.passes(given, work, TieredRun if given.tiered else checker.Run)
+    is_passed = checker.passes(given, work, TieredRun if given.tiered else checker.Run)
+    yield "ok" if is_passed else "FAILED"
 
 
 def run_benchmark(given, work):
@@ -136,12 +142,12 @@ def run_benchmark(given, work):
         benchmark.run(cluster, (given.minutes or 4) * 60, given.rate)
 
     with Cluster(work, given.binary, benchmark.LAYOUT) as cluster:
-        yield passes("the benchmark", measure, cluster.start())
+        yield play("the benchmark", measure, cluster.start())
 
 
 def run_sample(_, work):
     samples.make(work, os.environ.get("KAFKA_VERSION", "4.3.1"))
-    yield True
+    yield "ok"
 
 
 def main():
@@ -160,14 +166,14 @@ def main():
         results.extend(mode(given, work))
     except Exception:  # noqa: BLE001 - the Apache nodes have failed, and their logs are kept
         traceback.print_exc()
-        results.append(False)
+        results.append("FAILED")
     finally:
-        if given.keep or not all(results):
+        if given.keep or "FAILED" in results:
             print(f"The nodes' directories and logs are in {work}")
         else:
             shutil.rmtree(work)
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    return 0 if results and all(results) else 1
+    skips.print_totals(Counter(results))
+    return 0 if results and "FAILED" not in results else 1
 
 
 if __name__ == "__main__":

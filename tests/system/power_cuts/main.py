@@ -17,7 +17,7 @@ from pathlib import Path
 from system.power_cuts import images, judge
 from system.power_cuts.process import Setup
 from system.power_cuts.trial import CONTROLS, FAILURES, Plan, Trial
-from system.support import lib
+from system.support import lib, skips
 
 IMAGES_PER_SEED, CROWDED_IMAGES_PER_SEED = 200, 25
 # A kill, an orderly stop, a kill. The first run is long enough for a journal to wrap.
@@ -108,7 +108,7 @@ def can_mount(file_system):
             ):
                 return True
     except images.ToolFailed as error:
-        print(f"skipped: {file_system}: {error}")
+        skips.report(f"power_cuts::{file_system}", error)
         return False
 
 

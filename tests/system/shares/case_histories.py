@@ -11,9 +11,10 @@ from system.power_cuts import cuts, images
 from system.power_cuts.process import reboot
 from system.shares.checks import drain
 from system.support import fetching, history, lib, share_history, sharing
-from system.support.cases import Skipped, equal, full_case
+from system.support.cases import equal, full_case
 from system.support.share_history import ACCEPTED, Attempt
 from system.support.share_load import ShareLoad
+from system.support.skips import Skipped
 
 LOCK_S, BATCH_RECORDS, CUTS = 1, 50, 24
 # Faults also fall into snapshots and into the pruning of the state topic.

@@ -8,7 +8,8 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from system.support import lib
+from system.support import lib, skips
+from system.support.skips import Skipped
 
 CASES, ONLY_IN_FULL = {}, set()
 
@@ -23,10 +24,6 @@ def full_case(function):
     """Registers a case that `--quick` leaves out."""
     ONLY_IN_FULL.add(function)
     return case(function)
-
-
-class Skipped(Exception):
-    """This host cannot run the case."""
 
 
 def equal(got, wanted):
@@ -62,18 +59,18 @@ def play_all(chosen, work, new_trial):
     outcomes = Counter()
     for name, case in chosen.items():
         began = time.monotonic()
-        outcome = play(case, new_trial(work / name.replace("::", "-")))
+        outcome = play(name, case, new_trial(work / name.replace("::", "-")))
         outcomes[outcome] += 1
         print(f"test {name} ... {outcome} <{time.monotonic() - began:.1f}s>", flush=True)
     return outcomes
 
 
-def play(case, trial):
+def play(name, case, trial):
     try:
         with trial:
             case(trial)
     except Skipped as reason:
-        print(f"skipped: {reason}")
+        skips.report(name, reason)
         return "ignored"
     except Exception:  # noqa: BLE001 - the trace is the report
         print(traceback.format_exc())
@@ -88,5 +85,5 @@ def finish(outcomes, work):
         print(f"kept: {work}")
     else:
         shutil.rmtree(work)
-    print(f"{outcomes['ok']} passed, {outcomes['FAILED']} failed")
+    skips.print_totals(outcomes)
     return 1 if outcomes["FAILED"] else 0

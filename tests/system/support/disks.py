@@ -6,7 +6,7 @@ import subprocess
 from contextlib import contextmanager
 
 from system.support import lib
-from system.support.cases import Skipped
+from system.support.skips import Skipped
 
 
 @contextmanager

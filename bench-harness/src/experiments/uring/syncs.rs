@@ -286,8 +286,10 @@ mod tests {
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
         for Named { way, name, .. } in WAYS {
             let path = folder.path().join(name);
-            // Where there is no direct I/O there is nothing to check.
-            let Ok(file) = way.open(&path) else { continue };
+            let Ok(file) = way.open(&path) else {
+                crate::skip::skip(&format!("this file system refuses the way {name}"));
+                continue;
+            };
             let mut appender = Appender::new(way, file, 3000).expect("an appender");
             for _ in 0..4 {
                 appender.append().expect("room");

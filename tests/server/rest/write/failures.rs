@@ -8,6 +8,9 @@ use crate::support::wait;
 
 #[test]
 fn a_full_disk_is_503_until_there_is_space() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
     let mount = Mount::tmpfs("size=48m");
     let launch = Launch::at("uring", &mount.path().join("data")).wrapped(mount.wrapper());
     let mut server = Server::of(launch);

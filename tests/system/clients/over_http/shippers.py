@@ -18,7 +18,7 @@ from pathlib import Path
 import zstandard
 
 from system.clients.over_http.world import examples, process
-from system.support import lib, locked
+from system.support import lib, locked, skips
 
 PARTITIONS = 3
 # Records that each writer has to add between two kills.
@@ -215,7 +215,7 @@ def check_kills(world):
         writers.append(Shipper(world, "metrics", "m n=%di\n", lambda it: it["fields"]["n"]))
         programs.append(telegraf(writers[-1].folder, *examples("toml", server.address)))
     else:
-        world.report.step("Telegraf is not on the PATH and is left out")
+        skips.report("over_http::telegraf", "Telegraf is not on the PATH")
     for writer in writers:
         server.create(writer.topic, PARTITIONS)
     world.browser.open(world.allowed_origin)

@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn every_part_is_read_once_in_every_mode() {
         if measure::cores() < 2 {
-            return;
+            return crate::skip::skip("it needs two cores");
         }
         let file = tempfile::tempfile().expect("a file");
         fill(&file, 1 << 20).expect("room for it");

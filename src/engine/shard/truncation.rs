@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use tokio::sync::{Mutex, oneshot};
 
+use crate::backoff::Backoff;
 use crate::disk::plain::PlainDisk;
 use crate::disk::workers::Workers;
 use crate::disk::{DiskError, Finished, Plan, StepFailure, errors};

@@ -2,61 +2,73 @@
 //!
 //! A chain occupies a worker while it waits for the device, and the kernel serves waiting work in
 //! order of arrival. A journal write mostly needs no worker, but it does when the file's time is
-//! due for an update. It would then wait for every chain before it, and so would all producers.
-//! So a ring that has a journal gives the kernel one chain fewer than it has workers, and keeps the
-//! others here.
+//! due for an update. The write would then wait for every chain before it, and so would all
+//! producers. So a ring that has a journal gives the kernel one chain fewer than there are workers,
+//! and queues the other chains here.
 
 use std::collections::VecDeque;
 
 use crate::disk::{Lane, Step};
 use crate::ring::slots::Slot;
 
-/// Who waits for work that takes a kernel worker.
+/// The priority of a chain that takes a kernel worker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
-    /// A client.
-    Awaited,
-    /// Nobody yet. It never gets the last worker, so a burst of write-outs delays no client.
+    /// A client waits for the chain.
+    Foreground,
+    /// Nobody waits for the chain yet. This class never gets the last worker, so a burst of
+    /// write-outs delays no client.
     Background,
 }
 
-/// The slots that wait for a worker, and the workers that are taken.
+/// Queues the slots that wait for a worker, and counts the workers that are taken.
 #[derive(Debug)]
 pub(super) struct Admission {
-    /// `None` where the kernel's default holds, which is not known here.
+    /// The number of chains that may run beside the journal. It is `None` if the ring has the
+    /// kernel's default number of workers, which is not known here.
     chains_max: Option<usize>,
     has_journal: bool,
-    awaited: Line,
-    background: Line,
+    foreground: Queue,
+    background: Queue,
 }
 
+/// The chains of one class.
 #[derive(Debug, Default)]
-struct Line {
+struct Queue {
+    /// The indexes of the slots that wait for a worker, oldest first.
     waiting: VecDeque<usize>,
+    /// The number of chains in the kernel.
     running: usize,
 }
 
 impl Class {
-    /// That of the slot's next chain; `None` if it is never held back. A buffered read waits for
-    /// its pages without a worker.
+    /// Returns the class of the slot's next chain, or `None` if that chain is never held back.
     pub(super) fn of(slot: &Slot) -> Option<Class> {
-        match (&slot.plan.steps[slot.progress.step], slot.plan.tag.lane) {
-            (Step::WriteDurable { .. } | Step::Read { .. }, _) => None,
-            (_, Lane::Append | Lane::Read) => Some(Class::Awaited),
-            (_, Lane::WriteOut | Lane::Housekeeping) => Some(Class::Background),
+        // The spare worker is there for durable writes, and a buffered read waits for its pages
+        // without a worker.
+        if matches!(slot.next_step(), Step::WriteDurable { .. } | Step::Read { .. }) {
+            return None;
+        }
+        match slot.plan.tag.lane {
+            Lane::Append | Lane::Read => Some(Class::Foreground),
+            Lane::WriteOut | Lane::Housekeeping => Some(Class::Background),
         }
     }
 }
 
 impl Admission {
-    /// For a ring with so many bounded workers; 0 stands for the kernel's default.
+    /// `workers` is the ring's number of bounded workers, where 0 stands for the kernel's default.
     pub(super) fn new(workers: usize) -> Admission {
-        let chains_max = workers.checked_sub(1).map(|it| it.max(1));
-        let (awaited, background) = Default::default();
-        Admission { chains_max, has_journal: false, awaited, background }
+        let chains_max = if workers == 0 { None } else { Some((workers - 1).max(1)) };
+        Admission {
+            chains_max,
+            has_journal: false,
+            foreground: Queue::default(),
+            background: Queue::default(),
+        }
     }
 
-    /// From now on a worker is kept free.
+    /// Keeps a worker free for the journal from now on.
     pub(super) fn note_journal(&mut self) {
         self.has_journal = true;
     }
@@ -67,45 +79,59 @@ impl Admission {
     }
 
     pub(super) fn enqueue(&mut self, class: Class, slot: usize) {
-        self.line(class).waiting.push_back(slot);
+        self.queue(class).waiting.push_back(slot);
     }
 
-    /// Takes a slot whose chain may start now. When both classes wait, they share the workers.
+    /// Dequeues a slot whose chain may start now. The class with fewer running chains goes first,
+    /// so the classes share the workers when both wait.
     pub(super) fn admit(&mut self) -> Option<usize> {
-        let order = match self.awaited.running <= self.background.running {
-            true => [Class::Awaited, Class::Background],
-            false => [Class::Background, Class::Awaited],
+        let order = if self.foreground.running <= self.background.running {
+            [Class::Foreground, Class::Background]
+        } else {
+            [Class::Background, Class::Foreground]
         };
-        order.into_iter().find_map(|class| match self.has_room(class) {
-            true => self.line(class).waiting.pop_front(),
-            false => None,
-        })
+        for class in order {
+            if self.has_room(class)
+                && let Some(slot) = self.queue(class).waiting.pop_front()
+            {
+                return Some(slot);
+            }
+        }
+        None
     }
 
     /// Undoes [`Admission::admit`].
     pub(super) fn put_back(&mut self, class: Class, slot: usize) {
-        self.line(class).waiting.push_front(slot);
+        self.queue(class).waiting.push_front(slot);
     }
 
     fn has_room(&self, class: Class) -> bool {
-        let Some(most) = self.chains_max.filter(|_| self.has_journal) else { return true };
-        self.awaited.running + self.background.running < most
-            && (class == Class::Awaited || self.background.running < (most - 1).max(1))
-    }
-
-    /// Work of this class was pushed.
-    pub(super) fn begin(&mut self, class: Class) {
-        self.line(class).running += 1;
-    }
-
-    /// It has completed.
-    pub(super) fn end(&mut self, class: Class) {
-        self.line(class).running -= 1;
-    }
-
-    fn line(&mut self, class: Class) -> &mut Line {
+        if !self.has_journal {
+            return true;
+        }
+        let Some(chains_max) = self.chains_max else { return true };
+        if chains_max <= self.foreground.running + self.background.running {
+            return false;
+        }
         match class {
-            Class::Awaited => &mut self.awaited,
+            Class::Foreground => true,
+            Class::Background => self.background.running < (chains_max - 1).max(1),
+        }
+    }
+
+    /// Counts a chain that was pushed to the kernel.
+    pub(super) fn begin(&mut self, class: Class) {
+        self.queue(class).running += 1;
+    }
+
+    /// Stops counting a chain that has completed.
+    pub(super) fn end(&mut self, class: Class) {
+        self.queue(class).running -= 1;
+    }
+
+    fn queue(&mut self, class: Class) -> &mut Queue {
+        match class {
+            Class::Foreground => &mut self.foreground,
             Class::Background => &mut self.background,
         }
     }
@@ -115,15 +141,21 @@ impl Admission {
 mod tests {
     use super::*;
 
-    /// Slots below 100 are awaited.
+    /// Slots below 100 are in the foreground.
     fn class(slot: usize) -> Class {
-        if slot < 100 { Class::Awaited } else { Class::Background }
+        if slot < 100 { Class::Foreground } else { Class::Background }
     }
 
     fn started(admission: &mut Admission, arrivals: std::ops::Range<usize>) -> Vec<usize> {
-        arrivals.for_each(|slot| admission.enqueue(class(slot), slot));
-        let start = || admission.admit().inspect(|slot| admission.begin(class(*slot)));
-        std::iter::from_fn(start).collect()
+        for slot in arrivals {
+            admission.enqueue(class(slot), slot);
+        }
+        let mut started_slots = Vec::new();
+        while let Some(slot) = admission.admit() {
+            admission.begin(class(slot));
+            started_slots.push(slot);
+        }
+        started_slots
     }
 
     #[test]
@@ -132,7 +164,9 @@ mod tests {
         admission.note_journal();
         assert_eq!(started(&mut admission, 100..110), [100, 101, 102]);
         assert_eq!(started(&mut admission, 0..10), [0]);
-        (0..3).for_each(|_| admission.end(Class::Background));
+        for _ in 0..3 {
+            admission.end(Class::Background);
+        }
         assert_eq!(started(&mut admission, 0..0), [103, 1, 104]);
     }
 }

@@ -1,12 +1,12 @@
 //! Registered buffers: memory that the kernel pins once, not for each direct write.
 //!
-//! A write names such memory by its number in the ring's table, so a number must never stand for
-//! other memory than it was given for. Addresses can't ensure that, because they are reused:
+//! A write names such memory by its number in the ring's table, so a number must always stand for
+//! the memory that it was assigned to. Addresses can't ensure that, because they are reused:
 //!
 //! - A buffer of the journal ([`Aligned`]) carries its number, and the table notes its identity,
-//!   which no two buffers of a process share. It stays registered for the life of the ring.
-//! - A mapping of the write cache is known by its `Arc`. The table holds a `Weak`, which keeps
-//!   that address from being reused and tells when the mapping is gone.
+//!   which no two buffers of a process share. The buffer stays registered for the life of the ring.
+//! - A mapping of the write cache is identified by the address of its `Arc`. The table holds a
+//!   `Weak`, which keeps that address from being reused and tells when the mapping is gone.
 //!
 //! Memory without a number is written by the ordinary operation.
 
@@ -24,15 +24,17 @@ use crate::logger;
 use crate::ring::limits;
 use crate::units::u64_of;
 
-/// Journal buffers that one ring can register in its life; nothing tells it when one is dropped.
+/// The number of journal buffers that one ring can register in its life. Their numbers are never
+/// reused, because nothing tells the ring when a buffer is dropped.
 const BUFFERS_MAX: u16 = 8;
-/// Mappings that are registered at a time. Their numbers follow those of the journal's buffers.
+/// The number of mappings that can be registered at a time. In the table they come after the
+/// journal's buffers.
 const MAPPINGS_MAX: u16 = 1024;
 /// A smaller mapping is written too rarely to repay a registration.
 const MAPPING_BYTES_MIN: usize = 256 << 10;
-/// Mappings take at most one part in so many of `RLIMIT_MEMLOCK`. The limit is shared by all
-/// processes of the user, and some kernels refuse a new ring once it is used up.
-const MEMLOCK_SHARE: u64 = 4;
+/// Mappings take at most `RLIMIT_MEMLOCK` divided by this number. The limit is shared by all
+/// processes of the user, and some kernels refuse a new ring once the limit is used up.
+const MEMLOCK_DIVISOR: u64 = 4;
 
 /// The bytes of the registered mappings of all rings.
 static PINNED_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -40,42 +42,45 @@ static PINNED_BYTES: AtomicU64 = AtomicU64::new(0);
 /// A ring's table of registered buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
-    /// The journal's buffers, by number.
-    registered: Vec<Registered>,
-    /// By the address of their `Arc`.
-    mappings: FxHashMap<usize, Pinned>,
-    /// Numbers of mappings that were released.
-    free: Vec<u16>,
-    /// A mapping was refused, and none has been released since: asking again would fail again.
+    /// The journal's buffers, indexed by their numbers.
+    journal_buffers: Vec<RegisteredBuffer>,
+    /// The write cache's mappings, keyed by the address of their `Arc`.
+    mappings: FxHashMap<usize, RegisteredMapping>,
+    /// The numbers of released mappings, which can be assigned again.
+    free_numbers: Vec<u16>,
+    /// A mapping was refused, and none has been released since, so another attempt would fail too.
     is_full: bool,
+    /// Whether the kernel's table exists. The first registration creates it.
     has_table: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Registered {
+struct RegisteredBuffer {
     identity: u64,
     address: usize,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Pinned {
+struct RegisteredMapping {
     mapping: Weak<Mapping>,
     number: u16,
-    _charge: Charge,
+    _charge: MemlockCharge,
 }
 
-/// Bytes that count in [`PINNED_BYTES`].
+/// Counts its bytes in [`PINNED_BYTES`] until it is dropped.
 #[derive(Debug)]
-struct Charge(u64);
+struct MemlockCharge {
+    bytes: u64,
+}
 
 impl Buffers {
-    /// The number that the kernel knows this buffer by, if it does.
+    /// Returns the buffer's number, if the buffer is registered with this ring.
     pub(super) fn number_of(&self, buffer: &Aligned) -> Option<u16> {
         let number = buffer.registration()?;
-        let registered = self.registered.get(usize::from(number))?;
+        let registered = self.journal_buffers.get(usize::from(number))?;
         if registered.identity != buffer.identity() {
-            // Another ring gave it that number.
+            // The buffer has its number from another ring.
             return None;
         }
         assert_eq!(registered.address, buffer.bytes().as_ptr().addr(), "a buffer never moves");
@@ -83,11 +88,12 @@ impl Buffers {
         Some(number)
     }
 
-    /// The number of the registered buffer that holds a direct write's data, if there is one. A
-    /// fixed write takes only a single part.
+    /// Returns the number of the registered mapping that holds a direct write's data, if there is
+    /// one. `WRITE_FIXED` takes only a single part.
     pub(super) fn number_of_blocks(&self, parts: &Blocks) -> Option<u16> {
         let [part] = &parts[..] else { return None };
-        self.mappings.get(&Arc::as_ptr(part.mapping()).addr()).map(|it| it.number)
+        let address = Arc::as_ptr(part.mapping()).addr();
+        self.mappings.get(&address).map(|registered| registered.number)
     }
 
     /// Registers a buffer of the journal, if the kernel allows it.
@@ -95,17 +101,20 @@ impl Buffers {
         if self.number_of(buffer).is_some() || buffer.capacity() == 0 {
             return;
         }
-        let number = u16::try_from(self.registered.len()).expect("at most BUFFERS_MAX");
+
+        let number = u16::try_from(self.journal_buffers.len()).expect("at most BUFFERS_MAX");
         let start = buffer.memory_mut().as_ptr();
         let bytes = buffer.capacity();
-        let result = match number < BUFFERS_MAX {
-            true => self.update(ring, number, start, bytes),
-            false => Err(table_full()),
-        };
-        if let Err(why) = result {
-            return report(bytes, &why);
+        if BUFFERS_MAX <= number {
+            log_refusal_once(bytes, &table_full());
+            return;
         }
-        self.registered.push(Registered {
+        if let Err(error) = self.update_table(ring, number, start, bytes) {
+            log_refusal_once(bytes, &error);
+            return;
+        }
+
+        self.journal_buffers.push(RegisteredBuffer {
             identity: buffer.identity(),
             address: start.addr(),
             bytes,
@@ -116,48 +125,61 @@ impl Buffers {
     /// Registers the mappings that the plan's direct writes can name, if the kernel allows it.
     pub(super) fn register_mappings(&mut self, ring: &IoUring, plan: &Plan) {
         for step in &plan.steps {
-            if let Step::WriteDirect { parts, .. } = step
-                && let [part] = &parts[..]
-                && MAPPING_BYTES_MIN <= part.mapping().length()
-                && !self.is_full
-                && self.number_of_blocks(parts).is_none()
-                && let Err(why) = self.register_mapping(ring, part.mapping())
-            {
+            let Step::WriteDirect { parts, .. } = step else { continue };
+            let [part] = &parts[..] else { continue };
+            let mapping = part.mapping();
+            if mapping.length() < MAPPING_BYTES_MIN || self.is_full {
+                continue;
+            }
+            if self.number_of_blocks(parts).is_some() {
+                continue;
+            }
+            if let Err(error) = self.register_mapping(ring, mapping) {
                 self.is_full = true;
-                report(part.mapping().length(), &why);
+                log_refusal_once(mapping.length(), &error);
             }
         }
     }
 
-    /// Unpins the mappings that were dropped. No write names them: it would hold a slice.
+    /// Unpins the mappings that were dropped. No write can still name one of them, because a write
+    /// holds a slice that keeps its mapping alive.
     pub(super) fn unregister_dropped(&mut self, ring: &IoUring) {
-        let dropped = self.mappings.extract_if(|_, it| it.mapping.strong_count() == 0);
-        for (_, pinned) in Vec::from_iter(dropped) {
-            // If this fails, the pages stay pinned until the number is given again.
-            let _ = self.update(ring, pinned.number, std::ptr::null(), 0);
-            self.free.push(pinned.number);
+        let dropped: Vec<_> = self
+            .mappings
+            .extract_if(|_, registered| registered.mapping.strong_count() == 0)
+            .collect();
+        for (_, registered) in dropped {
+            // If this fails, the pages stay pinned until the number is assigned again.
+            let _ = self.update_table(ring, registered.number, std::ptr::null(), 0);
+            self.free_numbers.push(registered.number);
             self.is_full = false;
         }
     }
 
     fn register_mapping(&mut self, ring: &IoUring, mapping: &Arc<Mapping>) -> io::Result<()> {
-        // The cache may have traded them for this one, and no longer counts their memory.
+        // The write cache may have dropped other mappings to make room for this one, and no longer
+        // counts their memory.
         self.unregister_dropped(ring);
-        let in_use = u16::try_from(self.mappings.len()).expect("at most MAPPINGS_MAX");
-        if in_use == MAPPINGS_MAX {
+
+        let numbers_in_use = u16::try_from(self.mappings.len()).expect("at most MAPPINGS_MAX");
+        if numbers_in_use == MAPPINGS_MAX {
             return Err(table_full());
         }
-        let charge = Charge::take(u64_of(mapping.length()))?;
-        let number = self.free.last().copied().unwrap_or(BUFFERS_MAX + in_use);
-        self.update(ring, number, mapping.start(), mapping.length())?;
-        self.free.pop();
-        let pinned = Pinned { mapping: Arc::downgrade(mapping), number, _charge: charge };
-        self.mappings.insert(Arc::as_ptr(mapping).addr(), pinned);
+        let charge = MemlockCharge::take(u64_of(mapping.length()))?;
+
+        // A free number leaves its list only once the kernel has accepted the mapping.
+        let number = self.free_numbers.last().copied().unwrap_or(BUFFERS_MAX + numbers_in_use);
+        self.update_table(ring, number, mapping.start(), mapping.length())?;
+        self.free_numbers.pop();
+
+        let registered =
+            RegisteredMapping { mapping: Arc::downgrade(mapping), number, _charge: charge };
+        self.mappings.insert(Arc::as_ptr(mapping).addr(), registered);
         Ok(())
     }
 
-    /// Sets one entry of the kernel's table; no bytes empty it.
-    fn update(
+    /// Sets one entry of the kernel's table. A null `start` with 0 `bytes` empties the entry.
+    fn update_table(
         &mut self,
         ring: &IoUring,
         number: u16,
@@ -169,46 +191,52 @@ impl Buffers {
             self.has_table = true;
         }
         let vector = libc::iovec { iov_base: start.cast_mut().cast(), iov_len: bytes };
-        // SAFETY: the caller borrows the memory for this call, in which the kernel pins its pages;
-        // from then on the kernel holds them itself, whoever frees the memory. It only reads them,
-        // and only in writes whose slot owns the memory until their last completion. The crate asks
-        // for memory that outlives the ring because a fixed read would write to it; none is made.
+        // SAFETY: the caller borrows the memory for this call, in which the kernel pins its pages.
+        // From then on the kernel holds the pages itself, even if the memory is freed. The kernel
+        // only reads them, and only in writes whose slot owns the memory until their last
+        // completion. The `io_uring` crate asks for memory that outlives the ring because
+        // `READ_FIXED` would write to that memory, but this ring never submits `READ_FIXED`.
         unsafe { ring.submitter().register_buffers_update(u32::from(number), &[vector], None) }
     }
 }
 
-/// Says it once for all rings. It is a warning if the limit is too low for any mapping.
-fn report(bytes: usize, why: &io::Error) {
-    static REPORTED: Once = Once::new();
-    REPORTED.call_once(|| {
+/// Logs the first refused registration of the process. The line is a warning if the limit is too
+/// low for any mapping.
+fn log_refusal_once(bytes: usize, error: &io::Error) {
+    static LOGGED: Once = Once::new();
+    LOGGED.call_once(|| {
         let message = format!(
-            "a write buffer of {bytes} bytes can't be registered with io_uring ({why}); it is \
+            "a write buffer of {bytes} bytes can't be registered with io_uring ({error}); it is \
              pinned for each write instead, which costs some CPU. A higher memlock limit \
              (`ulimit -l`) helps when memory is what was refused"
         );
-        match PINNED_BYTES.load(Ordering::Relaxed) {
-            0 => logger::warn!("{message}"),
-            _ => logger::info!("{message}"),
+        if PINNED_BYTES.load(Ordering::Relaxed) == 0 {
+            logger::warn!("{message}");
+        } else {
+            logger::info!("{message}");
         }
     });
 }
 
-impl Charge {
-    fn take(bytes: u64) -> io::Result<Charge> {
+impl MemlockCharge {
+    /// Fails if the mappings of all rings would exceed their share of `RLIMIT_MEMLOCK`.
+    fn take(bytes: u64) -> io::Result<MemlockCharge> {
         static LIMIT: OnceLock<Option<u64>> = OnceLock::new();
-        let limit = LIMIT.get_or_init(limits::pinned_bytes_max);
-        let before = PINNED_BYTES.fetch_add(bytes, Ordering::Relaxed);
-        let charge = Charge(bytes);
-        match limit.is_none_or(|limit| before + bytes <= limit / MEMLOCK_SHARE) {
-            true => Ok(charge),
-            false => Err(io::Error::other("the write cache has used its share of locked memory")),
+        let limit = *LIMIT.get_or_init(limits::pinned_bytes_max);
+
+        let pinned_before = PINNED_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        // If the limit is exceeded, dropping the charge subtracts the bytes again.
+        let charge = MemlockCharge { bytes };
+        if limit.is_some_and(|limit| limit / MEMLOCK_DIVISOR < pinned_before + bytes) {
+            return Err(io::Error::other("the write cache has used its share of locked memory"));
         }
+        Ok(charge)
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemlockCharge {
     fn drop(&mut self) {
-        PINNED_BYTES.fetch_sub(self.0, Ordering::Relaxed);
+        PINNED_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -225,12 +253,12 @@ mod tests {
     fn a_number_counts_for_its_own_buffer_only() {
         let mut ours = Aligned::new(BLOCK_BYTES);
         ours.set_registration(Some(0));
-        let registered = Registered {
+        let registered = RegisteredBuffer {
             identity: ours.identity(),
             address: ours.bytes().as_ptr().addr(),
             bytes: ours.capacity(),
         };
-        let buffers = Buffers { registered: vec![registered], ..Buffers::default() };
+        let buffers = Buffers { journal_buffers: vec![registered], ..Buffers::default() };
         assert_eq!(buffers.number_of(&ours), Some(0));
         let mut foreign = Aligned::new(BLOCK_BYTES);
         assert_eq!(buffers.number_of(&foreign), None);

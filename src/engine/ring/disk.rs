@@ -1,11 +1,14 @@
-//! The ring disk: plans in, chains to the kernel, outcomes back.
+//! The ring disk, which submits plans to io_uring and collects their outcomes.
+//!
+//! A plan is an ordered list of file operations. It gets a *slot*, which owns its memory, and runs
+//! as one or more *chains* of linked entries. To *push* an entry is to put it into the submission
+//! queue. The kernel sees the entry only when it is *submitted*, by `io_uring_enter`.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode};
@@ -18,23 +21,24 @@ use crate::disk::{
 };
 use crate::ring::admission::{Admission, Class};
 use crate::ring::buffers::Buffers;
-use crate::ring::chain::{self, Means};
+use crate::ring::chain::{self, ChainContext};
 use crate::ring::direct;
 use crate::ring::error::RingError;
+use crate::ring::fault_injection::HeldPlan;
 use crate::ring::files::FileTable;
 use crate::ring::inline::Inline;
 use crate::ring::limits;
 use crate::ring::links::Links;
 use crate::ring::outcome::{self, ChainOutcome};
-use crate::ring::setup::{self, FileMode, Made, RingOptions, SetupFlags};
-use crate::ring::slots::{Role, Slots, Ticket};
+use crate::ring::setup::{self, FileMode, NewRing, RingOptions, SetupFlags};
+use crate::ring::slots::{Member, Role, Slots, Ticket};
 use crate::ring::splice::Transfers;
 use crate::units::{u64_of, usize_of};
 
-/// What a ring has done since it was made.
+/// Counts the work that a ring has done since it was created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RingCounters {
-    /// Chains of a plan's steps; more than plans where a plan took several.
+    /// Chains that were pushed. One plan may take several.
     pub chains: u64,
     /// Entries that were linked to a successor.
     pub linked_sqes: u64,
@@ -42,26 +46,27 @@ pub struct RingCounters {
     pub sqes: u64,
     /// Calls of `io_uring_enter`.
     pub enters: u64,
-    /// Entries that moved bytes by splice, both hops counted.
+    /// Splice entries, both into pipes and out of them.
     pub splices: u64,
     /// Syncs of files and of directories.
     pub syncs: u64,
-    /// Those of them that a thread on any core carried out.
+    /// The part of `syncs` that the thread pool carried out, on any core.
     pub offloaded_syncs: u64,
-    /// Durable writes: each carries its own sync. One that came out short in the ring counts again.
+    /// Writes that carry their own sync. A write that is resumed after a short count counts again.
     pub durable_writes: u64,
-    /// Those of them whose buffer is registered.
+    /// The part of `durable_writes` that came from a registered buffer.
     pub fixed_writes: u64,
-    /// Writes of [`Step::WriteDirect`] that went by `O_DIRECT`, not through the page cache.
+    /// Writes of [`Step::WriteDirect`] that used `O_DIRECT`, and not the page cache.
     pub direct_writes: u64,
-    /// Those of them whose memory is registered.
+    /// The part of `direct_writes` that came from registered memory.
     pub direct_fixed_writes: u64,
-    /// The bytes of all of them.
+    /// The bytes of all `direct_writes`.
     pub direct_bytes: u64,
-    /// Writes and reads that moved less than wanted.
+    /// Writes and reads that moved fewer bytes than requested.
     pub short_writes: u64,
-    /// Entries that were not complete when their `io_uring_enter` returned: handed to a kernel
-    /// worker, or linked behind one that was. A worker that is faster than the return isn't seen.
+    /// Entries that were not complete when their `io_uring_enter` returned, because they went to a
+    /// kernel worker or were linked after an entry that did. An entry is missed if its worker
+    /// finishes before the call returns.
     pub punts: u64,
     /// Plans that waited for a free slot.
     pub waited: u64,
@@ -69,143 +74,155 @@ pub struct RingCounters {
     pub inline_plans: u64,
 }
 
-/// A [`Disk`] on one io_uring. It must be used on the thread that made it.
+/// A [`Disk`] on one io_uring. It must be used on the thread that created it.
 pub struct RingDisk {
     pub(super) ring: IoUring,
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
     pub(super) transfers: Transfers,
-    /// The ring is on its way down: nothing new is pushed.
-    pub(super) is_ending: bool,
-    /// Entries pushed and not yet handed to the kernel.
-    pub(super) pushed: usize,
+    /// The ring is being dropped, so no new work is pushed.
+    pub(super) is_shutting_down: bool,
+    /// The number of entries that are pushed but not yet submitted.
+    pub(super) unsubmitted: usize,
+    /// The capacity of the submission queue.
     pub(super) sq_entries: usize,
+    /// The capacity of the completion queue.
     pub(super) cq_entries: usize,
     pub(super) mode: FileMode,
     pub(super) links: Links,
     pub(super) flags: SetupFlags,
-    /// Descriptors of the table's files, when system calls open and cut them.
+    /// The descriptors of the table's files. Only [`FileMode::Registered`] has them.
     pub(super) descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
-    /// What the kernel has said to [`RingDisk::lend`].
-    pub(super) lent: Option<i32>,
+    /// The result that [`RingDisk::lend`] waits for: a descriptor or a negated errno.
+    pub(super) lend_result: Option<i32>,
     pub(super) inline: Inline,
     pub(super) buffers: Buffers,
     pub(super) slots: Slots,
     pub(super) admission: Admission,
-    /// Plans that no slot was free for, oldest first.
-    pub(super) waiting: VecDeque<Plan>,
-    /// Slots that [`Disk::enter`] makes a chain of.
-    pub(super) ready: VecDeque<usize>,
-    /// Slots whose plan goes on with another chain.
-    pub(super) continued: VecDeque<usize>,
-    /// Slots whose sync the fault hook holds, and until when; `None`: until it lets go.
-    pub(super) held: Vec<(usize, Option<Instant>)>,
-    pub(super) clock_runs: bool,
+    /// The plans that wait for a free slot, oldest first.
+    pub(super) waiting_plans: VecDeque<Plan>,
+    /// The slots of newly submitted plans, which [`Disk::enter`] starts.
+    pub(super) ready_slots: VecDeque<usize>,
+    /// The slots whose next chain need not wait for [`Disk::enter`]. Their plans have begun, or
+    /// have already waited for a slot.
+    pub(super) continuing_slots: VecDeque<usize>,
+    /// The plans whose sync a test's fault hook holds or delays.
+    pub(super) held_plans: Vec<HeldPlan>,
+    pub(super) is_fault_timer_running: bool,
     pub(super) finished: VecDeque<Finished>,
-    /// Entries of chains in the kernel: at most as many as the completion queue holds.
-    pub(super) in_kernel: usize,
-    /// Whether [`Disk::enter`] left plans behind, which [`Disk::reap`] then pushes.
+    /// The number of chain entries in the kernel. It never exceeds `cq_entries`.
+    pub(super) entries_in_kernel: usize,
+    /// The completion queue had no room for some of `ready_slots`, so [`Disk::reap`] pushes them.
     pub(super) is_short_of_room: bool,
     pub(super) options: RingOptions,
-    /// Kept to be filled again.
-    pub(super) entries: Vec<Entry>,
-    pub(super) completions: VecDeque<(u64, i32)>,
-    /// `SINGLE_ISSUER`: the kernel refuses other threads.
+    /// An empty vector whose memory is reused for building each chain.
+    spare_entries: Vec<Entry>,
+    /// The completions that have left the kernel's queue, and have not been handled yet.
+    completions: VecDeque<Completion>,
+    /// With `SINGLE_ISSUER` the kernel refuses calls from other threads.
     not_send: PhantomData<*const ()>,
 }
 
+/// A copy of a completion queue entry.
+struct Completion {
+    user_data: u64,
+    result: i32,
+}
+
 impl RingDisk {
-    /// Makes a ring on this thread.
+    /// Creates a ring on this thread.
     ///
     /// # Errors
-    /// Names what was refused, by whom as far as can be told, and the way out.
+    /// The error names what was refused, the likely cause, and the remedy.
     pub fn new(options: RingOptions) -> Result<RingDisk, RingError> {
         let options = options.fitted(limits::read().nofile);
-        let made = setup::make(&options)?;
-        let mode = made.mode;
-        Ok(RingDisk::with(made, mode, options))
+        let new_ring = setup::create_ring(&options)?;
+        Ok(RingDisk::from_ring(new_ring, options))
     }
 
-    /// As [`RingDisk::new`], with files opened and cut by system calls as on kernels before 6.9.
+    /// Creates a ring that opens, truncates and closes files by system calls, as
+    /// [`RingDisk::new`] does on kernels before 6.9.
     ///
     /// # Errors
     /// As [`RingDisk::new`].
     pub fn with_registered_files(options: RingOptions) -> Result<RingDisk, RingError> {
         let options = options.fitted(limits::read().nofile);
-        let made = setup::make(&options)?;
-        Ok(RingDisk::with(made, FileMode::Registered, options))
+        let mut new_ring = setup::create_ring(&options)?;
+        new_ring.mode = FileMode::Registered;
+        Ok(RingDisk::from_ring(new_ring, options))
     }
 
-    fn with(made: Made, mode: FileMode, options: RingOptions) -> RingDisk {
-        let Made { ring, flags, links, .. } = made;
+    fn from_ring(new_ring: NewRing, options: RingOptions) -> RingDisk {
         let slots_max = usize_of(u64::from(options.entries));
-        let parameters = ring.params();
+        let parameters = new_ring.ring.params();
         let sq_entries = usize_of(u64::from(parameters.sq_entries()));
         let cq_entries = usize_of(u64::from(parameters.cq_entries()));
         RingDisk {
-            ring,
+            ring: new_ring.ring,
             files: FileTable::new(options.files_max, options.entries),
             counters: RingCounters::default(),
             transfers: Transfers::new(options.pipes_max),
-            is_ending: false,
-            pushed: 0,
+            is_shutting_down: false,
+            unsubmitted: 0,
             sq_entries,
             cq_entries,
-            mode,
-            links,
-            flags,
+            mode: new_ring.mode,
+            links: new_ring.links,
+            flags: new_ring.flags,
             descriptors: FxHashMap::default(),
-            lent: None,
+            lend_result: None,
             inline: Inline::default(),
             buffers: Buffers::default(),
             slots: Slots::new(slots_max),
             admission: Admission::new(usize_of(u64::from(options.workers_bounded))),
-            waiting: VecDeque::new(),
-            ready: VecDeque::new(),
-            continued: VecDeque::new(),
-            held: Vec::new(),
-            clock_runs: false,
+            waiting_plans: VecDeque::new(),
+            ready_slots: VecDeque::new(),
+            continuing_slots: VecDeque::new(),
+            held_plans: Vec::new(),
+            is_fault_timer_running: false,
             finished: VecDeque::new(),
-            in_kernel: 0,
+            entries_in_kernel: 0,
             is_short_of_room: false,
             options,
-            entries: Vec::new(),
+            spare_entries: Vec::new(),
             completions: VecDeque::new(),
             not_send: PhantomData,
         }
     }
 
-    /// The ring's descriptor: readable when completions wait. Then, and after [`Disk::enter`], call
-    /// [`Disk::reap`] and [`RingDisk::reap_send`] until neither returns anything and
-    /// [`RingDisk::has_outcomes`] is false: either may come upon outcomes of the other kind, and an
-    /// edge-triggered waiter hears of them once.
+    /// The ring's descriptor, which is readable when completions wait.
+    ///
+    /// When it becomes readable, and after [`Disk::enter`], call [`Disk::reap`] and
+    /// [`RingDisk::reap_send`] until neither returns anything and [`RingDisk::has_outcomes`] is
+    /// false. Each of the two calls may collect outcomes that only the other returns, and an
+    /// edge-triggered waiter is not woken for those again.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         // SAFETY: `self.ring` owns the descriptor, and the borrow of `self` keeps it open.
         unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
     }
 
-    /// What the ring has done so far.
+    /// The counts of the ring's work so far.
     pub fn counters(&self) -> RingCounters {
         self.counters
     }
 
-    /// How many files its table holds.
+    /// The number of files that the ring's table can hold.
     pub fn files_max(&self) -> usize {
         usize_of(u64::from(self.options.files_max))
     }
 
-    /// How many files are open.
+    /// The number of open files.
     pub fn files_open(&self) -> usize {
         self.files.len()
     }
 
-    /// Whether all steps run inside chains; otherwise this kernel lacks an operation, and opening,
-    /// cutting and closing files is done by system calls between chains.
+    /// Whether all steps run inside chains. Otherwise this kernel lacks an operation, and system
+    /// calls open, truncate and close files between chains.
     pub fn is_all_in_chains(&self) -> bool {
         self.mode == FileMode::Direct
     }
 
-    /// Which operations break their link when they fail, on this kernel.
+    /// The operations whose failure cancels the rest of a chain on this kernel.
     pub fn links(&self) -> Links {
         self.links
     }
@@ -215,73 +232,84 @@ impl RingDisk {
         self.flags
     }
 
-    /// Plans that are not over.
+    /// The number of plans that have not finished.
     pub fn in_flight(&self) -> usize {
-        self.slots.in_use() + self.waiting.len() + self.inline.plans.len()
+        self.slots.in_use() + self.waiting_plans.len() + self.inline.plans.len()
     }
 
-    /// Whether outcomes that were come upon wait to be reaped.
+    /// Whether finished plans or transfers wait to be reaped.
     pub fn has_outcomes(&self) -> bool {
         !self.finished.is_empty() || self.transfers.has_finished()
     }
 
-    /// Pushes entries that belong together; makes room first, so that they enter together.
+    /// Pushes entries that must be submitted together. If the queue has no room for all of them,
+    /// the earlier entries are submitted first.
     pub(super) fn push(&mut self, entries: &[Entry]) {
         assert!(entries.len() <= self.sq_entries);
-        if self.sq_entries - self.pushed < entries.len() {
+        if self.sq_entries - self.unsubmitted < entries.len() {
             self.submit_and_wait(0);
         }
-        // SAFETY: the entries point into memory that a slot or transfer owns and neither moves nor
-        // frees before the last completion of these entries; see `Slot`. The fault clock's time
-        // lies on its caller's stack, which hands the entry over before it returns.
+        // SAFETY: the entries point into memory that a slot or transfer owns, and neither moves nor
+        // frees before the last completion of these entries (see `Slot`). The exception is the
+        // timespec of the fault timer. It lies on the stack of `start_fault_timer`, which submits
+        // its entry before it returns.
         unsafe { self.ring.submission().push_multiple(entries) }.expect("room was made");
-        self.pushed += entries.len();
+        self.unsubmitted += entries.len();
         self.counters.sqes += u64_of(entries.len());
     }
 
-    /// Hands all pushed entries over, and waits for `want` completions.
-    pub(super) fn submit_and_wait(&mut self, want: usize) {
-        let ready_before = self.ring.completion().len();
+    /// Submits all pushed entries, and waits for `completions_min` completions.
+    pub(super) fn submit_and_wait(&mut self, completions_min: usize) {
+        let completions_before = self.ring.completion().len();
         loop {
             self.counters.enters += 1;
-            match self.ring.submit_and_wait(want) {
-                Ok(count) => {
-                    // A part would tear a chain apart: its tail would run though its head failed.
-                    assert!(self.pushed <= count, "the kernel took only a part of the queue");
+            match self.ring.submit_and_wait(completions_min) {
+                Ok(submitted) => {
+                    // A partial submission could split a chain, whose tail would then run even if
+                    // its head failed.
+                    assert!(
+                        self.unsubmitted <= submitted,
+                        "the kernel took only a part of the queue"
+                    );
                     break;
                 }
                 Err(error) => match Errno::from_io_error(&error) {
-                    // A signal while waiting: the entries were taken before the wait.
+                    // A signal interrupted the wait, after the kernel had taken the entries.
                     Some(Errno::INTR) if self.ring.submission().is_empty() => break,
                     Some(Errno::INTR) => {}
-                    // Out of memory, or completions piled up: nothing was taken.
-                    Some(Errno::AGAIN | Errno::BUSY) => self.drain_completions(),
+                    // The kernel took nothing: it is out of memory, or completions have piled up.
+                    Some(Errno::AGAIN | Errno::BUSY) => self.drain_completion_queue(),
                     _ => panic!("io_uring_enter failed: {error}"),
                 },
             }
         }
-        if want == 0 {
-            let done = self.ring.completion().len().saturating_sub(ready_before);
-            self.counters.punts += u64_of(self.pushed.saturating_sub(done));
+
+        if completions_min == 0 {
+            let completed_at_once = self.ring.completion().len().saturating_sub(completions_before);
+            self.counters.punts += u64_of(self.unsubmitted.saturating_sub(completed_at_once));
         }
-        self.pushed = 0;
+        self.unsubmitted = 0;
     }
 
-    /// Moves completions out of the shared queue.
-    fn drain_completions(&mut self) {
-        let completions = self.ring.completion();
-        self.completions.extend(completions.map(|it| (it.user_data(), it.result())));
+    /// Moves completions from the queue that is shared with the kernel to `self.completions`.
+    fn drain_completion_queue(&mut self) {
+        let queue = self.ring.completion();
+        self.completions.extend(
+            queue.map(|entry| Completion { user_data: entry.user_data(), result: entry.result() }),
+        );
     }
 
-    /// Acts on all completions there are, one by one: a panic leaves the rest for [`Drop`].
-    pub(super) fn harvest(&mut self) {
+    /// Handles all completions that have arrived. They are dequeued one by one, so that a panic
+    /// leaves the rest for [`Drop`].
+    pub(super) fn handle_completions(&mut self) {
         loop {
-            self.drain_completions();
-            while let Some((user_data, result)) = self.completions.pop_front() {
-                self.dispatch(Ticket::decode(user_data), result);
+            self.drain_completion_queue();
+            while let Some(completion) = self.completions.pop_front() {
+                self.dispatch(Ticket::decode(completion.user_data), completion.result);
             }
-            // Sends aren't bounded by the queue. What found no room waits in the kernel, wakes
-            // nobody, and comes only with an enter (`IORING_FEAT_NODROP`).
+            // Unlike chains, transfers can overflow the completion queue. The excess completions
+            // wait in the kernel and wake nobody. Only `io_uring_enter` brings them into the queue
+            // (`IORING_FEAT_NODROP`).
             if self.ring.submission().cq_overflow() {
                 self.submit_and_wait(0);
             } else if self.ring.completion().is_empty() {
@@ -292,189 +320,207 @@ impl RingDisk {
 
     fn dispatch(&mut self, ticket: Ticket, result: i32) {
         match ticket {
-            Ticket::Chain { slot, member } => self.complete(slot, member, result),
-            Ticket::Clock => self.timer_expired(),
+            Ticket::Chain { slot, member } => self.complete_member(slot, member, result),
+            Ticket::FaultTimer => self.fault_timer_expired(),
             Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
                 self.complete_send(ticket, result);
             }
-            Ticket::Lend => self.lent = Some(result),
+            Ticket::Lend => self.lend_result = Some(result),
             Ticket::Eventfd => self.reap_offloaded(),
             Ticket::Cancel | Ticket::Wake => {}
         }
     }
 
-    fn complete(&mut self, index: usize, member: usize, result: i32) {
-        self.in_kernel -= 1;
-        let slot = self.slots.get(index);
-        let known = slot.members[member].result.replace(result);
-        assert_eq!(known, None, "an entry completes once");
+    fn complete_member(&mut self, slot_index: usize, member: usize, result: i32) {
+        self.entries_in_kernel -= 1;
+        let slot = self.slots.get(slot_index);
+        let earlier_result = slot.members[member].result.replace(result);
+        assert_eq!(earlier_result, None, "an entry completes once");
         slot.pending -= 1;
         if slot.pending == 0 {
-            self.chain_is_over(index);
+            self.complete_chain(slot_index);
         }
     }
 
-    fn chain_is_over(&mut self, index: usize) {
-        self.update_file_table(index);
-        let slot = self.slots.get(index);
+    fn complete_chain(&mut self, slot_index: usize) {
+        self.update_file_table(slot_index);
+        let slot = self.slots.get(slot_index);
         if let Some(class) = slot.class.take() {
             self.admission.end(class);
         }
-        let short = slot.members.iter().any(|member| match (member.wanted, member.result) {
-            (Some(wanted), Some(result)) => u64::try_from(result).is_ok_and(|it| it < wanted),
-            _ => false,
-        });
-        self.counters.short_writes += u64::from(short);
-        direct::count(&slot.members, &mut self.counters);
-        match outcome::judge(slot) {
-            ChainOutcome::Again => self.continued.push_back(index),
-            ChainOutcome::Over(result) => self.finish(index, result),
+
+        if slot.members.iter().any(Member::is_short) {
+            self.counters.short_writes += 1;
+        }
+        direct::count_writes(&slot.members, &mut self.counters);
+
+        match outcome::evaluate(slot) {
+            ChainOutcome::Again => self.continuing_slots.push_back(slot_index),
+            ChainOutcome::Over(result) => self.finish(slot_index, result),
         }
     }
 
-    /// Brings the file table in line with what a chain did to it.
-    fn update_file_table(&mut self, index: usize) {
-        let slot = self.slots.get(index);
+    /// Brings `self.files` in line with the changes that a chain has made to the kernel's table.
+    fn update_file_table(&mut self, slot_index: usize) {
+        let slot = self.slots.get(slot_index);
         let mut is_scratch_open = false;
         for member in &slot.members {
-            let is_done = member.result.is_some_and(|result| 0 <= result);
+            let succeeded = member.result.is_some_and(|result| 0 <= result);
             match &slot.plan.steps[member.step] {
                 Step::Create { file, .. }
                 | Step::Open { file, .. }
                 | Step::OpenDirect { file, .. }
-                    if !is_done =>
+                    if !succeeded =>
                 {
                     self.files.release(*file);
                 }
-                Step::Close { file } if is_done => {
+                Step::Close { file } if succeeded => {
                     self.files.release(*file);
                     self.inline.forget(*file);
                 }
                 _ => {}
             }
-            // A failure between the two cancels the close.
-            if is_done && matches!(member.role, Role::OpenScratch | Role::CloseScratch) {
-                is_scratch_open = member.role == Role::OpenScratch;
+            match member.role {
+                Role::OpenScratch if succeeded => is_scratch_open = true,
+                Role::CloseScratch if succeeded => is_scratch_open = false,
+                _ => {}
             }
-            if let Some(pinned) = member.pins {
-                self.files.unpin(pinned);
+            if let Some(file_slot) = member.pinned_file {
+                self.files.unpin(file_slot);
             }
         }
+
+        // A failure between the open and the close of the scratch slot has canceled the close.
         if is_scratch_open {
-            let scratch = self.files.scratch_of(index);
+            let scratch = self.files.scratch_of(slot_index);
             let emptied = self.ring.submitter().register_files_update(scratch, &[-1]);
             emptied.expect("a slot of the table can be emptied");
         }
     }
 
-    pub(super) fn finish(&mut self, index: usize, result: Result<(), StepFailure>) {
-        let slot = self.slots.remove(index);
+    /// Queues a plan's outcome, and gives its slot to the plan that has waited longest.
+    pub(super) fn finish(&mut self, slot_index: usize, result: Result<(), StepFailure>) {
+        let slot = self.slots.remove(slot_index);
         self.finished.push_back(Finished { plan: slot.plan, result });
-        if let Some(plan) = self.waiting.pop_front() {
-            let index = self.slots.insert(plan);
-            self.continued.push_back(index);
+        if let Some(plan) = self.waiting_plans.pop_front() {
+            let new_index = self.slots.insert(plan);
+            self.continuing_slots.push_back(new_index);
         }
     }
 
-    /// Pushes the next chain of a slot, or has it wait for a kernel worker. `false`: the completion
-    /// queue has no room for it.
-    fn start(&mut self, index: usize) -> bool {
-        match Class::of(self.slots.get(index)).filter(|_| self.admission.is_limited()) {
-            Some(class) => {
-                self.admission.enqueue(class, index);
-                true
-            }
-            None => self.push_if_room(index),
+    /// Pushes the next chain of a slot, or queues the slot for a kernel worker. Returns `false` if
+    /// it did neither, because the completion queue has no room for the chain.
+    fn try_start(&mut self, slot_index: usize) -> bool {
+        if let Some(class) = Class::of(self.slots.get(slot_index))
+            && self.admission.is_limited()
+        {
+            self.admission.enqueue(class, slot_index);
+            return true;
         }
+        self.try_push_chain(slot_index)
     }
 
-    /// Pushes the next chain of a slot, when its completions are sure to find room.
-    fn push_if_room(&mut self, index: usize) -> bool {
+    /// Pushes the next chain of a slot. Returns `false` instead if the chain's completions might
+    /// not fit into the completion queue.
+    fn try_push_chain(&mut self, slot_index: usize) -> bool {
         let entries_max = self.sq_entries.min(self.cq_entries);
-        let bound = chain::entries_bound(self.slots.get(index), entries_max);
-        let has_room = self.in_kernel + bound <= self.cq_entries;
-        if has_room {
-            self.push_chain(index, entries_max);
+        let entries_needed = chain::entries_bound(self.slots.get(slot_index), entries_max);
+        if self.cq_entries < self.entries_in_kernel + entries_needed {
+            return false;
         }
-        has_room
+        self.push_chain(slot_index, entries_max);
+        true
     }
 
-    fn push_chain(&mut self, index: usize, entries_max: usize) {
-        let mut entries = std::mem::take(&mut self.entries);
-        let scratch = self.files.scratch_of(index);
-        let slot = self.slots.get(index);
-        let is_background = slot.plan.tag.lane == Lane::Housekeeping;
-        let mut means = Means {
-            may_offload: is_background && self.inline.pool.is_some(),
-            scratch,
+    /// Builds and pushes the next chain of a slot. If the plan's next step can't be part of a
+    /// chain, that step is handled instead.
+    fn push_chain(&mut self, slot_index: usize, entries_max: usize) {
+        let mut entries = std::mem::take(&mut self.spare_entries);
+        let scratch = self.files.scratch_of(slot_index);
+        let slot = self.slots.get(slot_index);
+        let is_housekeeping = slot.plan.tag.lane == Lane::Housekeeping;
+        let mut context = ChainContext {
             files: &mut self.files,
             mode: self.mode,
             links: self.links,
+            scratch,
             faults: self.options.faults.as_ref(),
+            may_offload: is_housekeeping && self.inline.pool.is_some(),
             buffers: &self.buffers,
             entries_max,
         };
-        let built = chain::build(index, self.slots.get(index), &mut means, &mut entries);
-        match built {
+
+        match chain::build(slot_index, slot, &mut context, &mut entries) {
             Ok(()) => {
-                let slot = self.slots.get(index);
-                slot.class = Class::of(slot).inspect(|class| self.admission.begin(*class));
-                self.count_chain(index, &entries);
-                self.in_kernel += entries.len();
+                slot.class = Class::of(slot);
+                if let Some(class) = slot.class {
+                    self.admission.begin(class);
+                }
+                self.count_chain(slot_index, &entries);
+                self.entries_in_kernel += entries.len();
                 self.push(&entries);
             }
-            Err(off_chain) => self.run_off_chain(index, off_chain),
+            Err(action) => self.run_off_chain(slot_index, action),
         }
+
         entries.clear();
-        self.entries = entries;
+        self.spare_entries = entries;
     }
 
-    fn count_chain(&mut self, index: usize, entries: &[Entry]) {
-        let count = |code: u8| {
-            u64_of(entries.iter().filter(|it| it.get_opcode() == u32::from(code)).count())
-        };
-        self.counters.syncs += count(opcode::Fsync::CODE);
-        if self.slots.get(index).ends_durably() {
-            let code = entries.last().map(Entry::get_opcode);
-            self.counters.fixed_writes += u64::from(code == Some(opcode::WriteFixed::CODE.into()));
+    fn count_chain(&mut self, slot_index: usize, entries: &[Entry]) {
+        let has_opcode = |entry: &Entry, code: u8| entry.get_opcode() == u32::from(code);
+        let syncs = entries.iter().filter(|entry| has_opcode(entry, opcode::Fsync::CODE));
+        self.counters.syncs += u64_of(syncs.count());
+
+        if self.slots.get(slot_index).ends_with_durable_write() {
             self.counters.durable_writes += 1;
+            if entries.last().is_some_and(|write| has_opcode(write, opcode::WriteFixed::CODE)) {
+                self.counters.fixed_writes += 1;
+            }
         }
         self.counters.chains += 1;
         self.counters.linked_sqes += u64_of(entries.len() - 1);
     }
 
-    /// Pushes the plans that go on with another chain, and those that a kernel worker is free for.
-    pub(super) fn push_continued(&mut self) {
-        // A step that runs off the chain may put its slot back at once, one step further on.
+    /// Pushes the chains of `continuing_slots`, and those for which a kernel worker is free now.
+    pub(super) fn push_continuing(&mut self) {
+        // A step that runs outside a chain may put its slot back into `continuing_slots` at once,
+        // so that queue is emptied again after each admission.
         loop {
-            while let Some(index) = self.continued.pop_front() {
-                if !self.start(index) {
-                    return self.continued.push_front(index);
+            while let Some(slot_index) = self.continuing_slots.pop_front() {
+                if !self.try_start(slot_index) {
+                    self.continuing_slots.push_front(slot_index);
+                    return;
                 }
             }
-            let Some(index) = self.admission.admit() else { return };
-            if !self.push_if_room(index) {
-                let class =
-                    Class::of(self.slots.get(index)).expect("it had one when it was queued");
-                return self.admission.put_back(class, index);
+
+            let Some(slot_index) = self.admission.admit() else { return };
+            if !self.try_push_chain(slot_index) {
+                let slot = self.slots.get(slot_index);
+                let class = Class::of(slot).expect("it had one when it was queued");
+                self.admission.put_back(class, slot_index);
+                return;
             }
         }
     }
 
+    /// Pushes the chains of all slots that can start. Plans that have begun go before new ones.
     fn push_ready(&mut self) {
-        self.push_continued();
-        while let Some(index) = self.ready.pop_front() {
-            if !self.start(index) {
+        self.push_continuing();
+        while let Some(slot_index) = self.ready_slots.pop_front() {
+            if !self.try_start(slot_index) {
                 self.is_short_of_room = true;
-                return self.ready.push_front(index);
+                self.ready_slots.push_front(slot_index);
+                return;
             }
         }
         self.is_short_of_room = false;
-        self.push_continued();
+        // Some of the new plans may have been queued for a worker that is free.
+        self.push_continuing();
     }
 
     pub(super) fn submit_pushed(&mut self) {
-        if self.pushed != 0 {
+        if self.unsubmitted != 0 {
             self.submit_and_wait(0);
         }
     }
@@ -483,24 +529,27 @@ impl RingDisk {
 impl Disk for RingDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        // Begun before the appends are written, its sync would reach the device together with the
-        // journal's record, which answers wait for.
+        // Pending appends are written before a housekeeping plan begins. Otherwise that plan's sync
+        // would reach the device together with the journal's record, which responses wait for.
         if plan.tag.lane == Lane::Housekeeping && !self.inline.plans.is_empty() {
             self.enter();
         }
+
         if matches!(plan.steps[0], Step::WriteDurable { .. }) {
             self.admission.note_journal();
         }
         self.buffers.register_mappings(&self.ring, &plan);
         self.identify_direct_files(&plan);
-        if self.prepare_inline(&plan) {
+
+        let runs_inline = self.prepare_inline(&plan);
+        if runs_inline {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {
-            let index = self.slots.insert(plan);
-            self.ready.push_back(index);
+            let slot_index = self.slots.insert(plan);
+            self.ready_slots.push_back(slot_index);
         } else {
             self.counters.waited += 1;
-            self.waiting.push_back(plan);
+            self.waiting_plans.push_back(plan);
         }
     }
 
@@ -508,24 +557,25 @@ impl Disk for RingDisk {
         self.push_ready();
         self.push_sends();
         if self.has_outcomes() {
-            // Plans that are over without the kernel's help make the descriptor readable too.
+            // The descriptor must also become readable for plans that ended without the kernel.
             self.push(&[opcode::Nop::new().build().user_data(Ticket::Wake.encode())]);
         }
         self.submit_pushed();
-        // Last, so that the device works on the journal's record meanwhile.
+        // Inline writes come last, so that the device works on the journal's record meanwhile.
         self.run_inline();
     }
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         self.run_inline();
         loop {
-            self.harvest();
+            self.handle_completions();
             if wait || self.is_short_of_room {
                 self.push_ready();
             } else {
-                self.push_continued();
+                self.push_continuing();
             }
             self.push_sends();
+
             let finished = self.finished.pop_front();
             if finished.is_some() || !wait || self.in_flight() == 0 {
                 self.submit_pushed();
@@ -558,26 +608,31 @@ impl std::fmt::Debug for RingDisk {
 }
 
 impl Drop for RingDisk {
-    /// Waits for everything in the kernel, whose buffers must outlive it. Plans that are not in the
-    /// kernel are given up.
+    /// Waits for all chains and transfers in the kernel, because their buffers must outlive them.
+    /// Plans that are not in the kernel are abandoned.
     fn drop(&mut self) {
-        self.ready.clear();
-        self.waiting.clear();
-        self.is_ending = true;
+        self.ready_slots.clear();
+        self.waiting_plans.clear();
+        self.is_shutting_down = true;
         self.give_up_sends();
-        self.harvest();
-        while self.in_kernel != 0 || self.sends_in_kernel() {
-            self.continued.clear();
+        self.handle_completions();
+        while self.entries_in_kernel != 0 || self.has_sends_in_kernel() {
+            self.continuing_slots.clear();
             self.submit_and_wait(1);
-            self.harvest();
+            self.handle_completions();
         }
-        // At once, not whenever the kernel gets to it: a directory may be unmounted next.
+
+        // The kernel would close the files only some time after the ring, but their directory may
+        // be unmounted next.
         let _ = self.ring.submitter().unregister_files();
-        // Likewise the pinned pages. Refused when there are none.
+        // The pinned pages are released at once too. The call fails if there are none.
         let _ = self.ring.submitter().unregister_buffers();
+
         if let Some(faults) = &self.options.faults {
-            for _ in self.held.iter().filter(|(_, until)| until.is_none()) {
-                faults.sync_goes_on();
+            for held in &self.held_plans {
+                if held.until.is_none() {
+                    faults.sync_goes_on();
+                }
             }
         }
     }

@@ -1,5 +1,6 @@
-//! The entry of a [`Step::WriteDurable`]: direct, in place, and complete when the bytes are on the
-//! device. The commit journal writes its records this way.
+//! The entry of a [`Step::WriteDurable`]. Such a write bypasses the page cache, overwrites blocks
+//! in place, and completes only when the bytes are on the device. The commit journal writes its
+//! records this way.
 
 use io_uring::squeue::Entry;
 use io_uring::{opcode, types};
@@ -8,51 +9,61 @@ use crate::disk::Step;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::WriteFault;
-use crate::ring::chain::{ENTRY_BYTES_MAX, Means, done_of, fixed, pin};
+use crate::ring::chain::{AfterStep, ChainContext, ENTRY_BYTES_MAX};
 use crate::ring::files::FileSlot;
-use crate::ring::slots::{Member, OffChain, Slot};
+use crate::ring::slots::{InjectedShortWrite, Member, OffChain, Role, Slot};
 use crate::units::{ByteCount, u64_of, usize_of};
 
-/// Pushes the one entry of a durable write. `Ok(true)`: only a part of it. The chain ends with it
-/// in any case.
+/// Appends the one entry of a durable write. The caller ends the chain after this entry, even if
+/// the entry covers the whole step.
 pub(super) fn push_durable(
     slot: &mut Slot,
     step: usize,
-    means: &mut Means<'_>,
+    context: &mut ChainContext<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<bool, OffChain> {
-    ask_about_bytes(slot, step, means);
-    let done = done_of(slot, step);
+) -> Result<AfterStep, OffChain> {
+    inject_write_fault(slot, step, context);
     let Step::WriteDurable { file, at, buffer } = &slot.plan.steps[step] else {
         unreachable!("a durable write")
     };
-    let fixed = fixed(*file, means)?;
+    let file_slot = context.file_slot(*file)?;
     check_alignment(*at).map_err(OffChain::Fail)?;
-    let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
-    let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| whole_blocks(bytes));
-    if let Some((_, _, errno)) = cut.filter(|_| bytes_max == 0) {
-        return Err(OffChain::Fail(errors::classify(errno)));
+
+    let mut bytes_max = ENTRY_BYTES_MAX;
+    if let Some(fault) = slot.injected_fault_of(step) {
+        bytes_max = bytes_max.min(whole_blocks(fault.bytes));
+        if bytes_max == 0 {
+            return Err(OffChain::Fail(errors::classify(fault.errno)));
+        }
     }
-    let rest = &buffer.bytes()[usize_of(done)..];
-    let wanted = u64_of(rest.len()).min(bytes_max);
-    let bytes = &rest[..usize_of(wanted.min(ENTRY_BYTES_MAX))];
-    entries.push(entry(fixed, (*at + ByteCount(done)).0, bytes, means.buffers.number_of(buffer)));
-    let is_whole = bytes.len() == rest.len();
+
+    let bytes_done = slot.bytes_done_of(step);
+    let position = *at + ByteCount(bytes_done);
+    let unwritten = &buffer.bytes()[usize_of(bytes_done)..];
+    let requested_bytes = u64_of(unwritten.len()).min(bytes_max);
+    let bytes = &unwritten[..usize_of(requested_bytes)];
+    let ends_step = bytes.len() == unwritten.len();
+
+    let buffer_number = context.buffers.number_of(buffer);
+    entries.push(durable_write_entry(file_slot, position.0, bytes, buffer_number));
     slot.members.push(Member {
-        wanted: Some(u64_of(bytes.len())),
-        ends_step: is_whole,
-        ..Member::on(step, Some(fixed))
+        requested_bytes: Some(requested_bytes),
+        ends_step,
+        pinned_file: Some(file_slot),
+        ..Member::new(step, Role::Operation)
     });
-    pin(means.files, Some(fixed));
-    Ok(!is_whole)
+    context.files.pin(file_slot);
+
+    if ends_step { Ok(AfterStep::Continue) } else { Ok(AfterStep::EndChain) }
 }
 
-/// The bytes must stay where they are until the entry's completion: they belong to the slot's plan.
-fn entry(file: FileSlot, at: u64, bytes: &[u8], number: Option<u16>) -> Entry {
+/// Makes a write with `RWF_DSYNC`. The bytes must stay where they are until the entry's completion,
+/// so they must belong to the slot's plan.
+fn durable_write_entry(file: FileSlot, at: u64, bytes: &[u8], buffer_number: Option<u16>) -> Entry {
     let length = u32::try_from(bytes.len()).expect("an entry moves at most 1 GiB");
     let file = types::Fixed(file);
     let start = bytes.as_ptr();
-    match number {
+    match buffer_number {
         Some(number) => opcode::WriteFixed::new(file, start, length, number)
             .offset(at)
             .rw_flags(libc::RWF_DSYNC)
@@ -63,12 +74,16 @@ fn entry(file: FileSlot, at: u64, bytes: &[u8], number: Option<u16>) -> Entry {
     }
 }
 
-/// Asks the fault hook once, when nothing holds the write any more.
-fn ask_about_bytes(slot: &mut Slot, step: usize, means: &Means<'_>) {
-    let Some(faults) = means.faults.filter(|_| slot.asked_bytes <= step) else { return };
-    slot.asked_bytes = step + 1;
+/// Asks a test's fault hook whether to cut the write short. That happens once for each step, when
+/// the hook no longer holds the step back as a sync.
+fn inject_write_fault(slot: &mut Slot, step: usize, context: &ChainContext<'_>) {
+    let Some(faults) = context.faults else { return };
+    if step < slot.durable_faults_checked_until {
+        return;
+    }
+    slot.durable_faults_checked_until = step + 1;
     if let WriteFault::Short { bytes, errno } = faults.before_write() {
-        slot.cut = Some((step, bytes, errno));
+        slot.injected_fault = Some(InjectedShortWrite { step, bytes, errno });
     }
 }
 
@@ -77,7 +92,7 @@ mod tests {
     use super::*;
     use crate::disk::{Aligned, BLOCK_BYTES};
 
-    /// Words of an entry; `rw_flags` is the eighth (`struct io_uring_sqe`).
+    /// Returns the words of an entry, of which `rw_flags` is the eighth (`struct io_uring_sqe`).
     fn words(entry: &Entry) -> [u32; 16] {
         // SAFETY: an entry of 64 bytes is plain words, owned by the caller and only copied.
         unsafe { std::mem::transmute_copy(entry) }
@@ -89,7 +104,7 @@ mod tests {
         buffer.set_length(2 * BLOCK_BYTES);
         let flag = u32::try_from(libc::RWF_DSYNC).expect("a small flag");
         for (number, code) in [(None, opcode::Write::CODE), (Some(3), opcode::WriteFixed::CODE)] {
-            let entry = entry(7, 1 << 33, buffer.bytes(), number);
+            let entry = durable_write_entry(7, 1 << 33, buffer.bytes(), number);
             assert_eq!(entry.get_opcode(), u32::from(code));
             let words = words(&entry);
             assert_eq!((words[1], words[3], words[6], words[7]), (7, 2, 8192, flag));

@@ -1,4 +1,4 @@
-//! Why a ring can't be had, and what its user can do about it.
+//! The errors of setting up a ring, each with the remedy that the operator needs.
 
 use rustix::io::Errno;
 
@@ -8,14 +8,14 @@ pub enum RingError {
     /// `io_uring_setup` failed.
     #[error("io_uring is refused (errno {errno}, {cause}): {remedy}")]
     Refused {
-        /// What the kernel said.
+        /// The kernel's error number.
         errno: i32,
-        /// Who refuses, as far as can be told.
+        /// The most likely cause.
         cause: Cause,
-        /// The exact way out.
+        /// The steps that the operator can take.
         remedy: String,
     },
-    /// An operation that plans need is not there.
+    /// The kernel lacks an operation that the engine needs.
     #[error("this kernel's io_uring lacks {operation}: run Linux 5.19 or newer")]
     Missing {
         /// The operation's name.
@@ -24,33 +24,33 @@ pub enum RingError {
     /// A table or setting of the ring was refused.
     #[error("io_uring refuses {what} (errno {errno}): {remedy}")]
     Register {
-        /// What was asked for.
+        /// The table or setting that was requested.
         what: &'static str,
-        /// What the kernel said.
+        /// The kernel's error number.
         errno: i32,
-        /// The exact way out.
+        /// The steps that the operator can take.
         remedy: String,
     },
-    /// A self-test did not come out as it must.
+    /// A self-test had an unexpected result.
     #[error("io_uring fails the self-test \"{test}\": {found}")]
     SelfTest {
-        /// Which test.
+        /// The test's name.
         test: &'static str,
-        /// What was found.
+        /// A description of the unexpected result.
         found: String,
     },
 }
 
-/// Who refuses a ring.
+/// The reason why a ring was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// A seccomp filter, as container runtimes install.
+    /// A seccomp filter, such as those that container runtimes install.
     Seccomp,
     /// The sysctl `kernel.io_uring_disabled`.
     Sysctl,
-    /// A kernel without io_uring, or one too old.
+    /// A kernel without io_uring, or one that is too old.
     Kernel,
-    /// Memory: of the cgroup, or `RLIMIT_MEMLOCK` where the kernel charges rings to it.
+    /// The memory limit of the cgroup, or `RLIMIT_MEMLOCK` on kernels that charge rings to it.
     Memlock,
     /// `RLIMIT_NOFILE`, or the system's table of open files.
     Files,
@@ -71,12 +71,15 @@ impl std::fmt::Display for Cause {
     }
 }
 
-/// Tells who refused `io_uring_setup`, from its errno and the value of
-/// `/proc/sys/kernel/io_uring_disabled` (`None`: no such file, as before Linux 6.6).
-pub(crate) fn diagnose(errno: i32, disabled: Option<u32>) -> RingError {
-    let (cause, remedy) = match (Errno::from_raw_os_error(errno), disabled) {
+/// Infers from its errno why `io_uring_setup` was refused.
+///
+/// `disabled_sysctl` is the value of `/proc/sys/kernel/io_uring_disabled`. It is `None` if that
+/// file does not exist, as before Linux 6.6.
+pub(crate) fn diagnose(errno: i32, disabled_sysctl: Option<u32>) -> RingError {
+    let (cause, remedy) = match (Errno::from_raw_os_error(errno), disabled_sysctl) {
         (Errno::PERM, Some(1 | 2)) => (Cause::Sysctl, SYSCTL_REMEDY),
         (Errno::PERM | Errno::ACCESS, _) => (Cause::Seccomp, SECCOMP_REMEDY),
+        // A kernel that has the sysctl also has io_uring, so this errno comes from a filter.
         (Errno::NOSYS, Some(_)) => (Cause::Seccomp, SECCOMP_REMEDY),
         (Errno::NOSYS, None) => (Cause::Kernel, KERNEL_REMEDY),
         (Errno::INVAL, _) => (Cause::Kernel, KERNEL_REMEDY),
@@ -87,7 +90,8 @@ pub(crate) fn diagnose(errno: i32, disabled: Option<u32>) -> RingError {
     RingError::Refused { errno, cause, remedy: remedy.to_owned() }
 }
 
-/// The way out when a ring was granted, and `io_uring_register` or `io_uring_enter` is refused.
+/// Returns the remedy for a refused `io_uring_register` or `io_uring_enter`, on a ring whose setup
+/// has succeeded.
 pub(crate) fn remedy(errno: i32) -> &'static str {
     match Errno::from_raw_os_error(errno) {
         Errno::PERM | Errno::ACCESS | Errno::NOSYS => SECCOMP_REMEDY,

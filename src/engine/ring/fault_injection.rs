@@ -7,49 +7,67 @@ use io_uring::{opcode, types};
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
 
-/// How often plans that the fault hook holds are looked at.
-const CLOCK: Duration = Duration::from_millis(1);
+/// The interval between checks whether a held plan may continue.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A plan whose next step is a sync that the fault hook holds back.
+pub(super) struct HeldPlan {
+    slot_index: usize,
+    /// The end of the delay. With `None` the plan waits until the hook releases it.
+    pub(super) until: Option<Instant>,
+}
 
 impl RingDisk {
-    pub(super) fn hold(&mut self, index: usize, until: Option<Instant>) {
-        if let (Some(faults), None) = (&self.options.faults, until) {
+    /// Holds a plan back until the given time, or with `None` until the fault hook releases it.
+    pub(super) fn hold(&mut self, slot_index: usize, until: Option<Instant>) {
+        if let Some(faults) = &self.options.faults
+            && until.is_none()
+        {
             faults.sync_waits();
         }
-        self.held.push((index, until));
-        self.start_clock();
+        self.held_plans.push(HeldPlan { slot_index, until });
+        self.start_fault_timer();
     }
 
-    fn start_clock(&mut self) {
-        if self.clock_runs {
+    fn start_fault_timer(&mut self) {
+        if self.is_fault_timer_running {
             return;
         }
-        self.clock_runs = true;
-        let timespec = types::Timespec::from(CLOCK);
+        self.is_fault_timer_running = true;
+
+        let timespec = types::Timespec::from(CHECK_INTERVAL);
         let entry = opcode::Timeout::new(&raw const timespec).build();
-        self.push(&[entry.user_data(Ticket::Clock.encode())]);
-        // The kernel copies the time when it takes the entry, so it does that before the time goes.
+        self.push(&[entry.user_data(Ticket::FaultTimer.encode())]);
+        // The kernel copies `timespec` when it takes the entry, so the entry must be submitted
+        // while that variable still exists.
         self.submit_and_wait(0);
     }
 
-    pub(super) fn timer_expired(&mut self) {
-        self.clock_runs = false;
+    /// Lets the plans continue whose wait is over, and restarts the timer for the others.
+    pub(super) fn fault_timer_expired(&mut self) {
+        self.is_fault_timer_running = false;
         let Some(faults) = self.options.faults.clone() else { return };
         let now = Instant::now();
-        let holding = faults.is_holding();
-        let mut kept = Vec::new();
-        for (index, until) in std::mem::take(&mut self.held) {
-            if until.map_or(holding, |until| now < until) {
-                kept.push((index, until));
+        let hook_is_holding = faults.is_holding();
+
+        let held_plans = std::mem::take(&mut self.held_plans);
+        for held in held_plans {
+            let keeps_waiting = match held.until {
+                Some(until) => now < until,
+                None => hook_is_holding,
+            };
+            if keeps_waiting {
+                self.held_plans.push(held);
                 continue;
             }
-            if until.is_none() {
+            if held.until.is_none() {
                 faults.sync_goes_on();
             }
-            self.continued.push_back(index);
+            self.continuing_slots.push_back(held.slot_index);
         }
-        self.held = kept;
-        if !self.held.is_empty() {
-            self.start_clock();
+
+        if !self.held_plans.is_empty() {
+            self.start_fault_timer();
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The registered file table: which of the ring's slots holds which file.
+//! Tracks which file is in which slot of the ring's registered file table.
 //!
-//! An entry in the kernel names a slot, not a file, and looks it up when its turn comes. So a slot
-//! is given to another file only when no entry in flight names it: each such entry is a *pin*.
+//! An entry in the kernel names a slot, not a file, and the kernel looks the slot up only when the
+//! entry runs. So each entry in flight *pins* the slot that it names, and a slot is given to
+//! another file only when it has no pins.
 
 use rustc_hash::FxHashMap;
 
@@ -9,55 +10,58 @@ use crate::disk::FileId;
 use crate::disk::dirfd::Inode;
 use crate::units::usize_of;
 
-/// Index of a file in the ring's registered table.
+/// The index of a file in the ring's registered table.
 pub(crate) type FileSlot = u32;
 
+/// The table begins with the slots for open files. After them come the *scratch slots*: each plan
+/// in flight has one, for a file that a step opens and closes again.
 #[derive(Debug)]
 pub(crate) struct FileTable {
     slots: FxHashMap<FileId, FileSlot>,
-    uses: Vec<Use>,
-    /// Slots that nobody uses; the last one is given next.
+    /// The state of each slot, except for the scratch slots.
+    states: Vec<SlotState>,
+    /// The slots that have neither a file nor a pin. The last one is assigned next.
     free: Vec<FileSlot>,
-    /// Behind the files' slots stand the scratch slots, one for each plan in flight.
-    scratches_from: FileSlot,
-    scratches_max: u32,
+    first_scratch: FileSlot,
+    scratch_count: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Use {
-    /// Entries in flight that name the slot.
+struct SlotState {
+    /// The number of entries in flight that name the slot.
     pins: u32,
-    /// Whether a file has the slot.
-    taken: bool,
-    /// Which file that is, once a direct write has needed to know.
+    has_file: bool,
+    /// The file's inode. It is looked up for the file's first direct write.
     inode: Option<Inode>,
 }
 
 impl FileTable {
-    pub(crate) fn new(files_max: u32, scratches_max: u32) -> FileTable {
+    pub(crate) fn new(files_max: u32, scratch_count: u32) -> FileTable {
         FileTable {
             slots: FxHashMap::default(),
-            uses: vec![Use::default(); usize_of(u64::from(files_max))],
+            states: vec![SlotState::default(); usize_of(u64::from(files_max))],
             free: (0..files_max).rev().collect(),
-            scratches_from: files_max,
-            scratches_max,
+            first_scratch: files_max,
+            scratch_count,
         }
     }
 
-    /// Gives a file its slot; `None` when all are taken.
+    /// Assigns a slot to a file. Returns `None` if all slots are taken.
     pub(crate) fn reserve(&mut self, file: FileId) -> Option<FileSlot> {
         assert!(!self.slots.contains_key(&file), "a file's number is given once");
         let slot = self.free.pop()?;
-        *self.use_mut(slot) = Use { taken: true, inode: None, ..self.use_of(slot) };
+        let state = self.state_mut(slot);
+        state.has_file = true;
+        state.inode = None;
         self.slots.insert(file, slot);
         Some(slot)
     }
 
-    /// The slot for what a step of plan number `index` opens and closes again.
-    pub(crate) fn scratch_of(&self, index: usize) -> FileSlot {
-        let index = u32::try_from(index).expect("fewer plans than entries of a queue");
-        assert!(index < self.scratches_max);
-        self.scratches_from + index
+    /// Returns the scratch slot of a plan, given the plan's index among the plans in flight.
+    pub(crate) fn scratch_of(&self, plan_index: usize) -> FileSlot {
+        let plan_index = u32::try_from(plan_index).expect("fewer plans than entries of a queue");
+        assert!(plan_index < self.scratch_count);
+        self.first_scratch + plan_index
     }
 
     pub(crate) fn slot_of(&self, file: FileId) -> Option<FileSlot> {
@@ -65,49 +69,52 @@ impl FileTable {
     }
 
     pub(crate) fn inode_of(&self, slot: FileSlot) -> Option<Inode> {
-        self.use_of(slot).inode
+        self.state(slot).inode
     }
 
     pub(crate) fn note_inode(&mut self, slot: FileSlot, inode: Inode) {
-        self.use_mut(slot).inode = Some(inode);
+        self.state_mut(slot).inode = Some(inode);
     }
 
-    /// Forgets a file. Its slot is free as soon as nothing pins it.
+    /// Forgets a file and returns its slot, which becomes free as soon as it has no pins.
     pub(crate) fn release(&mut self, file: FileId) -> Option<FileSlot> {
         let slot = self.slots.remove(&file)?;
-        assert!(self.use_of(slot).taken, "only a taken slot is released");
-        self.use_mut(slot).taken = false;
+        let state = self.state_mut(slot);
+        assert!(state.has_file, "only a taken slot is released");
+        state.has_file = false;
         self.free_if_unused(slot);
         Some(slot)
     }
 
     pub(crate) fn pin(&mut self, slot: FileSlot) {
-        self.use_mut(slot).pins += 1;
+        self.state_mut(slot).pins += 1;
     }
 
     pub(crate) fn unpin(&mut self, slot: FileSlot) {
-        assert!(0 < self.use_of(slot).pins, "only a pinned slot is unpinned");
-        self.use_mut(slot).pins -= 1;
+        let state = self.state_mut(slot);
+        assert!(0 < state.pins, "only a pinned slot is unpinned");
+        state.pins -= 1;
         self.free_if_unused(slot);
     }
 
+    /// The number of files that have a slot.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
     }
 
     fn free_if_unused(&mut self, slot: FileSlot) {
-        let Use { pins, taken, .. } = self.use_of(slot);
-        if pins == 0 && !taken {
+        let state = self.state(slot);
+        if state.pins == 0 && !state.has_file {
             self.free.push(slot);
         }
     }
 
-    fn use_of(&self, slot: FileSlot) -> Use {
-        self.uses[usize_of(u64::from(slot))]
+    fn state(&self, slot: FileSlot) -> SlotState {
+        self.states[usize_of(u64::from(slot))]
     }
 
-    fn use_mut(&mut self, slot: FileSlot) -> &mut Use {
-        &mut self.uses[usize_of(u64::from(slot))]
+    fn state_mut(&mut self, slot: FileSlot) -> &mut SlotState {
+        &mut self.states[usize_of(u64::from(slot))]
     }
 }
 

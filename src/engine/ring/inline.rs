@@ -1,12 +1,13 @@
-//! Appends and warm reads that the ring's own thread carries out.
+//! *Inline* I/O: appends and cached reads that the ring's own thread carries out by system call.
 //!
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
-//! worker: two switches of threads, for a copy of a few microseconds. XFS does so whenever a file's
-//! time changes, which with many partitions is nearly always. There, a plan that only appends is
-//! written by system call. A plan with a sync or a direct write is always a chain, since it needs
-//! a worker anyway. The price: while the kernel throttles writers, the whole shard waits.
+//! worker. That costs two thread switches, for a copy of a few microseconds. On XFS the same
+//! happens whenever a file's time changes, which with many partitions is nearly always. On such
+//! file systems, a plan that only appends is written by system call. The price is that the whole
+//! shard waits while the kernel throttles writers. A plan with a sync or a direct write always goes
+//! through the ring, since it needs a worker anyway.
 //!
-//! Reads that the page cache can answer use system calls too; only the others enter the ring.
+//! Reads that the page cache can serve use system calls too. Only the other reads enter the ring.
 
 use std::collections::VecDeque;
 use std::io::IoSliceMut;
@@ -19,30 +20,35 @@ use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
-use crate::disk::plan::Parts;
 use crate::disk::pool::Pool;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
-use crate::ring::offload::Done;
+use crate::ring::offload::JobOutcome;
 use crate::ring::probe;
 use crate::ring::writeback::sync_range;
 use crate::units::{Position, u64_of};
 
-/// ext2 to ext4, XFS, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine
-/// or process, as it may on NFS and FUSE.
-const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
+/// The magic numbers of the file systems on which a buffered write waits for no other machine or
+/// process, as it may on NFS and FUSE.
+const LOCAL_FILE_SYSTEMS: [u32; 5] = [
+    0x0000_ef53, // ext2 to ext4
+    0x5846_5342, // XFS
+    0x0102_1994, // tmpfs
+    0x794c_7630, // overlayfs
+    0xf2f5_2010, // F2FS
+];
 
-/// Who writes appends that need no sync.
+/// The way to write appends that need no sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Writes {
-    /// The ring's thread, by `pwritev`.
+    /// The ring's thread calls `pwritev`.
     Inline,
-    /// The ring.
+    /// The writes are submitted to the ring.
     Chains,
 }
 
 impl Writes {
-    /// By the word of the setting.
+    /// Parses the value of the setting.
     pub fn named(name: &str) -> Option<Writes> {
         match name {
             "inline" => Some(Writes::Inline),
@@ -51,156 +57,207 @@ impl Writes {
         }
     }
 
-    /// What is faster in this directory.
+    /// Returns the faster way for the file system of this directory.
     pub fn best_in(directory: &Path) -> Writes {
         let is_local =
-            file_system_type(directory).is_some_and(|it| LOCAL_FILE_SYSTEMS.contains(&it));
-        // A full disk refuses the probe, and is no reason to be slow until the next start.
-        let is_punted = || probe::punting(directory) != Ok(probe::Punting::Never);
-        if is_local && is_punted() { Writes::Inline } else { Writes::Chains }
+            file_system_type(directory).is_some_and(|magic| LOCAL_FILE_SYSTEMS.contains(&magic));
+        if !is_local {
+            return Writes::Chains;
+        }
+        match probe::punting(directory) {
+            Ok(probe::Punting::Never) => Writes::Chains,
+            // The probe fails on a full disk, which is no reason to be slow until the next start.
+            Ok(_) | Err(_) => Writes::Inline,
+        }
     }
 }
 
-/// The plans that wait for [`RingDisk::run_inline`], and what they are written through.
+/// The plans that wait for [`RingDisk::run_inline`], and the descriptors for writing them.
 #[derive(Default)]
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
-    /// Descriptors for files of the table, kept from a file's first inline plan until its close.
+    /// Descriptors for files in the ring's table. Each is kept from the file's first inline plan
+    /// until the file is closed.
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
+    /// The limit for `descriptors`. While it is 0, inline I/O is off.
     descriptors_max: usize,
-    /// Syncs long tails of what was written here, and deletes files.
-    pub(super) pool: Option<Pool<Done>>,
+    /// The threads that delete files and sync long tails. A file's *tail* is the range that was
+    /// written inline since the file's last sync.
+    pub(super) pool: Option<Pool<JobOutcome>>,
 }
 
 impl Inline {
-    fn is_about_to_write(&self, file: FileId) -> bool {
-        self.plans.iter().flat_map(|plan| &plan.steps).filter_map(written).any(|it| it.0 == file)
+    fn has_queued_write_to(&self, file: FileId) -> bool {
+        let mut queued_steps = self.plans.iter().flat_map(|plan| &plan.steps);
+        queued_steps.any(|step| buffered_write_target(step) == Some(file))
     }
 
+    /// Drops the descriptor and the tail of a file that is being closed.
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
-        self.drop_tail(file);
+        self.forget_tail(file);
     }
 
-    fn drop_tail(&mut self, file: FileId) {
+    fn forget_tail(&mut self, file: FileId) {
         if let Some(pool) = &mut self.pool {
             pool.take_tail(file);
+        }
+    }
+
+    /// Extends the tails of the files that the plan has written to.
+    fn note_dirty(&mut self, plan: &Plan) {
+        let Some(pool) = &mut self.pool else { return };
+        for step in &plan.steps {
+            if let Step::Write { file, at, parts } = step {
+                let end = at.0.saturating_add(parts_bytes(parts));
+                pool.note_dirty(*file, at.0..end);
+            }
         }
     }
 }
 
 impl RingDisk {
-    /// Has appends without a sync written on this thread from now on. Each file takes a descriptor
-    /// for that; appends to further files stay chains.
+    /// Makes this thread write the appends that need no sync, from now on.
+    ///
+    /// Each file takes a descriptor for that. Once `descriptors_max` files have one, appends to
+    /// further files go through the ring.
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
-        // Without a descriptor for it, the ring syncs.
-        let files_max = self.files_max();
-        self.inline.pool =
-            self.inline.pool.take().or_else(|| Pool::new(files_max, sync_range).ok());
+        if self.inline.pool.is_none() {
+            // If no descriptor is left for the pool, the ring runs all syncs itself.
+            self.inline.pool = Pool::new(self.files_max(), sync_range).ok();
+        }
     }
 
-    /// How many files of the table have a descriptor, for that or because the kernel needs one.
+    /// The number of files in the table that have a descriptor, either for inline I/O or because
+    /// this kernel needs one.
     pub fn cached_descriptors(&self) -> usize {
         self.inline.descriptors.len() + self.descriptors.len()
     }
 
-    /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
+    /// Updates the state of inline I/O for a new plan. Returns whether the plan is to be written by
+    /// [`RingDisk::run_inline`], in which case all its files now have descriptors.
     pub(super) fn prepare_inline(&mut self, plan: &Plan) -> bool {
-        if self.inline.descriptors_max == 0 {
+        let descriptors_max = self.inline.descriptors_max;
+        if descriptors_max == 0 {
             return false;
         }
         if let Some(writeback) = self.writeback() {
             writeback.note_appended(plan.steps.iter().map(bytes_written).sum());
         }
-        if plan.tag.lane == Lane::Append && plan.steps.iter().all(|step| written(step).is_some()) {
-            let most = self.inline.descriptors_max;
-            let mut files = plan.steps.iter().filter_map(written).map(|(file, _)| file);
-            return files.all(|file| self.obtain_descriptor(file, most));
+
+        let only_appends = plan.tag.lane == Lane::Append
+            && plan.steps.iter().all(|step| matches!(step, Step::Write { .. }));
+        if !only_appends {
+            self.prepare_for_chain(plan);
+            return false;
         }
+        for file in plan.steps.iter().filter_map(buffered_write_target) {
+            if !self.obtain_descriptor(file, descriptors_max) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Updates the descriptors and tails of the files that a plan for the ring closes, syncs or
+    /// reads.
+    fn prepare_for_chain(&mut self, plan: &Plan) {
         for step in &plan.steps {
             match *step {
                 Step::Close { file } => {
-                    // Ours goes first: the last to let go of a deleted file frees all its pages.
-                    if self.inline.is_about_to_write(file) {
+                    if self.inline.has_queued_write_to(file) {
                         self.run_inline();
                     }
+                    // This thread drops its descriptor before the ring closes the file, because the
+                    // last close of a deleted file has the work of freeing all its pages.
                     self.inline.forget(file);
                 }
                 Step::Sync { file } if plan.tag.lane != Lane::Housekeeping => {
-                    self.inline.drop_tail(file)
+                    self.inline.forget_tail(file);
                 }
-                // For the next one. Sealed segments must leave descriptors for appends.
                 Step::Read { file, .. } if plan.tag.lane == Lane::Read => {
+                    // With a descriptor, the file's next read can be inline. Reads get only half of
+                    // the limit, so that sealed segments leave descriptors for appends.
                     self.obtain_descriptor(file, self.inline.descriptors_max / 2);
                 }
                 _ => {}
             }
         }
-        false
     }
 
-    /// Whether the file has a descriptor, and the page cache had all of these bytes.
+    /// Tries to fill `bytes` from the page cache. Returns `false` if the file has no descriptor, or
+    /// if any of the bytes is not cached.
     pub fn read_cached(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
-        let descriptor = self.descriptor_of(file).filter(|_| 0 < self.inline.descriptors_max);
-        descriptor.is_some_and(|it| read_without_waiting(it, at.0, bytes))
+        if self.inline.descriptors_max == 0 {
+            return false;
+        }
+        let Some(descriptor) = self.descriptor_of(file) else { return false };
+        read_without_waiting(descriptor, at.0, bytes)
     }
 
-    fn obtain_descriptor(&mut self, file: FileId, most: usize) -> bool {
+    /// Gets a descriptor for the file, unless `descriptors_max` are in use. Returns whether the
+    /// file has one now.
+    fn obtain_descriptor(&mut self, file: FileId, descriptors_max: usize) -> bool {
         if self.descriptor_of(file).is_some() {
             return true;
         }
-        self.inline.descriptors.len() < most
-            && self.lend(file).map(|it| self.inline.descriptors.insert(file, it.into())).is_ok()
+        if descriptors_max <= self.inline.descriptors.len() {
+            return false;
+        }
+        let Ok(descriptor) = self.lend(file) else { return false };
+        self.inline.descriptors.insert(file, Arc::new(descriptor));
+        true
     }
 
     pub(super) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 
-    /// Writes the plans that wait for it.
+    /// Writes all queued inline plans.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
-            let write = |(index, step)| self.write_step(index, step);
-            let result = plan.steps.iter().enumerate().try_for_each(write);
-            for step in &plan.steps {
-                if let (Some(pool), Step::Write { file, at, parts }) = (&mut self.inline.pool, step)
-                {
-                    pool.note_dirty(*file, at.0..at.0.saturating_add(parts_bytes(parts)));
-                }
-            }
+            let result = self.write_plan(&plan);
+            self.inline.note_dirty(&plan);
             self.counters.inline_plans += 1;
             self.finished.push_back(Finished { plan, result });
         }
     }
 
-    fn write_step(&self, index: usize, step: &Step) -> Result<(), StepFailure> {
-        let mut retries = 0;
-        while let Err((done, error)) = self.attempt(step) {
-            if !errors::is_retried(step, done, error, retries) {
-                return Err(errors::failure(index, step, done, error));
+    fn write_plan(&self, plan: &Plan) -> Result<(), StepFailure> {
+        for (index, step) in plan.steps.iter().enumerate() {
+            let mut retries = 0;
+            while let Err((bytes_done, error)) = self.try_write(step) {
+                if !errors::is_retried(step, bytes_done, error, retries) {
+                    return Err(errors::failure(index, step, bytes_done, error));
+                }
+                retries += 1;
             }
-            retries += 1;
         }
         Ok(())
     }
 
-    fn attempt(&self, step: &Step) -> Result<(), (u64, DiskError)> {
+    /// Fails as [`write_at`] does, with the number of bytes that were written and the error.
+    fn try_write(&self, step: &Step) -> Result<(), (u64, DiskError)> {
         let Step::Write { file, at, parts } = step else { unreachable!("only writes run inline") };
         let descriptor = self.descriptor_of(*file).ok_or((0, errors::not_open()))?;
-        match self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write) {
+        let fault = self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write);
+        match fault {
             WriteFault::None => write_at(descriptor, *at, parts, u64::MAX),
             WriteFault::Short { bytes, errno } => {
                 write_at(descriptor, *at, parts, bytes)?;
-                Err((parts_bytes(parts).min(bytes), errors::classify(errno)))
+                let bytes_done = parts_bytes(parts).min(bytes);
+                Err((bytes_done, errors::classify(errno)))
             }
         }
     }
 }
 
+/// Returns whether all of `bytes` could be filled without waiting for the device.
 fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
     let length = bytes.len();
-    preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(length)
+    let bytes_read = preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT);
+    bytes_read == Ok(length)
 }
 
 fn bytes_written(step: &Step) -> u64 {
@@ -212,9 +269,10 @@ fn bytes_written(step: &Step) -> u64 {
     }
 }
 
-fn written(step: &Step) -> Option<(FileId, &Parts)> {
+/// Returns the file of a [`Step::Write`], and `None` for any other step.
+fn buffered_write_target(step: &Step) -> Option<FileId> {
     match step {
-        Step::Write { file, parts, .. } => Some((*file, parts)),
+        Step::Write { file, .. } => Some(*file),
         _ => None,
     }
 }

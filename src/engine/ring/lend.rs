@@ -1,4 +1,4 @@
-//! A file of the ring's table as an ordinary descriptor, which another thread can read.
+//! Makes an ordinary descriptor for a file in the ring's table, so that another thread can read it.
 
 use std::os::fd::{FromRawFd, OwnedFd};
 
@@ -6,35 +6,41 @@ use io_uring::{opcode, types};
 
 use crate::disk::{DiskError, FileId, errors};
 use crate::ring::disk::RingDisk;
-use crate::ring::setup;
+use crate::ring::setup::errno_of;
 use crate::ring::slots::Ticket;
 
 impl RingDisk {
-    /// A descriptor of an open file; it stays good when the file is closed, renamed or removed.
-    /// Outcomes of others may be come upon meanwhile: reap afterwards.
+    /// Returns a new descriptor of an open file. The descriptor stays valid when the file is
+    /// closed, renamed or removed.
+    ///
+    /// The call may collect the outcomes of plans and transfers, so reap after it.
     ///
     /// # Errors
     /// The file isn't open, or no descriptor is left.
     pub fn lend(&mut self, file: FileId) -> Result<OwnedFd, DiskError> {
         if let Some(descriptor) = self.descriptors.get(&file) {
-            return descriptor.try_clone().map_err(|it| errors::classify(setup::errno_of(&it)));
+            return descriptor.try_clone().map_err(|error| errors::classify(errno_of(&error)));
         }
-        // Tables without descriptors beside them take Linux 6.9; this operation came with 6.8.
-        let slot = self.files.slot_of(file).ok_or_else(errors::not_open)?;
-        let install = opcode::FixedFdInstall::new(types::Fixed(slot), 0).build();
+
+        // A file in the table lacks a descriptor only on Linux 6.9 and newer, and
+        // `FIXED_FD_INSTALL` exists since 6.8.
+        let file_slot = self.files.slot_of(file).ok_or_else(errors::not_open)?;
+        let install = opcode::FixedFdInstall::new(types::Fixed(file_slot), 0).build();
         self.push(&[install.user_data(Ticket::Lend.encode())]);
-        // It waits for nothing, so the first round has it.
+
+        // The operation never blocks, so its result normally arrives in the first iteration.
         let result = loop {
             self.submit_and_wait(1);
-            self.harvest();
-            if let Some(result) = self.lent.take() {
+            self.handle_completions();
+            if let Some(result) = self.lend_result.take() {
                 break result;
             }
         };
         if result < 0 {
             return Err(errors::classify(-result));
         }
-        // SAFETY: the kernel has just made this descriptor, and only its completion names it.
+        // SAFETY: the kernel has just created this descriptor and has reported it only in this
+        // completion, so nothing else owns it.
         Ok(unsafe { OwnedFd::from_raw_fd(result) })
     }
 }

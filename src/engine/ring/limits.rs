@@ -4,30 +4,36 @@ use std::fs;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The limits as found; `None` means unlimited, or that the system doesn't say.
+use crate::units::{u64_of, usize_of};
+
+/// The current limits. `None` means that there is no limit, or that the system doesn't report it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Bytes that the process may lock in memory (`RLIMIT_MEMLOCK`, soft).
+    /// The bytes that the process may lock in memory (`RLIMIT_MEMLOCK`, soft).
     pub memlock: Option<u64>,
-    /// Descriptors that the process may have (`RLIMIT_NOFILE`, soft).
+    /// The number of descriptors that the process may have (`RLIMIT_NOFILE`, soft).
     pub nofile: Option<u64>,
-    /// Descriptors that it may raise itself to (`RLIMIT_NOFILE`, hard).
+    /// The value up to which the process may raise `nofile` (`RLIMIT_NOFILE`, hard).
     pub nofile_hard: Option<u64>,
-    /// Largest pipe, in bytes, that an unprivileged user may make.
+    /// The size in bytes of the largest pipe that an unprivileged user may create.
     pub pipe_bytes_max: Option<u64>,
-    /// Pages in pipes, of all of an unprivileged user's pipes, before new ones shrink.
+    /// The number of pages that all pipes of an unprivileged user may have together. Beyond it, new
+    /// pipes are small.
     pub pipe_user_pages_soft: Option<u64>,
-    /// `kernel.io_uring_disabled`: 0 allowed, 1 for the privileged only, 2 for nobody; `None`
-    /// before Linux 6.6.
+    /// The sysctl `kernel.io_uring_disabled`: 0 allows io_uring for everybody, 1 only for
+    /// privileged users, and 2 for nobody. It is `None` before Linux 6.6.
     pub io_uring_disabled: Option<u32>,
 }
 
 impl Limits {
-    /// Descriptors that files may take. A quarter is left for sockets and pipes; of few, half.
+    /// Returns the number of descriptors that files may take. A quarter of the limit is reserved
+    /// for sockets and pipes. If the limit is low, up to half of it is reserved.
     pub fn descriptors_for_files(&self) -> usize {
-        const FEW: usize = 4096;
-        let all = self.nofile.map_or(usize::MAX, crate::units::usize_of);
-        all - (all / 4).max(all.min(FEW) / 2)
+        const LOW_LIMIT: usize = 4096;
+        let limit = self.nofile.map_or(usize::MAX, usize_of);
+        let reserved_min = limit.min(LOW_LIMIT) / 2;
+        let reserved = (limit / 4).max(reserved_min);
+        limit - reserved
     }
 }
 
@@ -38,35 +44,41 @@ pub fn read() -> Limits {
         memlock: getrlimit(Resource::Memlock).current,
         nofile: nofile.current,
         nofile_hard: nofile.maximum,
-        pipe_bytes_max: number("/proc/sys/fs/pipe-max-size"),
-        pipe_user_pages_soft: number("/proc/sys/fs/pipe-user-pages-soft"),
+        pipe_bytes_max: read_number("/proc/sys/fs/pipe-max-size"),
+        pipe_user_pages_soft: read_number("/proc/sys/fs/pipe-user-pages-soft"),
         io_uring_disabled: io_uring_disabled(),
     }
 }
 
-/// How many bytes of registered buffers the kernel allows; `None`: any number. `RLIMIT_MEMLOCK`
-/// does not bind a process with `CAP_IPC_LOCK`.
+/// Returns the kernel's limit for the bytes of registered buffers, or `None` if there is no limit.
+/// `RLIMIT_MEMLOCK` does not apply to a process with `CAP_IPC_LOCK`.
 pub(super) fn pinned_bytes_max() -> Option<u64> {
     const CAP_IPC_LOCK: u64 = 1 << 14;
-    // Read from procfs, because a seccomp filter may kill for capget(2).
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:\t"));
-    let effective = effective.and_then(|it| u64::from_str_radix(it, 16).ok()).unwrap_or(0);
-    getrlimit(Resource::Memlock).current.filter(|_| effective & CAP_IPC_LOCK == 0)
+    let capabilities = effective_capabilities().unwrap_or(0);
+    let memlock = getrlimit(Resource::Memlock).current;
+    if capabilities & CAP_IPC_LOCK == 0 { memlock } else { None }
 }
 
-/// Length of a page of memory.
+/// Reads the bit mask from procfs, because a seccomp filter may kill a caller of capget(2).
+fn effective_capabilities() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let hex_mask = status.lines().find_map(|line| line.strip_prefix("CapEff:\t"))?;
+    u64::from_str_radix(hex_mask, 16).ok()
+}
+
+/// Returns the size of a page of memory.
 pub fn page_bytes() -> u64 {
-    crate::units::u64_of(rustix::param::page_size())
+    u64_of(rustix::param::page_size())
 }
 
-/// The sysctl `kernel.io_uring_disabled`; `None` where there is none.
+/// Reads the sysctl `kernel.io_uring_disabled`. Returns `None` if the kernel doesn't have it.
 pub fn io_uring_disabled() -> Option<u32> {
-    number("/proc/sys/kernel/io_uring_disabled").and_then(|value| u32::try_from(value).ok())
+    let value = read_number("/proc/sys/kernel/io_uring_disabled")?;
+    u32::try_from(value).ok()
 }
 
-/// Raises the soft limit of descriptors to the hard one; says what it is now (`None`: unlimited).
-/// Where that is refused, the limit stays as it was.
+/// Raises the soft limit of descriptors to the hard limit, unless the kernel refuses that. Returns
+/// the soft limit that applies afterwards, where `None` means unlimited.
 pub fn raise_nofile() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -76,16 +88,20 @@ pub fn raise_nofile() -> Option<u64> {
     }
 }
 
-/// Has the kernel make room for many descriptors, while that is free: once there are threads, each
-/// doubling of its table stops whoever opens a file for an RCU grace period, tens of milliseconds.
+/// Makes the kernel grow the process's table of descriptors now, while that is cheap.
+///
+/// Once the process has threads, each doubling of the table blocks the thread that opens a file for
+/// an RCU grace period, which lasts tens of milliseconds.
 pub fn widen_descriptor_table() {
-    const DESCRIPTORS: u16 = u16::MAX;
-    let limit = getrlimit(Resource::Nofile).current.and_then(|it| u16::try_from(it).ok());
-    let highest = i32::from(limit.unwrap_or(DESCRIPTORS)) - 1;
+    const DESCRIPTORS_MAX: u16 = u16::MAX;
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let descriptors = u16::try_from(limit).unwrap_or(DESCRIPTORS_MAX);
+    let highest = i32::from(descriptors) - 1;
+    // The table grows to hold this duplicate, and keeps its size when the duplicate is closed.
     let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
 }
 
-fn number(path: &str) -> Option<u64> {
+fn read_number(path: &str) -> Option<u64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 

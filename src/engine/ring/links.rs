@@ -1,10 +1,10 @@
-//! Which operations break their link when they fail, found out by letting each fail.
+//! Finds out which operations break their link when they fail, by making each of them fail.
 //!
-//! A failed entry should cancel what is linked behind it. For some operations the kernel forgets
-//! to mark the failure, and the rest of the chain runs on: on Linux 6.18 that is so for `FSYNC`,
-//! `FTRUNCATE` and `RENAMEAT`. Such an operation must be the last of its chain. (`MKDIRAT` and
-//! `UNLINKAT` end their chains anyway.) This is asked of the running kernel, never guessed from its
-//! version.
+//! A failed entry should *break its link*: it should cancel the entries that are linked after it.
+//! For some operations the kernel forgets to mark the failure, and the rest of the chain runs on.
+//! On Linux 6.18 these are `FSYNC`, `FTRUNCATE` and `RENAMEAT`. Such an operation must be the last
+//! of its chain. (`MKDIRAT` and `UNLINKAT` end their chains anyway.) The behaviour is tested on the
+//! running kernel, and never guessed from its version.
 
 use std::ffi::CStr;
 use std::mem::ManuallyDrop;
@@ -19,125 +19,154 @@ use crate::disk::{Step, errors};
 use crate::ring::error::{RingError, remedy};
 use crate::ring::setup::errno_of;
 
-/// Operations of a plan's steps that break their link when they fail.
+/// Says for each operation whether its failure cancels the entries that are linked after it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Links {
-    /// `OPENAT`.
+    /// A failed `OPENAT` cancels them.
     pub open: bool,
-    /// `FTRUNCATE`.
+    /// A failed `FTRUNCATE` cancels them.
     pub truncate: bool,
-    /// `FSYNC`.
+    /// A failed `FSYNC` cancels them.
     pub sync: bool,
-    /// `RENAMEAT`.
+    /// A failed `RENAMEAT` cancels them.
     pub rename: bool,
-    /// `CLOSE`.
+    /// A failed `CLOSE` cancels them.
     pub close: bool,
-    /// `READ` and `WRITE`, when short.
+    /// A short `READ` or `WRITE` cancels them.
     pub short: bool,
 }
 
-const ABSENT: &CStr = c"/absent-by-intent/absent";
+const ABSENT_PATH: &CStr = c"/absent-by-intent/absent";
 const CWD: types::Fd = types::Fd(libc::AT_FDCWD);
 
 impl Links {
-    /// Asks the kernel. The ring must be idle; slot 0 of its file table is empty.
+    /// Tests the kernel. The ring must be idle, and slot 0 of its file table must be empty.
+    /// `has_truncate` says whether the kernel has `FTRUNCATE` at all.
     pub(crate) fn find(ring: &mut IoUring, has_truncate: bool) -> Result<Links, RingError> {
-        // Neither can be synced or cut.
-        let event = eventfd(0, EventfdFlags::CLOEXEC).map_err(|errno| RingError::SelfTest {
-            test: "links",
-            found: format!("no eventfd can be made (errno {})", errno.raw_os_error()),
+        // An eventfd can be neither synced nor truncated.
+        let event = eventfd(0, EventfdFlags::CLOEXEC).map_err(|errno| {
+            self_test_error(format!("no eventfd can be made (errno {})", errno.raw_os_error()))
         })?;
-        let path = ABSENT.as_ptr();
         let descriptor = types::Fd(event.as_raw_fd());
+        let path = ABSENT_PATH.as_ptr();
+
+        let open = opcode::OpenAt::new(CWD, path).build();
         let truncate = opcode::Ftruncate::new(descriptor, 0).build();
+        let sync = opcode::Fsync::new(descriptor).build();
+        let rename = opcode::RenameAt::new(CWD, path, CWD, path).build();
+        let close = opcode::Close::new(types::Fixed(0)).build();
         Ok(Links {
-            open: breaks(ring, opcode::OpenAt::new(CWD, path).build())?,
-            truncate: has_truncate && breaks(ring, truncate)?,
-            sync: breaks(ring, opcode::Fsync::new(descriptor).build())?,
-            rename: breaks(ring, opcode::RenameAt::new(CWD, path, CWD, path).build())?,
-            close: breaks(ring, opcode::Close::new(types::Fixed(0)).build())?,
-            short: short_breaks(ring, &event)?,
+            open: failure_breaks_link(ring, open)?,
+            truncate: has_truncate && failure_breaks_link(ring, truncate)?,
+            sync: failure_breaks_link(ring, sync)?,
+            rename: failure_breaks_link(ring, rename)?,
+            close: failure_breaks_link(ring, close)?,
+            short: short_read_breaks_link(ring, &event)?,
         })
     }
 
-    /// Whether the entry of this step must be the last of its chain.
+    /// Whether this step must be the last of its chain.
     pub(crate) fn ends_chain(&self, step: &Step) -> bool {
         match step {
             Step::Create { .. } | Step::Open { .. } | Step::OpenDirect { .. } => !self.open,
             Step::Allocate { .. } | Step::Truncate { .. } => !self.truncate,
             Step::Sync { .. } => !self.sync,
-            // One whose failure may be fine must not cancel anything.
+            // The rename of a side file may fail harmlessly, and must then cancel nothing.
             Step::Rename { .. } => !self.rename || errors::deletes_side_file(step),
             Step::Close { .. } => !self.close,
             Step::Write { .. } | Step::Read { .. } => !self.short,
             Step::WriteDirect { .. } => !(self.open && self.short),
-            // A short count that is within a block is judged before anything follows.
+            // A short count may end inside a block, and must be evaluated before anything follows.
             Step::WriteDurable { .. } => true,
-            // Rare enough not to be asked about.
+            // This step is so rare that its operation is not tested.
             Step::Forget { .. } => true,
-            // Never part of a chain.
+            // These steps are never part of a chain.
             Step::SetModified { .. } | Step::Lock { .. } => true,
-            // Its failure may be fine, and must then not cancel anything.
-            Step::CreateDirectory { .. } | Step::Remove { .. } => true,
-            Step::RemoveDirectory { .. } => true,
-            // Closing the directory, its last entry, happens in any case.
+            // These steps may fail harmlessly, and must then cancel nothing.
+            Step::CreateDirectory { .. } | Step::Remove { .. } | Step::RemoveDirectory { .. } => {
+                true
+            }
+            // The step's last entry closes the directory, which may run even after a failed sync.
             Step::SyncDirectory { .. } => !self.sync,
         }
     }
 }
 
-/// Whether the failure of `entry` cancels an entry behind it.
-fn breaks(ring: &mut IoUring, entry: Entry) -> Result<bool, RingError> {
-    let [first, second] = run_pair(ring, entry)?;
-    if 0 <= first {
-        return Err(unexpected(format!("an entry that must fail returned {first}")));
+/// Runs an entry that is bound to fail, and returns whether that cancels the entry after it.
+fn failure_breaks_link(ring: &mut IoUring, entry: Entry) -> Result<bool, RingError> {
+    let LinkTest { result, is_link_broken } = run_with_linked_nop(ring, entry)?;
+    if 0 <= result {
+        return Err(self_test_error(format!("an entry that must fail returned {result}")));
     }
-    Ok(second == -Errno::CANCELED.raw_os_error())
+    Ok(is_link_broken)
 }
 
-/// Whether a short read does: 8 bytes of the 16 asked for.
-fn short_breaks(ring: &mut IoUring, event: &OwnedFd) -> Result<bool, RingError> {
-    let written = rustix::io::write(event, &1_u64.to_ne_bytes());
-    written.map_err(|errno| unexpected(format!("eventfd refuses a write: {errno}")))?;
-    // Not freed after a failed enter: the read may still be in the kernel then.
-    let mut bytes = ManuallyDrop::new(Box::new([0_u8; 16]));
-    let length = u32::try_from(bytes.len()).expect("16");
-    let read = opcode::Read::new(types::Fd(event.as_raw_fd()), bytes.as_mut_ptr(), length);
-    let [first, second] = run_pair(ring, read.build())?;
-    drop(ManuallyDrop::into_inner(bytes));
-    if first != 8 {
-        return Err(unexpected(format!("a read of an eventfd returned {first}")));
+/// Asks an eventfd for 16 bytes, of which it has only 8, and returns whether that short read
+/// cancels the entry after it.
+fn short_read_breaks_link(ring: &mut IoUring, event: &OwnedFd) -> Result<bool, RingError> {
+    rustix::io::write(event, &1_u64.to_ne_bytes())
+        .map_err(|errno| self_test_error(format!("eventfd refuses a write: {errno}")))?;
+
+    // The buffer is leaked if `io_uring_enter` fails, because the read may still be in the kernel.
+    let mut buffer = ManuallyDrop::new(Box::new([0_u8; 16]));
+    let length = u32::try_from(buffer.len()).expect("16");
+    let read = opcode::Read::new(types::Fd(event.as_raw_fd()), buffer.as_mut_ptr(), length);
+    let LinkTest { result, is_link_broken } = run_with_linked_nop(ring, read.build())?;
+    drop(ManuallyDrop::into_inner(buffer));
+
+    if result != 8 {
+        return Err(self_test_error(format!("a read of an eventfd returned {result}")));
     }
-    Ok(second == -Errno::CANCELED.raw_os_error())
+    Ok(is_link_broken)
 }
 
-/// Runs an entry with another linked behind it, and returns both results.
-fn run_pair(ring: &mut IoUring, entry: Entry) -> Result<[i32; 2], RingError> {
-    let pair = [entry.flags(Flags::IO_LINK).user_data(0), opcode::Nop::new().build().user_data(1)];
-    // SAFETY: what the entries point at is static, or is freed by the caller only after this
-    // function has returned both completions.
+/// The outcome of [`run_with_linked_nop`].
+struct LinkTest {
+    /// The result of the entry under test.
+    result: i32,
+    /// Whether the kernel canceled the no-op.
+    is_link_broken: bool,
+}
+
+/// Runs an entry with a no-op linked after it, and waits for both completions.
+fn run_with_linked_nop(ring: &mut IoUring, entry: Entry) -> Result<LinkTest, RingError> {
+    const ENTRY_USER_DATA: u64 = 0;
+    const NOP_USER_DATA: u64 = 1;
+    let pair = [
+        entry.flags(Flags::IO_LINK).user_data(ENTRY_USER_DATA),
+        opcode::Nop::new().build().user_data(NOP_USER_DATA),
+    ];
+    // SAFETY: the memory that the entries point at is static, or the caller frees it only after
+    // this function has returned `Ok`, which it does after both completions.
     unsafe { ring.submission().push_multiple(&pair) }.expect("the ring is idle");
-    let mut results = [None; 2];
-    while results.contains(&None) {
-        match ring.submit_and_wait(1) {
-            Ok(_) => {}
-            Err(error) if errno_of(&error) == Errno::INTR.raw_os_error() => {}
-            Err(error) => {
-                return Err(RingError::Register {
-                    what: "to run entries",
-                    errno: errno_of(&error),
-                    remedy: remedy(errno_of(&error)).to_owned(),
-                });
+
+    let mut entry_result = None;
+    let mut nop_result = None;
+    loop {
+        if let Err(error) = ring.submit_and_wait(1) {
+            let errno = errno_of(&error);
+            if errno != Errno::INTR.raw_os_error() {
+                let remedy = remedy(errno).to_owned();
+                return Err(RingError::Register { what: "to run entries", errno, remedy });
             }
         }
         for completion in ring.completion() {
-            results[usize::from(completion.user_data() == 1)] = Some(completion.result());
+            if completion.user_data() == NOP_USER_DATA {
+                nop_result = Some(completion.result());
+            } else {
+                entry_result = Some(completion.result());
+            }
+        }
+        if let Some(result) = entry_result
+            && let Some(nop_result) = nop_result
+        {
+            let is_link_broken = nop_result == -Errno::CANCELED.raw_os_error();
+            return Ok(LinkTest { result, is_link_broken });
         }
     }
-    Ok(results.map(|result| result.expect("both came")))
 }
 
-fn unexpected(found: String) -> RingError {
+fn self_test_error(found: String) -> RingError {
     RingError::SelfTest { test: "links", found }
 }
 

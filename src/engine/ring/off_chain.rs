@@ -7,38 +7,49 @@ use crate::ring::disk::RingDisk;
 use crate::ring::slots::OffChain;
 
 impl RingDisk {
-    pub(super) fn run_off_chain(&mut self, index: usize, off_chain: OffChain) {
-        match off_chain {
-            OffChain::Fail(error) => self.fail(index, error),
-            OffChain::Hold => self.hold(index, None),
-            OffChain::Delay(by) => self.hold(index, Some(Instant::now() + by)),
+    /// Handles the next step of a plan, for which no entry was made.
+    pub(super) fn run_off_chain(&mut self, slot_index: usize, action: OffChain) {
+        match action {
+            OffChain::Fail(error) => self.fail_next_step(slot_index, error),
+            OffChain::Hold => self.hold(slot_index, None),
+            OffChain::Delay(delay) => self.hold(slot_index, Some(Instant::now() + delay)),
             OffChain::Syscall => {
-                let result = self.run_by_syscall(index);
-                self.step_is_over(index, result);
+                let result = self.run_by_syscall(slot_index);
+                self.complete_off_chain_step(slot_index, result);
             }
-            OffChain::Offload if self.offload_step(index) => {}
-            OffChain::Offload => self.continued.push_back(index),
+            OffChain::Offload => {
+                let is_offloaded = self.try_offload_step(slot_index);
+                if !is_offloaded {
+                    // A step is offered only once, so it becomes part of the next chain.
+                    self.continuing_slots.push_back(slot_index);
+                }
+            }
         }
     }
 
-    /// Takes the result of a step that ran outside any chain.
-    pub(super) fn step_is_over(&mut self, index: usize, result: Result<(), DiskError>) {
+    /// Continues or finishes a plan after a step that ran outside any chain.
+    pub(super) fn complete_off_chain_step(
+        &mut self,
+        slot_index: usize,
+        result: Result<(), DiskError>,
+    ) {
         if let Err(error) = result {
-            return self.fail(index, error);
+            self.fail_next_step(slot_index, error);
+            return;
         }
-        let slot = self.slots.get(index);
+        let slot = self.slots.get(slot_index);
         slot.progress.step += 1;
         if slot.progress.step < slot.plan.steps.len() {
-            self.continued.push_back(index);
+            self.continuing_slots.push_back(slot_index);
         } else {
-            self.finish(index, Ok(()));
+            self.finish(slot_index, Ok(()));
         }
     }
 
-    fn fail(&mut self, index: usize, error: DiskError) {
-        let slot = self.slots.get(index);
-        let step = slot.progress.step;
-        let failure = errors::failure(step, &slot.plan.steps[step], slot.progress.done, error);
-        self.finish(index, Err(failure));
+    fn fail_next_step(&mut self, slot_index: usize, error: DiskError) {
+        let slot = self.slots.get(slot_index);
+        let progress = slot.progress;
+        let failure = errors::failure(progress.step, slot.next_step(), progress.bytes_done, error);
+        self.finish(slot_index, Err(failure));
     }
 }

@@ -1,12 +1,14 @@
-//! Deletions and background syncs of long page-cache tails, which the ring hands to the thread
-//! pool.
+//! Hands deletions, and background syncs of long tails, to the thread pool. A file's *tail* is the
+//! range that is dirty in the page cache.
 //!
 //! The thread that syncs a file also does its writeback, about 0.4 s of CPU for each GB. The ring's
 //! workers share the shard's core, so a busy shard would lose that time. Short syncs stay in the
-//! ring, and so does every sync outside the housekeeping lane.
+//! ring, and so does every sync that is not part of a [`Lane::Housekeeping`] plan.
 //!
-//! Renames and unlinks are mostly computation too. In the ring each would also end its chain,
-//! because a missing file is no failure, and so wake the shard.
+//! Renames and unlinks are mostly computation too. In the ring, each of them would also end its
+//! chain and so wake the shard, because a missing file must not cancel the steps that follow.
+//!
+//! [`Lane::Housekeeping`]: crate::disk::Lane::Housekeeping
 
 use std::os::fd::AsRawFd;
 
@@ -19,82 +21,87 @@ use crate::disk::writeback::Writeback;
 use crate::disk::{DiskError, FileId, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
-use crate::ring::syscall_fallback::classified;
+use crate::ring::syscall_fallback::classify_errno;
 
-/// A thread syncs a tail of at least this many bytes.
+/// The pool syncs a file only if its tail has at least this many bytes.
 const TAIL_BYTES_MIN: u64 = 32 << 10;
 
-/// How the step of a slot went on its thread.
-pub(super) struct Done {
-    slot: usize,
-    /// How many steps the job has completed before the one that `result` is about.
-    passed: usize,
+/// The outcome of a job of the pool, which runs one or more steps of a plan.
+pub(super) struct JobOutcome {
+    slot_index: usize,
+    /// The number of steps that succeeded before the job's last step.
+    earlier_steps: usize,
+    /// The result of the last step that the job ran.
     result: Result<(), DiskError>,
 }
 
 impl RingDisk {
-    /// What paces its background syncs, if threads carry them out.
+    /// Returns the pacer of the background syncs, if a thread pool carries them out.
     pub fn writeback(&self) -> Option<&Writeback> {
-        self.inline.pool.as_ref().map(|pool| &**pool.writeback())
+        let pool = self.inline.pool.as_ref()?;
+        Some(pool.writeback().as_ref())
     }
 
-    /// Hands the next step of a slot to a thread; `false` if the ring has to run it.
-    pub(super) fn offload_step(&mut self, index: usize) -> bool {
-        let slot = self.slots.get(index);
-        let is_taken = match slot.plan.steps[slot.progress.step] {
-            Step::Sync { file } => self.offload_sync(index, file),
-            _ => self.offload_deletion(index),
+    /// Hands the next step of a plan to the pool. Returns `false` if the ring has to run the step.
+    pub(super) fn try_offload_step(&mut self, slot_index: usize) -> bool {
+        let is_offloaded = match *self.slots.get(slot_index).next_step() {
+            Step::Sync { file } => self.try_offload_sync(slot_index, file),
+            _ => self.try_offload_deletion(slot_index),
         };
-        // The ring polls the eventfd for as long as any job is in flight.
-        if is_taken && self.pool().in_flight() == 1 {
+        // The first job starts the poll of the eventfd, which is renewed while jobs are in flight.
+        if is_offloaded && self.pool().in_flight() == 1 {
             self.poll_eventfd();
         }
-        is_taken
+        is_offloaded
     }
 
-    /// Lets the plans continue whose steps have finished.
+    /// Continues the plans whose jobs have finished.
     pub(super) fn reap_offloaded(&mut self) {
         // Read the eventfd before draining, so that a later result signals it again.
         let _ = rustix::io::read(self.pool().eventfd(), &mut [0; size_of::<u64>()]);
-        while let Some(done) = self.pool().reap(false) {
-            self.slots.get(done.slot).progress.step += done.passed;
-            self.step_is_over(done.slot, done.result);
+
+        let wait = false;
+        while let Some(outcome) = self.pool().reap(wait) {
+            self.slots.get(outcome.slot_index).progress.step += outcome.earlier_steps;
+            self.complete_off_chain_step(outcome.slot_index, outcome.result);
         }
-        if 0 < self.pool().in_flight() && !self.is_ending {
+
+        if 0 < self.pool().in_flight() && !self.is_shutting_down {
             self.poll_eventfd();
         }
     }
 
-    fn pool(&mut self) -> &mut Pool<Done> {
+    fn pool(&mut self) -> &mut Pool<JobOutcome> {
         self.inline.pool.as_mut().expect("steps are offered only where there is a pool")
     }
 
-    fn offload_sync(&mut self, slot: usize, file: FileId) -> bool {
-        let is_long = TAIL_BYTES_MIN <= self.pool().tail_bytes(file);
-        let Some(descriptor) = self.descriptor_of(file).filter(|_| is_long).cloned() else {
+    fn try_offload_sync(&mut self, slot_index: usize, file: FileId) -> bool {
+        if self.pool().tail_bytes(file) < TAIL_BYTES_MIN {
             return false;
-        };
+        }
+        let Some(descriptor) = self.descriptor_of(file).cloned() else { return false };
+
         let pool = self.pool();
         let tail = pool.take_tail(file);
         let writeback = pool.writeback().clone();
         // The job drops its descriptor before the plan can close the file. Otherwise the thread
         // might keep a deleted file's space in use.
         pool.spawn(Queue::Housekeeping, move || {
-            let result = classified(writeback.sync(&descriptor, tail));
-            Done { slot, passed: 0, result }
+            let result = classify_errno(writeback.sync(&descriptor, tail));
+            JobOutcome { slot_index, earlier_steps: 0, result }
         });
+
         self.counters.syncs += 1;
         self.counters.offloaded_syncs += 1;
         true
     }
 
-    fn offload_deletion(&mut self, index: usize) -> bool {
-        let slot = self.slots.get(index);
-        let rest = &slot.plan.steps[slot.progress.step..];
-        let Some(deletion) = Deletion::at_start_of(rest) else { return false };
+    fn try_offload_deletion(&mut self, slot_index: usize) -> bool {
+        let steps = self.slots.get(slot_index).remaining_steps();
+        let Some(deletion) = Deletion::at_start_of(steps) else { return false };
         self.pool().spawn(Queue::Deletion, move || {
             let Deleted { passed, result } = deletion.run();
-            Done { slot: index, passed, result }
+            JobOutcome { slot_index, earlier_steps: passed, result }
         });
         true
     }

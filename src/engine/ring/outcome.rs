@@ -1,4 +1,7 @@
 //! Decides from the completions of a chain whether its plan goes on or is over.
+//!
+//! A [`Member`] is the record of one entry of the chain. Its result is a count of bytes or a
+//! negated errno, as the kernel reports it.
 
 use rustix::io::Errno;
 
@@ -7,55 +10,23 @@ use crate::disk::errors;
 use crate::disk::{DiskError, Step, StepFailure};
 use crate::ring::slots::{Member, Role, Slot};
 
+/// The result of an entry that the kernel did not run, because another entry of its chain failed.
+const CANCELED: i32 = -libc::ECANCELED;
+
 /// The state of a plan after all completions of its chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ChainOutcome {
-    /// The plan goes on from the slot's progress.
+    /// The plan goes on with another chain, which begins at the slot's progress.
     Again,
     /// The plan has ended with this result.
     Over(Result<(), StepFailure>),
 }
 
-/// Judges a chain whose completions are all in. Moves the slot's progress.
-pub(crate) fn judge(slot: &mut Slot) -> ChainOutcome {
+/// Evaluates a chain whose completions have all arrived, and advances the slot's progress.
+pub(crate) fn evaluate(slot: &mut Slot) -> ChainOutcome {
     for index in 0..slot.members.len() {
-        let member = slot.members[index];
-        let result = member.result.expect("all completions are in");
-        let step = &slot.plan.steps[member.step];
-        match u32::try_from(result) {
-            // The write before it has ended the step.
-            _ if member.step < slot.progress.step => {}
-            Err(_) if is_direct_refused(step, &member, -result) => {
-                assert_rest_is_canceled(slot, index);
-                slot.buffered = Some(member.step);
-                return ChainOutcome::Again;
-            }
-            Err(_) if errors::is_fine(step, -result) => advance(slot),
-            Err(_) => {
-                assert_rest_is_canceled(slot, index);
-                return failed(slot, cause(slot, index));
-            }
-            Ok(_) if member.wanted.is_none_or(|wanted| wanted == 0) => {
-                if member.ends_step {
-                    advance(slot);
-                }
-            }
-            Ok(0) => {
-                assert_rest_is_canceled(slot, index);
-                return ended(slot);
-            }
-            Ok(bytes) => {
-                let moved = moved(step, &member, u64::from(bytes));
-                slot.progress.done += moved;
-                if let Some((_, _, errno)) = slot.cut.filter(|(step, ..)| *step == member.step) {
-                    return failed(slot, errno);
-                }
-                if !member.ends_step || Some(moved) != member.wanted {
-                    assert_rest_is_canceled(slot, index);
-                    return again(slot, &member, moved);
-                }
-                advance(slot);
-            }
+        if let Some(outcome) = evaluate_member(slot, index) {
+            return outcome;
         }
     }
     if slot.progress.step < slot.plan.steps.len() {
@@ -65,8 +36,65 @@ pub(crate) fn judge(slot: &mut Slot) -> ChainOutcome {
     }
 }
 
-/// Whether a direct write should go through the page cache instead. Whatever keeps the name from
-/// being opened, the file itself is open and can take the bytes.
+/// Applies the result of one member to the slot's progress. Returns the chain's outcome if the
+/// chain stopped at this member.
+fn evaluate_member(slot: &mut Slot, index: usize) -> Option<ChainOutcome> {
+    let member = slot.members[index];
+    let result = member.result.expect("all completions are in");
+    if member.step < slot.progress.step {
+        // An earlier member has completed the step, as a direct write does before its close.
+        return None;
+    }
+    let Ok(bytes) = u64::try_from(result) else {
+        return evaluate_error(slot, index, -result);
+    };
+
+    let requested_bytes = member.requested_bytes.unwrap_or(0);
+    if requested_bytes == 0 {
+        if member.ends_step {
+            complete_step(slot);
+        }
+        return None;
+    }
+    if bytes == 0 {
+        assert_rest_is_canceled(slot, index);
+        return Some(fail_after_zero_bytes(slot));
+    }
+
+    let counted_bytes = bytes_that_count(&slot.plan.steps[member.step], &member, bytes);
+    slot.progress.bytes_done += counted_bytes;
+    if let Some(fault) = slot.injected_fault_of(member.step) {
+        return Some(retry_or_fail(slot, fault.errno));
+    }
+    if !member.ends_step || counted_bytes != requested_bytes {
+        assert_rest_is_canceled(slot, index);
+        return Some(resume_step(slot, &member, counted_bytes));
+    }
+    complete_step(slot);
+    None
+}
+
+/// Handles a member that failed with `errno`. Returns `None` if the error is harmless.
+fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutcome> {
+    let member = slot.members[index];
+    let step = &slot.plan.steps[member.step];
+    if is_direct_refused(step, &member, errno) {
+        assert_rest_is_canceled(slot, index);
+        slot.buffered_step = Some(member.step);
+        return Some(ChainOutcome::Again);
+    }
+    if errors::is_fine(step, errno) {
+        complete_step(slot);
+        return None;
+    }
+
+    assert_rest_is_canceled(slot, index);
+    let cause = root_cause(slot, index);
+    Some(retry_or_fail(slot, cause))
+}
+
+/// Whether a direct write should go through the page cache instead. If the path can't be opened,
+/// the reason does not matter: the file itself is open and can take the bytes.
 fn is_direct_refused(step: &Step, member: &Member, errno: i32) -> bool {
     match member.role {
         Role::OpenScratch => matches!(step, Step::WriteDirect { .. }),
@@ -75,75 +103,93 @@ fn is_direct_refused(step: &Step, member: &Member, errno: i32) -> bool {
     }
 }
 
-/// How much of a step `bytes` carry out. Direct I/O can't resume inside a block, so only its whole
-/// blocks count.
-fn moved(step: &Step, member: &Member, bytes: u64) -> u64 {
-    match (step, member.role) {
-        (Step::WriteDurable { .. }, _) | (_, Role::WriteScratch { .. }) => whole_blocks(bytes),
-        _ => bytes,
-    }
+/// Returns the part of the moved `bytes` that counts as progress. Direct I/O can't resume inside a
+/// block, so only its whole blocks count.
+fn bytes_that_count(step: &Step, member: &Member, bytes: u64) -> u64 {
+    let is_direct = matches!(step, Step::WriteDurable { .. })
+        || matches!(member.role, Role::WriteScratch { .. });
+    if is_direct { whole_blocks(bytes) } else { bytes }
 }
 
-/// A step of which a part is done goes on; one that gets no block through again and again fails.
-fn again(slot: &mut Slot, member: &Member, moved: u64) -> ChainOutcome {
-    if moved == 0 {
+/// Lets a step that is partly done go on in the next chain. The step fails if it has moved less
+/// than a block too many times.
+fn resume_step(slot: &mut Slot, member: &Member, counted_bytes: u64) -> ChainOutcome {
+    if counted_bytes == 0 {
         slot.retries += 1;
     }
     if slot.retries <= errors::TRANSIENT_RETRIES_MAX {
         return ChainOutcome::Again;
     }
-    let step = &slot.plan.steps[member.step];
-    let done = slot.progress.done;
-    ChainOutcome::Over(Err(errors::failure(member.step, step, done, errors::input_output())))
+    fail_step(slot, member.step, errors::input_output())
 }
 
-/// The promise of a plan, checked: nothing behind a failure ran. Other members of the same step are
-/// the closing of a directory whose sync failed.
-fn assert_rest_is_canceled(slot: &Slot, index: usize) {
-    let canceled = Some(-Errno::CANCELED.raw_os_error());
-    let failed = slot.members[index];
-    for member in slot.members[index + 1..].iter().filter(|it| it.step != failed.step) {
-        let is_culprit = member.result != canceled && failed.result == canceled;
-        assert!(member.result == canceled || is_culprit, "{member:?} ran behind {failed:?}");
+/// Checks the guarantee of a plan: no step has run after the member that failed or was short.
+///
+/// Later members of the same step are exempt, such as the close of a directory whose sync failed.
+/// If the failed member was itself canceled, a later member holds the cause (see [`root_cause`]).
+fn assert_rest_is_canceled(slot: &Slot, failed_index: usize) {
+    let failed = slot.members[failed_index];
+    if failed.result == Some(CANCELED) {
+        return;
+    }
+    for member in &slot.members[failed_index + 1..] {
+        if member.step != failed.step {
+            assert!(member.result == Some(CANCELED), "{member:?} ran behind {failed:?}");
+        }
     }
 }
 
-fn advance(slot: &mut Slot) {
+fn complete_step(slot: &mut Slot) {
     slot.progress.step += 1;
-    slot.progress.done = 0;
+    slot.progress.bytes_done = 0;
 }
 
-/// A write or read that moved nothing: the end of the file, or a device that takes no more.
-fn ended(slot: &Slot) -> ChainOutcome {
-    let step = &slot.plan.steps[slot.progress.step];
-    let error = match step {
+/// Fails a step whose entry moved nothing. A read has then reached the end of the file, and a write
+/// has met a device that takes no more.
+fn fail_after_zero_bytes(slot: &Slot) -> ChainOutcome {
+    let error = match slot.next_step() {
         Step::Read { .. } => DiskError::UnexpectedEnd,
         _ => errors::input_output(),
     };
-    ChainOutcome::Over(Err(errors::failure(slot.progress.step, step, slot.progress.done, error)))
+    fail_step(slot, slot.progress.step, error)
 }
 
-/// The errno behind a failed member. An entry that the kernel finds fault with before the chain
-/// begins cancels all of it, those in front included; then the culprit is further back.
-fn cause(slot: &Slot, index: usize) -> i32 {
-    let canceled = -Errno::CANCELED.raw_os_error();
-    let results = slot.members[index..].iter().filter_map(|member| member.result);
-    let mut failures = results.filter(|result| *result < 0);
-    failures.find(|result| *result != canceled).map_or(-canceled, |result| -result)
+/// Returns the errno that made a member fail.
+///
+/// If the kernel rejects an entry before the chain begins, it cancels the whole chain, including
+/// the earlier entries. The cause is then the result of a later member.
+fn root_cause(slot: &Slot, failed_index: usize) -> i32 {
+    for member in &slot.members[failed_index..] {
+        if let Some(result) = member.result
+            && result < 0
+            && result != CANCELED
+        {
+            return -result;
+        }
+    }
+    libc::ECANCELED
 }
 
-fn failed(slot: &mut Slot, errno: i32) -> ChainOutcome {
-    let index = slot.progress.step;
-    let done = slot.progress.done;
-    let step = &slot.plan.steps[index];
+/// Decides whether the plan's next step, which has failed with `errno`, gets another attempt.
+fn retry_or_fail(slot: &mut Slot, errno: i32) -> ChainOutcome {
+    let step_index = slot.progress.step;
+    let step = slot.next_step();
     let error = errors::classify(errno);
-    let is_denied = matches!((step, error), (Step::Open { .. }, DiskError::Denied(_)));
-    if is_denied && slot.read_only.replace(index) != Some(index) {
+
+    let is_denied_open = matches!(step, Step::Open { .. }) && matches!(error, DiskError::Denied(_));
+    if is_denied_open && slot.read_only_step != Some(step_index) {
+        slot.read_only_step = Some(step_index);
         return ChainOutcome::Again;
     }
-    if errors::is_retried(step, done, error, slot.retries) {
+    if errors::is_retried(step, slot.progress.bytes_done, error, slot.retries) {
         slot.retries += 1;
         return ChainOutcome::Again;
     }
-    ChainOutcome::Over(Err(errors::failure(index, step, done, error)))
+    fail_step(slot, step_index, error)
+}
+
+fn fail_step(slot: &Slot, step_index: usize, error: DiskError) -> ChainOutcome {
+    let step = &slot.plan.steps[step_index];
+    let failure = errors::failure(step_index, step, slot.progress.bytes_done, error);
+    ChainOutcome::Over(Err(failure))
 }

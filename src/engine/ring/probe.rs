@@ -1,9 +1,9 @@
-//! What io_uring can do here, found out by doing it. Version numbers decide nothing.
+//! Finds out what io_uring can do on this machine by trying it. Version numbers decide nothing.
 
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode, types};
@@ -19,39 +19,43 @@ use crate::disk::fs;
 use crate::ring::error::RingError;
 use crate::ring::limits::{self, Limits};
 use crate::ring::links::Links;
-use crate::ring::setup::{self, Made, RingOptions, SetupFlags, errno_of};
+use crate::ring::setup::{self, RingOptions, SetupFlags, errno_of};
 
 /// A completion must wake its waiter within this time.
 const WAKE_MAX: Duration = Duration::from_secs(1);
 
-/// How long an operation that must wait is watched.
-const STAYS: Duration = Duration::from_millis(20);
+/// A read that has not completed after this time counts as waiting for data.
+const READ_WAIT: Duration = Duration::from_millis(20);
 
-/// How often the wake-up is tried: lost ones are a race.
-const WAKES: usize = 16;
+/// The number of times that the wake-up is tested. One round is not enough, because a wake-up gets
+/// lost only in a race.
+const WAKE_ROUNDS: usize = 16;
 
-/// What was found.
+/// The number of writes that [`punting`] tries.
+const PUNTING_ATTEMPTS: usize = 8;
+
+/// The findings of [`probe`].
 #[derive(Clone, Debug)]
 pub struct Probe {
-    /// The kernel's release, for the reader only.
+    /// The kernel's release. It is only for display.
     pub kernel: String,
-    /// The limits of process and system.
+    /// The limits of the process and the system.
     pub limits: Limits,
-    /// What the ring can do, or why there is none, and the way out.
+    /// The features of a ring, or the reason why no ring can be used, with the remedy.
     pub ring: Result<Features, RingError>,
 }
 
-/// What a ring can do here.
+/// The features of a ring on this machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Features {
     /// The set-up flags that the kernel granted.
     pub flags: SetupFlags,
-    /// Whether all steps run inside chains; otherwise opening, cutting and closing files takes
-    /// system calls between chains.
+    /// Whether all file operations can run inside chains of linked entries. Otherwise system calls
+    /// open, truncate and close files between chains.
     pub all_in_chains: bool,
-    /// Which operations break their link when they fail.
+    /// The operations whose failure cancels the rest of a chain.
     pub links: Links,
-    /// Whether a read of an empty non-blocking socket waits, as the network edge needs it.
+    /// Whether a read of an empty non-blocking socket waits for data, as the network code needs.
     pub socket_reads_wait: bool,
 }
 
@@ -75,8 +79,9 @@ pub fn probe() -> Probe {
 fn find_features() -> Result<Features, RingError> {
     let options =
         RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
-    let Made { mut ring, flags, mode, links } =
-        setup::make(&options.fitted(limits::read().nofile))?;
+    let options = options.fitted(limits::read().nofile);
+    let setup::NewRing { mut ring, flags, mode, links } = setup::create_ring(&options)?;
+
     if !links.open || !links.short {
         let found =
             format!("a failed or short entry doesn't cancel what is linked to it: {links:?}");
@@ -91,79 +96,83 @@ fn find_features() -> Result<Features, RingError> {
     })
 }
 
-/// Completions of workers must make the ring's descriptor readable to epoll, each time.
+/// Checks that each completion from a kernel worker makes the ring's descriptor readable to epoll.
 fn test_wake_up(ring: &mut IoUring) -> Result<(), RingError> {
-    let event = eventfd(0, EventfdFlags::CLOEXEC).map_err(|errno| failed("wake-up", errno))?;
-    let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|errno| failed("wake-up", errno))?;
+    let wake_up_error = |errno| self_test_error("wake-up", errno);
+    let event = eventfd(0, EventfdFlags::CLOEXEC).map_err(wake_up_error)?;
+    let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(wake_up_error)?;
     // SAFETY: `ring` owns the descriptor and outlives this borrow.
-    let descriptor = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) };
+    let ring_descriptor = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) };
     let flags = EventFlags::IN | EventFlags::ET;
-    epoll::add(&epoll, descriptor, EventData::new_u64(0), flags)
-        .map_err(|errno| failed("wake-up", errno))?;
-    for _ in 0..WAKES {
-        // A sync is always given to a worker, whatever it returns.
+    epoll::add(&epoll, ring_descriptor, EventData::new_u64(0), flags).map_err(wake_up_error)?;
+
+    for _ in 0..WAKE_ROUNDS {
+        // The kernel gives every sync to a worker, even one that fails, as this one does.
         let sync = opcode::Fsync::new(types::Fd(event.as_raw_fd())).build();
         push_and_submit(ring, sync)?;
+
         let mut events = [epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }];
-        let deadline = std::time::Instant::now() + WAKE_MAX;
+        let deadline = Instant::now() + WAKE_MAX;
         while ring.completion().next().is_none() {
-            if deadline <= std::time::Instant::now() {
+            if deadline <= Instant::now() {
                 let found = format!("no wake-up within {WAKE_MAX:?}");
                 return Err(RingError::SelfTest { test: "wake-up", found });
             }
             let timeout = timespec(WAKE_MAX);
             match epoll::wait(&epoll, &mut events, Some(&timeout)) {
                 Ok(_) | Err(Errno::INTR) => {}
-                Err(errno) => return Err(failed("wake-up", errno)),
+                Err(errno) => return Err(wake_up_error(errno)),
             }
         }
     }
     Ok(())
 }
 
+/// Returns whether a read of an empty non-blocking socket stays in the kernel.
 fn socket_reads_wait(ring: &mut IoUring) -> Result<bool, RingError> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None);
-    let (ours, theirs) = pair.map_err(|errno| failed("socket read", errno))?;
-    // Not freed after a failed enter: the read may still be in the kernel then.
-    let mut bytes = ManuallyDrop::new(Box::new([0_u8; 8]));
-    let read = opcode::Read::new(types::Fd(ours.as_raw_fd()), bytes.as_mut_ptr(), 8).build();
+    let (socket, peer) = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None)
+        .map_err(|errno| self_test_error("socket read", errno))?;
+
+    // The buffer is leaked if `io_uring_enter` fails, because the read may still be in the kernel.
+    let mut buffer = ManuallyDrop::new(Box::new([0_u8; 8]));
+    let read = opcode::Read::new(types::Fd(socket.as_raw_fd()), buffer.as_mut_ptr(), 8).build();
     push_and_submit(ring, read)?;
-    let timespec = types::Timespec::from(STAYS);
+
+    let timespec = types::Timespec::from(READ_WAIT);
     let arguments = types::SubmitArgs::new().timespec(&timespec);
-    // ETIME, or a signal: whether a completion came is looked at below.
+    // The wait may end with `ETIME` or a signal. Only the completion queue matters.
     let _ = ring.submitter().submit_with_args(1, &arguments);
-    let is_over = ring.completion().next().is_some();
-    if !is_over {
-        // End of the stream: the read completes, and its buffer may go.
-        drop(theirs);
+    let read_is_waiting = ring.completion().next().is_none();
+
+    if read_is_waiting {
+        // Closing the peer ends the stream and completes the read, so that the buffer can be freed.
+        drop(peer);
         while ring.completion().next().is_none() {
-            wait(ring)?;
+            check_enter("wait", ring.submit_and_wait(1))?;
         }
     }
-    drop(ManuallyDrop::into_inner(bytes));
-    Ok(!is_over)
+    drop(ManuallyDrop::into_inner(buffer));
+    Ok(read_is_waiting)
 }
 
-/// Pushes an entry whose memory the caller keeps until its completion, and submits it.
+/// Submits an entry. The caller must keep the entry's memory alive until its completion.
 fn push_and_submit(ring: &mut IoUring, entry: Entry) -> Result<(), RingError> {
-    // SAFETY: the callers own what the entry points at and free it only after its completion.
+    // SAFETY: the callers own the memory that the entry points at, and free it only after the
+    // entry's completion.
     unsafe { ring.submission().push(&entry) }.expect("the ring is idle");
     while !ring.submission().is_empty() {
-        match ring.submit() {
-            Ok(_) => {}
-            Err(error) if errno_of(&error) == Errno::INTR.raw_os_error() => {}
-            Err(error) => return Err(failed("submit", Errno::from_raw_os_error(errno_of(&error)))),
-        }
+        check_enter("submit", ring.submit())?;
     }
     Ok(())
 }
 
-fn wait(ring: &IoUring) -> Result<(), RingError> {
-    match ring.submit_and_wait(1) {
-        Ok(_) => Ok(()),
-        Err(error) if errno_of(&error) == Errno::INTR.raw_os_error() => Ok(()),
-        Err(error) => Err(failed("wait", Errno::from_raw_os_error(errno_of(&error)))),
+/// Fails the self-test `test` if `io_uring_enter` has failed, unless a signal interrupted the call.
+fn check_enter(test: &'static str, result: std::io::Result<usize>) -> Result<(), RingError> {
+    let Err(error) = result else { return Ok(()) };
+    match Errno::from_raw_os_error(errno_of(&error)) {
+        Errno::INTR => Ok(()),
+        errno => Err(self_test_error(test, errno)),
     }
 }
 
@@ -174,54 +183,55 @@ fn timespec(duration: Duration) -> Timespec {
     }
 }
 
-fn failed(test: &'static str, errno: Errno) -> RingError {
+fn self_test_error(test: &'static str, errno: Errno) -> RingError {
     RingError::SelfTest { test, found: format!("errno {}: {errno}", errno.raw_os_error()) }
 }
 
-/// Whether buffered writes that the ring submits run inline, or on a kernel worker.
+/// Says how often the ring *punts* a buffered write: it hands the write to a kernel worker instead
+/// of running it inline, on the submitting thread.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Punting {
-    /// Inline.
+    /// Writes run inline.
     Never,
-    /// On a worker whenever the file's modification time changes, so at each tick of the clock.
+    /// A write goes to a worker whenever the file's modification time changes, which is once for
+    /// each tick of the clock.
     Sometimes,
-    /// Always on a worker (ext4 among others).
+    /// Every write goes to a worker, as on ext4.
     Always,
 }
 
-/// Tries in a directory what the ring's first, non-blocking attempt of a buffered write does.
+/// Finds out whether buffered writes in a directory are punted. The ring first attempts each write
+/// without blocking, and this function imitates that attempt.
 ///
 /// # Errors
-/// When no file without a name can be made there, or not be written.
+/// An unnamed temporary file can't be created or written in the directory.
 pub fn punting(directory: &Path) -> Result<Punting, DiskError> {
-    let classified = |errno: Errno| errors::classify(errno.raw_os_error());
-    let flags = OFlags::RDWR | OFlags::TMPFILE;
-    let file = fs::open_flags(directory, flags);
-    let file = file.map_err(classified)?;
+    let classify = |errno: Errno| errors::classify(errno.raw_os_error());
+    let file = fs::open_flags(directory, OFlags::RDWR | OFlags::TMPFILE).map_err(classify)?;
     let bytes = [0_u8; 4096];
-    let mut inline = 0;
-    for attempt in 0..ATTEMPTS {
-        rustix::io::pwrite(&file, &bytes, 0).map_err(classified)?;
+
+    let mut inline_writes = 0;
+    for attempt in 0..PUNTING_ATTEMPTS {
+        rustix::io::pwrite(&file, &bytes, 0).map_err(classify)?;
         if attempt % 2 == 1 {
-            // Into the next tick of the file system's clock.
+            // Every second attempt waits for the next tick of the file system's clock.
             std::thread::sleep(Duration::from_millis(5));
         }
         let slices = [IoSlice::new(&bytes)];
         match rustix::io::pwritev2(&file, &slices, 0, ReadWriteFlags::NOWAIT) {
-            Ok(_) => inline += 1,
+            Ok(_) => inline_writes += 1,
             Err(Errno::AGAIN) => {}
             Err(Errno::OPNOTSUPP) => return Ok(Punting::Always),
-            Err(errno) => return Err(classified(errno)),
+            Err(errno) => return Err(classify(errno)),
         }
     }
-    Ok(match inline {
+
+    Ok(match inline_writes {
         0 => Punting::Always,
-        ATTEMPTS => Punting::Never,
+        PUNTING_ATTEMPTS => Punting::Never,
         _ => Punting::Sometimes,
     })
 }
-
-const ATTEMPTS: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! Setting a ring up, with as much as the kernel grants.
+//! Sets up a ring, with as many features as the kernel grants.
 
 use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
@@ -9,29 +9,31 @@ use crate::ring::error::{self, RingError};
 use crate::ring::inline::Writes;
 use crate::ring::links::Links;
 
-/// What a ring is made with. All numbers are limits.
+/// The settings of a ring. All numbers are upper limits.
 #[derive(Clone, Debug)]
 pub struct RingOptions {
-    /// Entries of the submission queue, and plans in the kernel at a time.
+    /// The size of the submission queue, which is also the number of plans in the kernel at a time.
     pub entries: u32,
-    /// Entries of the completion queue, not below `entries`.
+    /// The size of the completion queue. It must be at least `entries`.
     pub cq_entries: u32,
-    /// Open files, as far as `RLIMIT_NOFILE` allows.
+    /// The number of open files, as far as `RLIMIT_NOFILE` allows.
     pub files_max: u32,
-    /// Pipes of 1 MiB for file ranges on their way to sockets.
+    /// The number of pipes, of 1 MiB each, through which ranges of files are spliced to sockets.
     pub pipes_max: usize,
-    /// Kernel workers for all work on files: reads, writes, syncs, names. Each sync holds one until
-    /// the device has answered; idle ones go away. Where there is a journal, one is kept free for
-    /// it. 0 leaves the kernel's default.
+    /// The number of kernel workers for all work on files: reads, writes, syncs and operations on
+    /// paths. Each sync occupies a worker until the device has finished, and idle workers exit. If
+    /// there is a journal, one worker is kept free for it. With 0 the kernel's default applies.
     pub workers_bounded: u32,
-    /// Kernel workers for splices into pipes and sockets. One waits for the device, but never for a
-    /// socket. 0 leaves the kernel's default.
+    /// The number of kernel workers for splices into pipes and sockets. Such a worker may wait for
+    /// the device, but never for a socket. With 0 the kernel's default applies.
     pub workers_unbounded: u32,
-    /// Cores that the kernel's workers run on; `None`: where the thread that makes the ring runs.
+    /// The cores that the kernel's workers run on. With `None` they run on the cores of the thread
+    /// that creates the ring.
     pub worker_affinity: Option<Vec<usize>>,
-    /// Who writes an engine's appends; `None`: as [`Writes::best_in`] its directory says.
+    /// The way in which an engine writes appends. With `None`, [`Writes::best_in`] chooses for the
+    /// engine's directory.
     pub writes: Option<Writes>,
-    /// Faults on demand, for tests.
+    /// The hook through which tests inject faults.
     pub faults: Option<FaultHook>,
 }
 
@@ -52,31 +54,36 @@ impl Default for RingOptions {
 }
 
 impl RingOptions {
-    /// Cut down to a table that the kernel takes: its files, and a slot for each entry, may be no
-    /// more than the process's limit of descriptors, though they are none.
+    /// Reduces the options until the kernel accepts the ring's file table.
+    ///
+    /// The table has a slot for each file, and a scratch slot for each entry. The slots are not
+    /// descriptors, but the kernel still limits their number to `nofile` (`RLIMIT_NOFILE`).
     pub fn fitted(self, nofile: Option<u64>) -> RingOptions {
+        const TABLE_MIN: u32 = 16;
         const TABLE_MAX: u32 = 1 << 20;
-        let most =
-            nofile.and_then(|it| u32::try_from(it).ok()).unwrap_or(TABLE_MAX).clamp(16, TABLE_MAX);
-        if self.files_max.saturating_add(self.entries) <= most {
+        let nofile = nofile.and_then(|limit| u32::try_from(limit).ok());
+        let slots_max = nofile.unwrap_or(TABLE_MAX).clamp(TABLE_MIN, TABLE_MAX);
+        if self.files_max.saturating_add(self.entries) <= slots_max {
             return self;
         }
-        let entries = self.entries.min(most / 4);
-        RingOptions { entries, files_max: self.files_max.min(most - entries), ..self }
+
+        let entries = self.entries.min(slots_max / 4);
+        let files_max = self.files_max.min(slots_max - entries);
+        RingOptions { entries, files_max, ..self }
     }
 }
 
-/// How files get into the table, and what is left to system calls.
+/// The way in which files get into the ring's table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FileMode {
     /// `OPENAT` puts a file straight into its slot, and `FTRUNCATE` sets its length, all inside
     /// chains (Linux 6.9 and newer).
     Direct,
-    /// Files are opened, cut and closed by system calls between chains.
+    /// System calls open, truncate and close files between chains, and register them in the table.
     Registered,
 }
 
-/// Operations that no plan can do without, and their names for the error text.
+/// The operations that the engine requires, with their names for the error message.
 const OPERATIONS: &[(u8, &str)] = &[
     (opcode::Writev::CODE, "WRITEV"),
     (opcode::Write::CODE, "WRITE"),
@@ -94,8 +101,8 @@ const OPERATIONS: &[(u8, &str)] = &[
     (opcode::AsyncCancel::CODE, "ASYNC_CANCEL"),
 ];
 
-/// Flags of a ring, most wanted first; each row is tried when the one before is refused with
-/// `EINVAL`.
+/// The sets of flags for a ring, in order of preference. Each set is tried if the kernel refuses
+/// the previous one with `EINVAL`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SetupFlags {
     /// `SINGLE_ISSUER | COOP_TASKRUN | SUBMIT_ALL | CLAMP` (Linux 6.0).
@@ -106,38 +113,46 @@ pub enum SetupFlags {
     Clamp,
 }
 
-/// The ring and what was found about it.
-pub(crate) struct Made {
+/// A ring that has just been set up, and the features that it has.
+pub(crate) struct NewRing {
     pub(crate) ring: IoUring,
     pub(crate) flags: SetupFlags,
     pub(crate) mode: FileMode,
     pub(crate) links: Links,
 }
 
-/// Makes a ring, its file table and its workers' settings.
-pub(crate) fn make(options: &RingOptions) -> Result<Made, RingError> {
+/// Creates a ring with its file table, configures its workers, and tests its features.
+pub(crate) fn create_ring(options: &RingOptions) -> Result<NewRing, RingError> {
     assert!(options.entries <= options.cq_entries, "completions of a full queue must fit");
     assert!(0 < options.files_max, "a disk without files is of no use");
-    let (mut ring, flags) = setup(options.entries, options.cq_entries)?;
-    let probe = supported(&ring)?;
+    let (mut ring, flags) = setup_with_best_flags(options.entries, options.cq_entries)?;
+
+    let probe = probe_operations(&ring)?;
     for (code, operation) in OPERATIONS {
         if !probe.is_supported(*code) {
             return Err(RingError::Missing { operation });
         }
     }
-    let table = ring.submitter().register_files_sparse(options.files_max + options.entries);
-    table.map_err(|error| registering("a table of files", &error))?;
-    set_workers(&ring, options)?;
+
+    ring.submitter()
+        .register_files_sparse(options.files_max + options.entries)
+        .map_err(|error| register_error("a table of files", &error))?;
+    configure_workers(&ring, options)?;
+
     let has_truncate = probe.is_supported(opcode::Ftruncate::CODE);
     let links = Links::find(&mut ring, has_truncate)?;
-    let direct = has_truncate && ring.params().is_feature_linked_file();
-    let mode = if direct { FileMode::Direct } else { FileMode::Registered };
-    Ok(Made { ring, flags, mode, links })
+    // With `IORING_FEAT_LINKED_FILE`, an entry can use a file that its own chain has opened.
+    let can_open_in_chains = has_truncate && ring.params().is_feature_linked_file();
+    let mode = if can_open_in_chains { FileMode::Direct } else { FileMode::Registered };
+    Ok(NewRing { ring, flags, mode, links })
 }
 
-/// `io_uring_setup` with as many of the wanted flags as the kernel knows.
-pub(crate) fn setup(entries: u32, cq_entries: u32) -> Result<(IoUring, SetupFlags), RingError> {
-    let mut refused = Errno::INVAL.raw_os_error();
+/// Calls `io_uring_setup` with the best set of flags that the kernel knows.
+fn setup_with_best_flags(
+    entries: u32,
+    cq_entries: u32,
+) -> Result<(IoUring, SetupFlags), RingError> {
+    let mut last_errno = Errno::INVAL.raw_os_error();
     for flags in [SetupFlags::All, SetupFlags::Cooperative, SetupFlags::Clamp] {
         let mut builder = IoUring::builder();
         builder.setup_clamp().setup_cqsize(cq_entries).dontfork();
@@ -149,31 +164,32 @@ pub(crate) fn setup(entries: u32, cq_entries: u32) -> Result<(IoUring, SetupFlag
         }
         match builder.build(entries) {
             Ok(ring) => return Ok((ring, flags)),
-            Err(error) => refused = errno_of(&error),
+            Err(error) => last_errno = errno_of(&error),
         }
-        if Errno::from_raw_os_error(refused) != Errno::INVAL {
+        if Errno::from_raw_os_error(last_errno) != Errno::INVAL {
             break;
         }
     }
-    Err(error::diagnose(refused, crate::ring::limits::io_uring_disabled()))
+    Err(error::diagnose(last_errno, crate::ring::limits::io_uring_disabled()))
 }
 
-/// Which operations the kernel knows.
-pub(crate) fn supported(ring: &IoUring) -> Result<io_uring::Probe, RingError> {
+/// Asks the kernel which operations it knows.
+fn probe_operations(ring: &IoUring) -> Result<io_uring::Probe, RingError> {
     let mut probe = io_uring::Probe::new();
     ring.submitter()
         .register_probe(&mut probe)
-        .map_err(|error| registering("a probe of its operations", &error))?;
+        .map_err(|error| register_error("a probe of its operations", &error))?;
     Ok(probe)
 }
 
-fn set_workers(ring: &IoUring, options: &RingOptions) -> Result<(), RingError> {
+fn configure_workers(ring: &IoUring, options: &RingOptions) -> Result<(), RingError> {
     let mut workers = [options.workers_bounded, options.workers_unbounded];
     ring.submitter()
         .register_iowq_max_workers(&mut workers)
-        .map_err(|error| registering("limits of its workers", &error))?;
+        .map_err(|error| register_error("limits of its workers", &error))?;
     let Some(cores) = &options.worker_affinity else {
-        // Workers inherit the thread's cores only from Linux 6.2 on. A refusal costs speed only.
+        // Before Linux 6.2, workers don't inherit the thread's cores. If this call is refused, the
+        // ring is only slower.
         let _ = ring.submitter().register_iowq_aff(&cpu_set(&allowed_cores()));
         return Ok(());
     };
@@ -185,23 +201,25 @@ fn set_workers(ring: &IoUring, options: &RingOptions) -> Result<(), RingError> {
 }
 
 fn cpu_set(cores: &[usize]) -> libc::cpu_set_t {
-    const BITS: usize = 64;
-    const CORES_MAX: usize = BITS * (size_of::<libc::cpu_set_t>() / size_of::<u64>());
-    let mut words = [0_u64; size_of::<libc::cpu_set_t>() / size_of::<u64>()];
+    const WORD_BITS: usize = 64;
+    const WORDS: usize = size_of::<libc::cpu_set_t>() / size_of::<u64>();
+    const CORES_MAX: usize = WORD_BITS * WORDS;
+    let mut words = [0_u64; WORDS];
     for core in cores {
         assert!(*core < CORES_MAX, "cores come from the process's own set");
-        words[core / BITS] |= 1 << (core % BITS);
+        words[core / WORD_BITS] |= 1 << (core % WORD_BITS);
     }
     // SAFETY: both types are plain words of the same size, and every bit pattern of either is
     // valid; the value is owned here and copied.
     unsafe { std::mem::transmute::<[u64; 16], libc::cpu_set_t>(words) }
 }
 
-fn registering(what: &'static str, error: &std::io::Error) -> RingError {
+fn register_error(what: &'static str, error: &std::io::Error) -> RingError {
     let errno = errno_of(error);
     RingError::Register { what, errno, remedy: error::remedy(errno).to_owned() }
 }
 
+/// Returns the error's errno, or `EIO` if it has none.
 pub(crate) fn errno_of(error: &std::io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
 }

@@ -1,4 +1,4 @@
-//! One descriptor for a library's socket and for the calls that bypass the library.
+//! Shares one descriptor between a library's socket and the calls that bypass the library.
 //!
 //! tokio-uring's stream insists on owning its descriptor, and splices and the [`super::socket_set`]
 //! need an owner that they can share. A duplicate would halve the number of connections that the
@@ -16,22 +16,24 @@ pub(crate) struct SharedDescriptor<T: AsRawFd + 'static> {
     handle: Option<Rc<OwnedFd>>,
 }
 
-/// A stream that was dropped while somebody else had its handle.
-struct Outlived {
+/// The remains of a dropped [`SharedDescriptor`]. They keep the stream, and with it the descriptor,
+/// open while the handle has other users.
+struct DroppedStream {
     stream: Option<Box<dyn Any>>,
     handle: Option<Rc<OwnedFd>>,
 }
 
 thread_local! {
-    /// These streams are closed at the next drop of a stream that finds their handles unused.
-    static OUTLIVED: RefCell<Vec<Outlived>> = const { RefCell::new(Vec::new()) };
+    /// The streams whose handles were still in use. Each drop of a [`SharedDescriptor`] on this
+    /// thread closes those whose handles have become unused.
+    static DROPPED_STREAMS: RefCell<Vec<DroppedStream>> = const { RefCell::new(Vec::new()) };
 }
 
 impl<T: AsRawFd + 'static> SharedDescriptor<T> {
     /// The stream must own its descriptor, and keep it open until the stream is dropped.
     pub(crate) fn new(stream: T) -> SharedDescriptor<T> {
-        // SAFETY: the stream owns the descriptor. `Outlived` keeps the stream for as long as the
-        // handle has another user, and then forgets the handle, which therefore closes nothing.
+        // SAFETY: the stream owns the descriptor. `DroppedStream` keeps the stream for as long as
+        // the handle has another user, and then forgets the handle, which therefore closes nothing.
         let handle = unsafe { OwnedFd::from_raw_fd(stream.as_raw_fd()) };
         SharedDescriptor { stream: Some(stream), handle: Some(Rc::new(handle)) }
     }
@@ -54,29 +56,33 @@ impl<T: AsRawFd + 'static> AsRawFd for SharedDescriptor<T> {
 impl<T: AsRawFd + 'static> Drop for SharedDescriptor<T> {
     fn drop(&mut self) {
         let stream: Box<dyn Any> = Box::new(self.stream.take());
-        let outlived = Outlived { stream: Some(stream), handle: self.handle.take() };
-        // While the thread ends the list may be gone, and the entry is dropped at once.
-        let _ = OUTLIVED.try_with(|list| {
+        let dropped = DroppedStream { stream: Some(stream), handle: self.handle.take() };
+        // While the thread is ending, the list may be gone. Then `dropped` is dropped at once.
+        let _ = DROPPED_STREAMS.try_with(|list| {
             let mut list = list.borrow_mut();
-            list.push(outlived);
-            list.retain(Outlived::is_in_use);
+            list.push(dropped);
+            list.retain(DroppedStream::is_in_use);
         });
     }
 }
 
-impl Outlived {
+impl DroppedStream {
     fn is_in_use(&self) -> bool {
         self.handle.as_ref().is_some_and(|handle| 1 < Rc::strong_count(handle))
     }
 }
 
-impl Drop for Outlived {
+impl Drop for DroppedStream {
     fn drop(&mut self) {
-        match self.handle.take().map(Rc::try_unwrap) {
-            Some(Ok(handle)) => std::mem::forget(handle),
+        let Some(handle) = self.handle.take() else { return };
+        match Rc::try_unwrap(handle) {
+            // The stream closes the descriptor, so the handle must not close it too.
+            Ok(unused_handle) => std::mem::forget(unused_handle),
             // The thread ends while the handle is in use, so the descriptor is left open.
-            Some(Err(handle)) => std::mem::forget((handle, self.stream.take())),
-            None => {}
+            Err(shared_handle) => {
+                std::mem::forget(shared_handle);
+                std::mem::forget(self.stream.take());
+            }
         }
     }
 }

@@ -1,6 +1,11 @@
-//! What the kernel may still touch: a plan in flight, with every buffer its entries point at.
+//! Keeps each plan in flight, with all the memory that the kernel may still touch for it.
+//!
+//! A plan runs as one or more *chains* of linked submission queue entries. Its [`Slot`] records how
+//! much of the plan is done. Each entry carries a [`Ticket`], which leads its completion back to
+//! the slot.
 
 use std::ffi::CString;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -8,73 +13,98 @@ use crate::disk::dirfd::At;
 use crate::disk::{DiskError, Plan, Step};
 use crate::ring::admission::Class;
 use crate::ring::files::FileSlot;
-use crate::units::u64_of;
+use crate::units::{u64_of, usize_of};
 
-/// A plan in flight. It owns the buffers, paths and vectors that the entries of its present chain
-/// point at, until the last completion of that chain.
+/// A plan in flight. The slot owns the buffers, paths and vectors that the entries of its current
+/// chain point at, until the last completion of that chain.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) plan: Plan,
-    /// All before this is whole.
     pub(crate) progress: Progress,
-    /// The present chain; empty between two chains.
+    /// One member for each entry of the latest chain.
     pub(crate) members: SmallVec<[Member; 8]>,
-    /// Members whose completion is still to come.
+    /// The number of members whose completion is still to come.
     pub(crate) pending: usize,
-    /// As what the present chain counts against the kernel's workers.
+    /// The class in which admission control counts the current chain.
     pub(super) class: Option<Class>,
-    pub(crate) paths: Vec<(At, CString)>,
+    /// The paths that the entries point at.
+    pub(crate) paths: Vec<KeptPath>,
+    /// The I/O vectors that the entries point at. They must not be reallocated during a chain.
     pub(crate) vectors: Vec<libc::iovec>,
-    /// Times that the plan was tried again after a passing failure.
+    /// The number of times that the plan was retried after a transient failure.
     pub(crate) retries: u32,
-    /// The [`Step::Open`] that was denied for writing, and is tried for reading.
-    pub(crate) read_only: Option<usize>,
+    /// The [`Step::Open`] that was denied for writing, and is retried for reading.
+    pub(crate) read_only_step: Option<usize>,
     /// The [`Step::WriteDirect`] that was refused, and goes through the page cache instead.
-    pub(crate) buffered: Option<usize>,
-    /// The fault hook was asked about the steps before this one.
-    pub(crate) asked: usize,
-    /// The fault hook was asked about the bytes of durable writes before this step.
-    pub(crate) asked_bytes: usize,
-    /// The step that was offered to a thread last; back here, it is the ring's.
-    pub(crate) offered: Option<usize>,
-    /// What happens instead of a step, once that step's turn has come.
-    pub(crate) off_chain: Option<(usize, OffChain)>,
-    /// The write that the fault hook cuts short, the bytes that it still writes, and the errno that
-    /// it then fails with.
-    pub(crate) cut: Option<(usize, u64, i32)>,
+    pub(crate) buffered_step: Option<usize>,
+    /// The fault hook has been asked about the steps before this index.
+    pub(crate) faults_checked_until: usize,
+    /// The fault hook has been asked whether to shorten the durable writes before this index.
+    pub(crate) durable_faults_checked_until: usize,
+    /// The latest step that was offered to the thread pool. If the pool declines, this field keeps
+    /// the step from being offered again, so the ring runs it.
+    pub(crate) offered_step: Option<usize>,
+    /// The step before which the latest chain had to end.
+    pub(crate) deferred: Option<DeferredStep>,
+    pub(crate) injected_fault: Option<InjectedShortWrite>,
 }
 
-/// How far a plan has come.
+/// The point up to which a plan has been carried out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Progress {
-    /// The step to go on with.
+    /// The index of the first step that is not complete.
     pub(crate) step: usize,
-    /// Bytes of it that are done already.
-    pub(crate) done: u64,
+    /// The bytes that this step has already written or read.
+    pub(crate) bytes_done: u64,
 }
 
-/// One entry of a chain.
+/// Keeps alive what an entry names a file by: a directory's descriptor, and a path within it.
+#[derive(Debug)]
+pub(crate) struct KeptPath {
+    pub(crate) _directory: At,
+    pub(crate) _path: CString,
+}
+
+/// A step that runs outside any chain, once the steps before it are complete.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeferredStep {
+    pub(crate) step: usize,
+    pub(crate) action: OffChain,
+}
+
+/// A write that a test's fault hook cuts short.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InjectedShortWrite {
+    pub(crate) step: usize,
+    /// The number of bytes that the step still writes.
+    pub(crate) bytes: u64,
+    /// The error that the step then fails with.
+    pub(crate) errno: i32,
+}
+
+/// The record of one entry of a chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Member {
-    /// The step that it carries out, or a part of it.
+    /// The index of the step that the entry carries out, in whole or in part.
     pub(crate) step: usize,
-    /// Bytes that it should move, for writes and reads.
-    pub(crate) wanted: Option<u64>,
-    /// Whether the step is whole once this member is.
+    /// The number of bytes that the entry should move, if it is a write or a read.
+    pub(crate) requested_bytes: Option<u64>,
+    /// Whether the step is complete once this entry has fully succeeded.
     pub(crate) ends_step: bool,
     pub(crate) role: Role,
-    /// The table slot that it pins.
-    pub(crate) pins: Option<FileSlot>,
-    /// What the kernel said; `None` until it has.
+    /// The slot of the file table that the entry pins.
+    pub(crate) pinned_file: Option<FileSlot>,
+    /// The result in the entry's completion, once that has arrived.
     pub(crate) result: Option<i32>,
 }
 
-/// What an entry does for its step.
+/// The part that an entry plays in its step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     /// The step's own operation.
     Operation,
-    /// Opens a name into the plan's scratch slot of the file table.
+    /// Opens a path into the plan's *scratch slot*, which is a slot of the file table for a file
+    /// that a step opens and closes again.
     OpenScratch,
     /// Writes to the scratch slot with `O_DIRECT`, from a registered buffer if `is_fixed`.
     WriteScratch { is_fixed: bool },
@@ -83,29 +113,38 @@ pub(crate) enum Role {
 }
 
 impl Member {
-    /// One that moves no bytes and names no file of a plan.
-    pub(crate) fn new(step: usize, role: Role, ends_step: bool) -> Member {
-        Member { step, wanted: None, ends_step, role, pins: None, result: None }
+    /// An entry that moves no bytes, pins no file and does not end its step.
+    pub(crate) fn new(step: usize, role: Role) -> Member {
+        Member {
+            step,
+            requested_bytes: None,
+            ends_step: false,
+            role,
+            pinned_file: None,
+            result: None,
+        }
     }
 
-    /// The operation of a step on a file of the table, or on none.
-    pub(crate) fn on(step: usize, pins: Option<FileSlot>) -> Member {
-        Member { pins, ..Member::new(step, Role::Operation, true) }
+    /// Whether the entry has completed without an error, but moved fewer bytes than requested.
+    pub(crate) fn is_short(&self) -> bool {
+        let Some(requested_bytes) = self.requested_bytes else { return false };
+        let Some(result) = self.result else { return false };
+        u64::try_from(result).is_ok_and(|moved_bytes| moved_bytes < requested_bytes)
     }
 }
 
-/// What happens instead of a step's entry.
+/// The treatment of a step that gets no entry in a chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OffChain {
     /// The step fails without being submitted.
     Fail(DiskError),
-    /// It waits for the fault hook.
+    /// The step waits until the fault hook releases it.
     Hold,
-    /// It waits that long.
-    Delay(std::time::Duration),
-    /// It is carried out by a system call.
+    /// The step waits for the time that the fault hook has set.
+    Delay(Duration),
+    /// A system call carries the step out.
     Syscall,
-    /// It is offered to a thread, which takes a deletion or a long sync.
+    /// The step is offered to the thread pool, which accepts a deletion or a long sync.
     Offload,
 }
 
@@ -120,30 +159,51 @@ impl Slot {
             paths: Vec::new(),
             vectors,
             retries: 0,
-            asked: 0,
-            asked_bytes: 0,
-            offered: None,
-            off_chain: None,
-            cut: None,
-            read_only: None,
-            buffered: None,
+            read_only_step: None,
+            buffered_step: None,
+            faults_checked_until: 0,
+            durable_faults_checked_until: 0,
+            offered_step: None,
+            deferred: None,
+            injected_fault: None,
         }
     }
 
-    /// Whether the last entry of the present chain is a durable write.
-    pub(crate) fn ends_durably(&self) -> bool {
-        let step = self.members.last().map(|member| &self.plan.steps[member.step]);
-        matches!(step, Some(Step::WriteDurable { .. }))
+    /// The first step that is not complete. The plan must have one.
+    pub(crate) fn next_step(&self) -> &Step {
+        &self.plan.steps[self.progress.step]
+    }
+
+    /// The steps that are not complete.
+    pub(crate) fn remaining_steps(&self) -> &[Step] {
+        &self.plan.steps[self.progress.step..]
+    }
+
+    /// The bytes that earlier chains have moved for one of the remaining steps.
+    pub(crate) fn bytes_done_of(&self, step: usize) -> u64 {
+        if self.progress.step == step { self.progress.bytes_done } else { 0 }
+    }
+
+    /// Returns the fault that cuts this step short, if the fault hook has injected one.
+    pub(crate) fn injected_fault_of(&self, step: usize) -> Option<InjectedShortWrite> {
+        self.injected_fault.filter(|fault| fault.step == step)
+    }
+
+    /// Whether the last entry of the current chain is a durable write.
+    pub(crate) fn ends_with_durable_write(&self) -> bool {
+        let Some(last) = self.members.last() else { return false };
+        matches!(self.plan.steps[last.step], Step::WriteDurable { .. })
     }
 }
 
-/// All slots; never more than set at the start.
+/// A ring's slots. Their number is fixed.
 #[derive(Debug)]
 pub(crate) struct Slots {
     slots: Vec<Option<Slot>>,
+    /// The indexes of the empty slots.
     free: Vec<usize>,
-    /// Vectors of plans that are over, kept to be filled again.
-    vectors: Vec<Vec<libc::iovec>>,
+    /// The I/O vectors of finished plans, whose memory new plans reuse.
+    spare_vectors: Vec<Vec<libc::iovec>>,
 }
 
 impl Slots {
@@ -151,19 +211,19 @@ impl Slots {
         Slots {
             slots: std::iter::repeat_with(|| None).take(slots_max).collect(),
             free: (0..slots_max).rev().collect(),
-            vectors: Vec::new(),
+            spare_vectors: Vec::new(),
         }
     }
 
-    /// Whether [`Slots::insert`] finds room.
+    /// Whether [`Slots::insert`] would find room.
     pub(crate) fn has_free(&self) -> bool {
         !self.free.is_empty()
     }
 
-    /// Takes a plan in.
+    /// Puts a plan into a free slot, and returns the slot's index.
     pub(crate) fn insert(&mut self, plan: Plan) -> usize {
         let index = self.free.pop().expect("a free slot was seen");
-        let vectors = self.vectors.pop().unwrap_or_default();
+        let vectors = self.spare_vectors.pop().unwrap_or_default();
         self.slots[index] = Some(Slot::new(plan, vectors));
         index
     }
@@ -172,11 +232,12 @@ impl Slots {
         self.slots[index].as_mut().expect("only slots in use are named")
     }
 
-    /// Takes a plan out, with nothing of it left in the kernel.
+    /// Takes a plan out. None of its entries may be left in the kernel.
     pub(crate) fn remove(&mut self, index: usize) -> Slot {
         let mut slot = self.slots[index].take().expect("only slots in use are named");
         assert_eq!(slot.pending, 0, "the kernel still holds the buffers of this slot");
-        self.vectors.push(std::mem::take(&mut slot.vectors));
+        let vectors = std::mem::take(&mut slot.vectors);
+        self.spare_vectors.push(vectors);
         self.free.push(index);
         slot
     }
@@ -186,29 +247,31 @@ impl Slots {
     }
 }
 
-/// What an entry is for, as its `user_data` carries it: kind, slot or transfer, member.
+/// Identifies an entry. The kernel copies it from the entry's `user_data` to the completion's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ticket {
     /// A member of a slot's chain.
     Chain { slot: usize, member: usize },
-    /// The clock of held and delayed plans.
-    Clock,
-    /// A hop of a transfer from the file into its pipe.
+    /// The timer for plans that the fault hook holds or delays.
+    FaultTimer,
+    /// A splice from a transfer's file into its pipe.
     Fill { transfer: usize },
-    /// A hop of a transfer from its pipe into the socket.
+    /// A splice from a transfer's pipe into its socket.
     Drain { transfer: usize },
-    /// A transfer waits for its socket.
+    /// The poll with which a transfer waits for room in its socket.
     Writable { transfer: usize },
-    /// Its wait was given up.
+    /// The cancellation of such a poll.
     Cancel,
-    /// Only makes the ring's descriptor readable.
+    /// A no-op that only makes the ring's descriptor readable.
     Wake,
-    /// A file of the table gets a descriptor.
+    /// The request for an ordinary descriptor of a file in the table.
     Lend,
-    /// A step on another thread is over.
+    /// The poll of the eventfd that the thread pool signals when it has finished a step.
     Eventfd,
 }
 
+// From its highest bit down, `user_data` has 8 bits for the kind of ticket, 32 for the index of the
+// slot or transfer, and 24 for the index of the member.
 const KIND_SHIFT: u32 = 56;
 const INDEX_SHIFT: u32 = 24;
 const MEMBER_MASK: u64 = (1 << INDEX_SHIFT) - 1;
@@ -218,7 +281,7 @@ impl Ticket {
     pub(crate) fn encode(self) -> u64 {
         let (kind, index, member) = match self {
             Ticket::Chain { slot, member } => (1_u64, slot, member),
-            Ticket::Clock => (2, 0, 0),
+            Ticket::FaultTimer => (2, 0, 0),
             Ticket::Fill { transfer } => (3, transfer, 0),
             Ticket::Drain { transfer } => (4, transfer, 0),
             Ticket::Writable { transfer } => (5, transfer, 0),
@@ -229,19 +292,18 @@ impl Ticket {
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
-        kind << KIND_SHIFT | u64_of(index) << INDEX_SHIFT | u64_of(member)
+        (kind << KIND_SHIFT) | (u64_of(index) << INDEX_SHIFT) | u64_of(member)
     }
 
     /// # Panics
-    /// On a number that [`Ticket::encode`] doesn't make.
+    /// On a number that [`Ticket::encode`] doesn't produce.
     pub(crate) fn decode(user_data: u64) -> Ticket {
-        let index = crate::units::usize_of(user_data >> INDEX_SHIFT & INDEX_MASK);
-        match user_data >> KIND_SHIFT {
-            1 => Ticket::Chain {
-                slot: index,
-                member: crate::units::usize_of(user_data & MEMBER_MASK),
-            },
-            2 => Ticket::Clock,
+        let kind = user_data >> KIND_SHIFT;
+        let index = usize_of((user_data >> INDEX_SHIFT) & INDEX_MASK);
+        let member = usize_of(user_data & MEMBER_MASK);
+        match kind {
+            1 => Ticket::Chain { slot: index, member },
+            2 => Ticket::FaultTimer,
             3 => Ticket::Fill { transfer: index },
             4 => Ticket::Drain { transfer: index },
             5 => Ticket::Writable { transfer: index },
@@ -249,7 +311,7 @@ impl Ticket {
             7 => Ticket::Wake,
             8 => Ticket::Lend,
             9 => Ticket::Eventfd,
-            kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
+            _ => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
 }
@@ -262,7 +324,7 @@ mod tests {
     fn tickets_come_back_as_they_went() {
         for ticket in [
             Ticket::Chain { slot: 1023, member: 77 },
-            Ticket::Clock,
+            Ticket::FaultTimer,
             Ticket::Fill { transfer: 5 },
             Ticket::Drain { transfer: usize::try_from(INDEX_MASK).expect("32 bits") },
             Ticket::Writable { transfer: 0 },

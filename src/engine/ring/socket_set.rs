@@ -1,6 +1,6 @@
 //! A shard's sockets, which another thread can shut down while the shard is blocked.
 //!
-//! The set has the shard's own descriptors, because a duplicate of each would lower the number of
+//! The set holds the shard's own descriptors, because a duplicate of each would lower the number of
 //! connections that the process can have.
 
 use std::collections::BTreeMap;
@@ -8,15 +8,21 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Cheap to clone. It is locked only when a connection begins, moves or ends.
+/// A shared set of sockets, which is cheap to clone. It is locked only when a connection begins,
+/// moves or ends.
 #[derive(Clone, Default, Debug)]
 pub struct SocketSet(Arc<Mutex<State>>);
 
 #[derive(Default, Debug)]
 struct State {
-    /// Each descriptor, and whether it has been shut down.
-    sockets: BTreeMap<RawFd, bool>,
+    sockets: BTreeMap<RawFd, SocketState>,
     is_refusing: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum SocketState {
+    Open,
+    ShutDown,
 }
 
 /// Keeps a socket open and in the set.
@@ -28,17 +34,18 @@ pub struct SocketGuard {
 impl SocketSet {
     /// Adds a socket, which stays in the set until the guard is dropped.
     pub fn insert(&self, socket: Rc<OwnedFd>) -> SocketGuard {
-        self.state().sockets.insert(socket.as_raw_fd(), false);
+        self.state().sockets.insert(socket.as_raw_fd(), SocketState::Open);
         SocketGuard { set: self.clone(), socket }
     }
 
     /// Ends all connections. The shard closes their descriptors when it notices.
     pub fn shut_down(&self) {
         let mut state = self.state();
-        for (socket, is_shut_down) in &mut state.sockets {
-            if !std::mem::replace(is_shut_down, true) {
-                // SAFETY: a `SocketGuard` owns the descriptor until it has removed the entry, for
-                // which it needs the lock that is held here.
+        for (socket, socket_state) in &mut state.sockets {
+            if *socket_state == SocketState::Open {
+                *socket_state = SocketState::ShutDown;
+                // SAFETY: a `SocketGuard` keeps the descriptor open until the guard has removed it
+                // from the set, and for that the guard needs the lock that is held here.
                 unsafe { libc::shutdown(*socket, libc::SHUT_RDWR) };
             }
         }

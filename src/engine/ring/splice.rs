@@ -1,19 +1,25 @@
-//! File ranges to sockets without a copy: file -> pipe -> socket, as linked pairs of splices.
+//! Sends ranges of files to sockets without a copy: file -> pipe -> socket.
 //!
-//! The socket must be non-blocking, or a slow reader would park a kernel worker. Then a splice
-//! into a full socket ends at once, short or with `EAGAIN`, and the transfer waits for the socket
-//! with `POLL_ADD`. The caller keeps the socket open until the transfer is over; a transfer whose
+//! A *transfer* sends one range. It proceeds in *hops*, each a linked pair of splices: the *fill*
+//! moves bytes from the file into a pipe, and the *drain* moves them on to the socket.
+//!
+//! The socket must be non-blocking, or a slow reader would occupy a kernel worker. A splice into a
+//! full socket then ends at once, short or with `EAGAIN`, and the transfer waits for the socket
+//! with `POLL_ADD`. The caller keeps the socket open until the transfer is over. A transfer whose
 //! peer stalls for ever ends when the caller shuts the socket down.
 //!
-//! Who has a pipe: a transfer whose hop is in flight. After each hop it passes the pipe on when
-//! another wants one. A transfer that waits for its socket keeps its pipe only as long as nobody
-//! else wants it; otherwise the pipe is closed, bytes and all. That loses nothing, because the
-//! pipe holds references to the file's pages and published bytes never change: the transfer goes on
-//! from the first byte that the socket hasn't taken. So any number of stalled readers holds no pipe
-//! that a live one needs, and at most `pipes_max` pipes are open. (1 MiB to a live reader on a
-//! busy machine of two cores, unoptimised build: median 0.53 ms alone, 0.51 ms beside 200 stalled
-//! ones; p99 3.0 and 4.0 ms with 16 pipes, 6.5 ms with 4; 7 kernel workers in all.) The price is
-//! one new pipe for each that is taken away so.
+//! # Sharing the pipes
+//!
+//! At most `pipes_max` pipes are open. A transfer holds one while its hop is in flight, and passes
+//! it on after the hop if another transfer needs one. A transfer that waits for its socket keeps
+//! its pipe only as long as no other needs it. Otherwise the pipe is closed with the bytes in it,
+//! at the price of creating a new pipe. No data is lost, because the pipe holds references to the
+//! file's pages and published bytes never change: the transfer resumes at the first byte that the
+//! socket hasn't taken. So stalled readers, however many, hold no pipe that a live reader needs.
+//!
+//! In an unoptimised build on a busy machine of two cores, 1 MiB reached a live reader in a median
+//! of 0.53 ms alone, and of 0.51 ms beside 200 stalled readers. The p99 was 3.0 and 4.0 ms with 16
+//! pipes, and 6.5 ms with 4 pipes. The kernel used 7 workers in all.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
@@ -32,15 +38,18 @@ use crate::ring::pipes::{Pipe, Pipes};
 use crate::ring::slots::Ticket;
 use crate::units::{ByteCount, Position};
 
-/// Transfers in flight at a time, waiting ones included.
+/// The most transfers that can be in flight at a time, including those that wait.
 pub const TRANSFERS_MAX: usize = 65_536;
+
+/// The offset that a splice takes for a pipe or a socket, neither of which has positions.
+const NO_OFFSET: i64 = -1;
 
 /// The file that a transfer reads.
 #[derive(Clone, Debug)]
 pub enum SpliceFile<File = FileId> {
-    /// One of this ring's table.
+    /// A file in this ring's table.
     Own(File),
-    /// One of another disk; see [`RingDisk::lend`].
+    /// A file of another disk; see [`RingDisk::lend`].
     Lent(Arc<OwnedFd>),
 }
 
@@ -50,34 +59,35 @@ impl From<FileId> for SpliceFile {
     }
 }
 
-/// A transfer that is over.
+/// The outcome of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SendFinished {
-    /// As given to [`RingDisk::send_slice`].
+    /// The token that was given to [`RingDisk::send_slice`].
     pub token: u64,
-    /// Whether all bytes are with the socket. After a failure some may be: close the connection.
+    /// `Ok` means that the socket has taken all bytes. After a failure it may have taken some of
+    /// them, so the connection must be closed.
     pub result: Result<(), SendError>,
 }
 
-/// Why a transfer ended early.
+/// The reason why a transfer ended early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SendError {
     /// The peer is gone, or the socket failed.
     #[error("the socket takes no more (errno {0})")]
     Socket(i32),
-    /// The file failed.
+    /// The file could not be read.
     #[error("the file can't be read: {0}")]
     File(DiskError),
     /// The file ends before the range does.
     #[error("the file ends before the range does")]
     FileEnded,
-    /// No pipe could be made.
+    /// No pipe could be created.
     #[error("no pipe can be made (errno {0}); raise the nofile limit")]
     NoPipe(i32),
     /// The socket is in blocking mode.
     #[error("the socket is in blocking mode; set O_NONBLOCK when it is accepted")]
     Blocking,
-    /// [`TRANSFERS_MAX`] are in flight.
+    /// [`TRANSFERS_MAX`] transfers are in flight already.
     #[error("more than {TRANSFERS_MAX} transfers are in flight")]
     TooMany,
     /// The ring was dropped.
@@ -90,137 +100,155 @@ struct Transfer {
     token: u64,
     socket: RawFd,
     source: SpliceFile<FileSlot>,
-    /// Position in the file of the next byte that goes into a pipe.
+    /// The position in the file of the next byte that goes into a pipe.
     at: u64,
-    /// Bytes that are not in a pipe yet.
-    left: u64,
-    /// Bytes in the pipe.
-    buffered: u64,
+    /// The bytes of the range that have not gone into a pipe yet.
+    bytes_in_file: u64,
+    bytes_in_pipe: u64,
     pipe: Option<Pipe>,
-    /// Completions to come.
+    /// The number of completions that are still to come.
     pending: usize,
-    /// What the two hops returned; `None`: that hop was not in flight.
-    filled: Option<i32>,
-    drained: Option<i32>,
+    /// The result of the fill, from its completion until [`Transfer::apply_results`].
+    fill_result: Option<i32>,
+    /// The result of the drain, from its completion until [`Transfer::apply_results`].
+    drain_result: Option<i32>,
     waits_for_socket: bool,
+    /// The number of transient failures since the socket last took bytes.
     retries: u32,
 }
 
-/// What a transfer does next.
+/// The next action of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Next {
-    /// Bytes in the pipe go to the socket.
+enum Action {
+    /// Splice the bytes that are still in the pipe to the socket.
     Drain,
-    /// The next hop.
+    /// Fill the empty pipe from the file, and drain it.
     Hop,
-    /// It waits until the socket takes bytes.
-    Wait,
-    /// It is over.
+    /// Wait until the socket has room.
+    WaitForSocket,
+    /// End the transfer with this result.
     End(Result<(), SendError>),
 }
 
 impl Transfer {
-    /// Books what the hops returned and says what is next.
-    fn book(&mut self) -> Next {
-        let filled = self.filled.take();
-        let drained = self.drained.take();
-        if let Some(result) = filled {
+    /// Accounts for the splices that have completed, and decides on the next action.
+    fn apply_results(&mut self) -> Action {
+        let fill_result = self.fill_result.take();
+        let drain_result = self.drain_result.take();
+
+        if let Some(result) = fill_result {
             match u64::try_from(result) {
-                Ok(0) => return Next::End(Err(SendError::FileEnded)),
+                Ok(0) => return Action::End(Err(SendError::FileEnded)),
                 Ok(bytes) => {
                     self.at += bytes;
-                    self.left -= bytes;
-                    self.buffered += bytes;
+                    self.bytes_in_file -= bytes;
+                    self.bytes_in_pipe += bytes;
                 }
-                Err(_) => return self.after_file_failure(-result),
+                Err(_) => return self.after_fill_failure(-result),
             }
         }
-        let Some(result) = drained else { return self.next() };
+
+        let Some(result) = drain_result else { return self.next_action() };
         match u64::try_from(result) {
-            Ok(0) => Next::End(Err(SendError::Socket(Errno::IO.raw_os_error()))),
+            Ok(0) => Action::End(Err(SendError::Socket(Errno::IO.raw_os_error()))),
             Ok(bytes) => {
-                self.buffered -= bytes;
+                self.bytes_in_pipe -= bytes;
                 self.retries = 0;
-                if self.buffered == 0 { self.next() } else { Next::Wait }
+                if self.bytes_in_pipe == 0 { self.next_action() } else { Action::WaitForSocket }
             }
-            Err(_) => match Errno::from_raw_os_error(errors::without_restart_code(-result)) {
-                Errno::AGAIN => Next::Wait,
-                // The hop before it was short, so this one never ran.
-                Errno::CANCELED => Next::Drain,
-                Errno::INTR | Errno::NOMEM if self.may_retry() => Next::Drain,
-                errno => Next::End(Err(SendError::Socket(errno.raw_os_error()))),
-            },
+            Err(_) => self.after_drain_failure(-result),
         }
     }
 
-    fn next(&self) -> Next {
-        match (self.buffered, self.left) {
-            (0, 0) => Next::End(Ok(())),
-            (0, _) => Next::Hop,
-            _ => Next::Drain,
+    /// Returns the next action, provided that the socket has room.
+    fn next_action(&self) -> Action {
+        if 0 < self.bytes_in_pipe {
+            Action::Drain
+        } else if 0 < self.bytes_in_file {
+            Action::Hop
+        } else {
+            Action::End(Ok(()))
         }
     }
 
-    fn after_file_failure(&mut self, errno: i32) -> Next {
+    fn after_fill_failure(&mut self, errno: i32) -> Action {
         let error = errors::classify(errno);
-        if matches!(error, DiskError::Transient(_)) && self.may_retry() {
-            return self.next();
+        if matches!(error, DiskError::Transient(_)) {
+            self.retries += 1;
+            if self.retries <= TRANSIENT_RETRIES_MAX {
+                return self.next_action();
+            }
         }
-        Next::End(Err(SendError::File(error)))
+        Action::End(Err(SendError::File(error)))
     }
 
-    fn may_retry(&mut self) -> bool {
-        self.retries += 1;
-        self.retries <= TRANSIENT_RETRIES_MAX
+    fn after_drain_failure(&mut self, errno: i32) -> Action {
+        let errno = Errno::from_raw_os_error(errors::without_restart_code(errno));
+        let failure = Action::End(Err(SendError::Socket(errno.raw_os_error())));
+        match errno {
+            Errno::AGAIN => Action::WaitForSocket,
+            // The fill was short, so the kernel never ran the drain that was linked to it.
+            Errno::CANCELED => Action::Drain,
+            Errno::INTR | Errno::NOMEM => {
+                self.retries += 1;
+                if self.retries <= TRANSIENT_RETRIES_MAX { Action::Drain } else { failure }
+            }
+            _ => failure,
+        }
     }
 
-    /// Forgets what is in the pipe; it comes from the file once more.
+    /// Forgets the bytes in the pipe, so that they are taken from the file once more.
     fn rewind(&mut self) {
-        self.at -= self.buffered;
-        self.left += self.buffered;
-        self.buffered = 0;
+        self.at -= self.bytes_in_pipe;
+        self.bytes_in_file += self.bytes_in_pipe;
+        self.bytes_in_pipe = 0;
     }
 
     fn pipe(&self) -> &Pipe {
         self.pipe.as_ref().expect("a hop has a pipe")
     }
 
-    /// The pair of hops for the next bytes.
-    fn hop(&self, index: usize) -> [Entry; 2] {
+    /// Makes the linked fill and drain for the next bytes of the file.
+    fn hop_entries(&self, index: usize) -> [Entry; 2] {
         let pipe = self.pipe();
-        let bytes = self.left.min(pipe.hop_bytes_max(self.at));
+        let bytes = self.bytes_in_file.min(pipe.hop_bytes_max(self.at));
         let length = u32::try_from(bytes).expect("a pipe holds at most 1 MiB");
         let at = i64::try_from(self.at).expect("files are shorter than 2^63 bytes");
-        let write = types::Fd(pipe.write.as_raw_fd());
+
+        let write_end = types::Fd(pipe.write.as_raw_fd());
         let fill = match &self.source {
             SpliceFile::Own(slot) => {
-                opcode::Splice::new(types::Fixed(*slot), at, write, -1, length)
+                opcode::Splice::new(types::Fixed(*slot), at, write_end, NO_OFFSET, length)
             }
             SpliceFile::Lent(file) => {
-                opcode::Splice::new(types::Fd(file.as_raw_fd()), at, write, -1, length)
+                opcode::Splice::new(types::Fd(file.as_raw_fd()), at, write_end, NO_OFFSET, length)
             }
         };
-        let fill = fill.build().flags(Flags::IO_LINK);
-        let fill = fill.user_data(Ticket::Fill { transfer: index }.encode());
-        [fill, self.drain_entry(index, length, bytes < self.left)]
+        let fill_ticket = Ticket::Fill { transfer: index };
+        let fill = fill.build().flags(Flags::IO_LINK).user_data(fill_ticket.encode());
+
+        let more_follows = bytes < self.bytes_in_file;
+        [fill, self.splice_to_socket(index, length, more_follows)]
     }
 
-    /// What is in the pipe, to the socket.
-    fn drain(&self, index: usize) -> Entry {
-        let length = u32::try_from(self.buffered).expect("a pipe holds at most 1 MiB");
-        self.drain_entry(index, length, 0 < self.left)
+    /// Makes a drain for the bytes that are already in the pipe.
+    fn drain_entry(&self, index: usize) -> Entry {
+        let length = u32::try_from(self.bytes_in_pipe).expect("a pipe holds at most 1 MiB");
+        let more_follows = 0 < self.bytes_in_file;
+        self.splice_to_socket(index, length, more_follows)
     }
 
-    fn drain_entry(&self, index: usize, length: u32, more: bool) -> Entry {
-        let read = types::Fd(self.pipe().read.as_raw_fd());
-        let flags = if more { libc::SPLICE_F_MORE } else { 0 };
-        opcode::Splice::new(read, -1, types::Fd(self.socket), -1, length)
+    fn splice_to_socket(&self, index: usize, length: u32, more_follows: bool) -> Entry {
+        let read_end = types::Fd(self.pipe().read.as_raw_fd());
+        let flags = if more_follows { libc::SPLICE_F_MORE } else { 0 };
+        opcode::Splice::new(read_end, NO_OFFSET, types::Fd(self.socket), NO_OFFSET, length)
             .flags(flags)
             .build()
             .user_data(Ticket::Drain { transfer: index }.encode())
     }
 
-    fn wait_entry(&self, index: usize) -> Entry {
+    /// Makes the poll that completes when the socket has room.
+    fn poll_entry(&self, index: usize) -> Entry {
         let events = u32::try_from(libc::POLLOUT).expect("a small constant");
         opcode::PollAdd::new(types::Fd(self.socket), events)
             .build()
@@ -228,29 +256,39 @@ impl Transfer {
     }
 }
 
-/// All transfers of a ring.
+/// All transfers of a ring. A transfer is identified by its index in `table`.
 #[derive(Debug)]
 pub(crate) struct Transfers {
-    all: Vec<Option<Transfer>>,
+    table: Vec<Option<Transfer>>,
+    /// The indexes of the empty places in `table`.
     free: Vec<usize>,
-    /// Transfers whose next entries are to be pushed.
+    /// The transfers whose next entries are to be pushed.
     ready: VecDeque<usize>,
-    /// Transfers that want a pipe, oldest first.
-    wanting: VecDeque<usize>,
-    /// Transfers that wait for their socket and have a pipe: no more of them than pipes.
-    parked: VecDeque<usize>,
+    /// The transfers that wait for a pipe, oldest first.
+    waiting_for_pipe: VecDeque<usize>,
+    /// The transfers that hold a pipe while they wait for their socket. This queue is short,
+    /// because the number of pipes bounds it.
+    stalled_with_pipe: VecDeque<usize>,
     finished: VecDeque<SendFinished>,
     pipes: Pipes,
+}
+
+/// The outcome of a transfer's request for a pipe.
+enum PipeRequest {
+    /// The transfer has a pipe.
+    Granted,
+    /// The transfer waits until another transfer releases a pipe.
+    Queued,
 }
 
 impl Transfers {
     pub(crate) fn new(pipes_max: usize) -> Transfers {
         Transfers {
-            all: Vec::new(),
+            table: Vec::new(),
             free: Vec::new(),
             ready: VecDeque::new(),
-            wanting: VecDeque::new(),
-            parked: VecDeque::new(),
+            waiting_for_pipe: VecDeque::new(),
+            stalled_with_pipe: VecDeque::new(),
             finished: VecDeque::new(),
             pipes: Pipes::new(pipes_max),
         }
@@ -261,75 +299,72 @@ impl Transfers {
     }
 
     pub(crate) fn in_flight(&self) -> usize {
-        self.all.len() - self.free.len()
+        self.table.len() - self.free.len()
     }
 
     fn insert(&mut self, transfer: Transfer) -> usize {
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.all.push(None);
-            self.all.len() - 1
-        });
-        self.all[index] = Some(transfer);
-        index
+        if let Some(index) = self.free.pop() {
+            self.table[index] = Some(transfer);
+            return index;
+        }
+        self.table.push(Some(transfer));
+        self.table.len() - 1
     }
 
     fn get(&mut self, index: usize) -> &mut Transfer {
-        self.all[index].as_mut().expect("only transfers under way are named")
+        self.table[index].as_mut().expect("only transfers under way are named")
     }
 
-    /// Takes a transfer's pipe: back to the pool when empty, closed when not.
-    fn take_pipe(&mut self, index: usize) {
+    /// Takes a transfer's pipe away, and wakes the transfer that has waited longest for one. An
+    /// empty pipe goes back to the pool, and a pipe with bytes in it is closed.
+    fn release_pipe(&mut self, index: usize) {
         let transfer = self.get(index);
         let Some(pipe) = transfer.pipe.take() else { return };
-        if transfer.buffered == 0 {
-            self.pipes.give(pipe);
+        if transfer.bytes_in_pipe == 0 {
+            self.pipes.put_back(pipe);
         } else {
             transfer.rewind();
             self.pipes.discard(pipe);
         }
-        if let Some(next) = self.wanting.pop_front() {
-            self.ready.push_back(next);
+        if let Some(waiter) = self.waiting_for_pipe.pop_front() {
+            self.ready.push_back(waiter);
         }
     }
 
-    /// A pipe from a transfer that can't use it now.
-    fn steal(&mut self) {
-        if let Some(index) = self.parked.pop_front() {
-            assert!(self.get(index).waits_for_socket, "no hop of a parked transfer is under way");
-            self.take_pipe(index);
-        }
-    }
-
-    /// Makes sure that a transfer has a pipe; otherwise it waits for one. `Err`: none can be made.
-    fn provide(&mut self, index: usize) -> Result<bool, SendError> {
+    /// Gets a pipe for a transfer, if need be by taking pipes away from stalled transfers.
+    ///
+    /// # Errors
+    /// No pipe is open, and none can be created.
+    fn request_pipe(&mut self, index: usize) -> Result<PipeRequest, SendError> {
         if self.get(index).pipe.is_some() {
-            return Ok(true);
+            return Ok(PipeRequest::Granted);
         }
-        let mut taken = self.pipes.take();
-        while matches!(taken, Ok(None)) && !self.parked.is_empty() {
-            self.steal();
-            taken = self.pipes.take();
-        }
-        match taken {
-            Ok(Some(pipe)) => {
+        loop {
+            let pipe =
+                self.pipes.take().map_err(|errno| SendError::NoPipe(errno.raw_os_error()))?;
+            if let Some(pipe) = pipe {
                 self.get(index).pipe = Some(pipe);
-                Ok(true)
+                return Ok(PipeRequest::Granted);
             }
-            // One of those that have a pipe passes it on.
-            Ok(None) => {
-                self.wanting.push_back(index);
-                Ok(false)
-            }
-            Err(errno) => Err(SendError::NoPipe(errno.raw_os_error())),
+
+            let Some(stalled) = self.stalled_with_pipe.pop_front() else {
+                // All pipes belong to active transfers, one of which will pass its pipe on.
+                self.waiting_for_pipe.push_back(index);
+                return Ok(PipeRequest::Queued);
+            };
+            assert!(self.get(stalled).waits_for_socket, "no hop of a parked transfer is under way");
+            self.release_pipe(stalled);
         }
     }
 }
 
 impl RingDisk {
-    /// Starts sending `length` bytes of a file, from `at` on, to a non-blocking socket. The range
-    /// must exist and never change. Enters the kernel with the next [`crate::disk::Disk::enter`];
-    /// the outcome comes from [`RingDisk::reap_send`]. The caller keeps the socket open until then,
-    /// or whoever gets its number next gets the bytes.
+    /// Starts to send `length` bytes of a file, from position `at`, to a non-blocking socket. The
+    /// range must exist and never change.
+    ///
+    /// The next [`crate::disk::Disk::enter`] submits the transfer, and [`RingDisk::reap_send`]
+    /// returns its outcome. The caller must keep the socket open until then. Otherwise the bytes
+    /// would go to whatever is opened next with the same descriptor number.
     pub fn send_slice(
         &mut self,
         file: impl Into<SpliceFile>,
@@ -338,28 +373,38 @@ impl RingDisk {
         socket: BorrowedFd<'_>,
         token: u64,
     ) {
-        let source = match self.checked(socket).and_then(|()| self.pinned(file.into())) {
+        if let Err(error) = self.check_can_send(socket) {
+            self.report_send(token, Err(error));
+            return;
+        }
+        let source = match self.pin_source(file.into()) {
             Ok(source) => source,
-            Err(error) => return self.end(token, Err(error)),
+            Err(error) => {
+                self.report_send(token, Err(error));
+                return;
+            }
         };
+
         let index = self.transfers.insert(Transfer {
             token,
             socket: socket.as_raw_fd(),
             source,
             at: at.0,
-            left: length.0,
-            buffered: 0,
+            bytes_in_file: length.0,
+            bytes_in_pipe: 0,
             pipe: None,
             pending: 0,
-            filled: None,
-            drained: None,
+            fill_result: None,
+            drain_result: None,
             waits_for_socket: false,
             retries: 0,
         });
         self.transfers.ready.push_back(index);
     }
 
-    fn pinned(&mut self, source: SpliceFile) -> Result<SpliceFile<FileSlot>, SendError> {
+    /// Looks a file of this ring up in the table and pins its slot, so that no other file gets the
+    /// slot during the transfer.
+    fn pin_source(&mut self, source: SpliceFile) -> Result<SpliceFile<FileSlot>, SendError> {
         match source {
             SpliceFile::Own(file) => {
                 let slot = self.files.slot_of(file).ok_or(SendError::File(errors::not_open()))?;
@@ -370,166 +415,183 @@ impl RingDisk {
         }
     }
 
-    fn checked(&self, socket: BorrowedFd<'_>) -> Result<(), SendError> {
+    fn check_can_send(&self, socket: BorrowedFd<'_>) -> Result<(), SendError> {
         if TRANSFERS_MAX <= self.transfers.in_flight() {
             return Err(SendError::TooMany);
         }
-        let flags = rustix::fs::fcntl_getfl(socket);
-        let flags = flags.map_err(|errno| SendError::Socket(errno.raw_os_error()))?;
+        let flags = rustix::fs::fcntl_getfl(socket)
+            .map_err(|errno| SendError::Socket(errno.raw_os_error()))?;
         if flags.contains(OFlags::NONBLOCK) { Ok(()) } else { Err(SendError::Blocking) }
     }
 
-    fn end(&mut self, token: u64, result: Result<(), SendError>) {
+    /// Queues an outcome for [`RingDisk::reap_send`].
+    fn report_send(&mut self, token: u64, result: Result<(), SendError>) {
         self.transfers.finished.push_back(SendFinished { token, result });
     }
 
-    /// Returns a transfer that is over, in any order. Like [`crate::disk::Disk::reap`], it is to be
-    /// called until it returns `None` whenever the descriptor was readable.
+    /// Returns the outcome of a finished transfer. Transfers finish in any order.
+    ///
+    /// Whenever the ring's descriptor was readable, call this method until it returns `None`, as
+    /// with [`crate::disk::Disk::reap`].
     pub fn reap_send(&mut self) -> Option<SendFinished> {
-        self.harvest();
-        self.push_continued();
+        self.handle_completions();
+        self.push_continuing();
         self.push_sends();
         self.submit_pushed();
         self.transfers.finished.pop_front()
     }
 
-    /// Transfers that are not over.
+    /// The number of transfers that have not finished.
     pub fn sends_in_flight(&self) -> usize {
         self.transfers.in_flight()
     }
 
-    /// Whether a splice pays. Beyond `fs.pipe-user-pages-soft` new pipes have two pages, and a copy
-    /// is ten times as fast.
+    /// Whether there is a pipe that is large enough to make a splice worthwhile. Once the user has
+    /// exceeded `fs.pipe-user-pages-soft`, new pipes have two pages, and a copy is ten times as
+    /// fast.
     pub fn has_large_pipe(&mut self) -> bool {
         self.transfers.pipes.has_large()
     }
 
-    /// Pipes that are open now, idle ones included.
+    /// The number of open pipes, including the idle ones.
     pub fn pipes_open(&self) -> usize {
-        self.transfers.pipes.open()
+        self.transfers.pipes.open_count()
     }
 
-    /// Pushes the next entries of all transfers that have some.
+    /// Pushes the next entries of all transfers that are ready.
     pub(crate) fn push_sends(&mut self) {
         while let Some(index) = self.transfers.ready.pop_front() {
-            let next = self.transfers.get(index).next();
-            self.push_send(index, next);
+            let action = self.transfers.get(index).next_action();
+            self.advance_transfer(index, action);
         }
     }
 
-    fn push_send(&mut self, index: usize, next: Next) {
-        match next {
-            Next::End(result) => self.end_transfer(index, result),
-            Next::Wait => {
-                let transfer = self.transfers.get(index);
-                transfer.waits_for_socket = true;
-                let entry = transfer.wait_entry(index);
-                self.push_entries(index, &[entry]);
-                if !self.transfers.wanting.is_empty() {
-                    self.transfers.take_pipe(index);
-                } else if self.transfers.get(index).pipe.is_some() {
-                    self.transfers.parked.push_back(index);
-                }
-            }
-            Next::Drain => {
-                let entry = self.transfers.get(index).drain(index);
+    fn advance_transfer(&mut self, index: usize, action: Action) {
+        match action {
+            Action::End(result) => self.end_transfer(index, result),
+            Action::WaitForSocket => self.wait_for_socket(index),
+            Action::Drain => {
+                let entry = self.transfers.get(index).drain_entry(index);
                 self.counters.splices += 1;
-                self.push_entries(index, &[entry]);
+                self.push_transfer_entries(index, &[entry]);
             }
-            Next::Hop => match self.transfers.provide(index) {
-                Ok(true) => {
-                    let entries = self.transfers.get(index).hop(index);
+            Action::Hop => match self.transfers.request_pipe(index) {
+                Ok(PipeRequest::Granted) => {
+                    let entries = self.transfers.get(index).hop_entries(index);
                     self.counters.splices += 2;
                     self.counters.linked_sqes += 1;
-                    self.push_entries(index, &entries);
+                    self.push_transfer_entries(index, &entries);
                 }
-                Ok(false) => {}
+                Ok(PipeRequest::Queued) => {}
                 Err(error) => self.end_transfer(index, Err(error)),
             },
         }
     }
 
-    fn push_entries(&mut self, index: usize, entries: &[Entry]) {
+    /// Polls a transfer's socket. The transfer keeps its pipe only if no other waits for one.
+    fn wait_for_socket(&mut self, index: usize) {
+        let transfer = self.transfers.get(index);
+        transfer.waits_for_socket = true;
+        let entry = transfer.poll_entry(index);
+        self.push_transfer_entries(index, &[entry]);
+
+        if !self.transfers.waiting_for_pipe.is_empty() {
+            self.transfers.release_pipe(index);
+        } else if self.transfers.get(index).pipe.is_some() {
+            self.transfers.stalled_with_pipe.push_back(index);
+        }
+    }
+
+    fn push_transfer_entries(&mut self, index: usize, entries: &[Entry]) {
         self.transfers.get(index).pending = entries.len();
         self.push(entries);
     }
 
-    /// Takes a completion of a transfer.
+    /// Handles the completion of one of a transfer's entries.
     pub(crate) fn complete_send(&mut self, ticket: Ticket, result: i32) {
-        let (Ticket::Fill { transfer: index }
-        | Ticket::Drain { transfer: index }
-        | Ticket::Writable { transfer: index }) = ticket
-        else {
-            unreachable!("only tickets of transfers come here")
-        };
+        match ticket {
+            Ticket::Fill { transfer: index } => {
+                self.transfers.get(index).fill_result = Some(result);
+                self.complete_splice(index);
+            }
+            Ticket::Drain { transfer: index } => {
+                self.transfers.get(index).drain_result = Some(result);
+                self.complete_splice(index);
+            }
+            Ticket::Writable { transfer: index } => self.complete_poll(index, result),
+            _ => unreachable!("only tickets of transfers come here"),
+        }
+    }
+
+    /// Advances the transfer if this was the last of its splices in the kernel.
+    fn complete_splice(&mut self, index: usize) {
         let transfer = self.transfers.get(index);
         transfer.pending -= 1;
-        match ticket {
-            Ticket::Fill { .. } => transfer.filled = Some(result),
-            Ticket::Drain { .. } => transfer.drained = Some(result),
-            _ => return self.socket_is_ready(index, result),
-        }
-        if transfer.pending == 0 {
-            let next = transfer.book();
-            if self.is_ending {
-                return self.end_transfer(index, Err(SendError::GivenUp));
-            }
-            self.after_hop(index, next);
-        }
-    }
-
-    fn after_hop(&mut self, index: usize, next: Next) {
-        if next == Next::Hop && !self.transfers.wanting.is_empty() {
-            self.transfers.take_pipe(index);
-            // Behind those that waited longer.
-            self.transfers.wanting.push_back(index);
+        if transfer.pending != 0 {
             return;
         }
-        self.push_send(index, next);
+
+        let action = transfer.apply_results();
+        if self.is_shutting_down {
+            self.end_transfer(index, Err(SendError::GivenUp));
+        } else if action == Action::Hop && !self.transfers.waiting_for_pipe.is_empty() {
+            // The transfer passes its pipe on, and queues after those that have waited longer.
+            self.transfers.release_pipe(index);
+            self.transfers.waiting_for_pipe.push_back(index);
+        } else {
+            self.advance_transfer(index, action);
+        }
     }
 
-    fn socket_is_ready(&mut self, index: usize, result: i32) {
-        self.transfers.parked.retain(|parked| *parked != index);
+    fn complete_poll(&mut self, index: usize, result: i32) {
+        self.transfers.stalled_with_pipe.retain(|stalled| *stalled != index);
         let transfer = self.transfers.get(index);
+        transfer.pending -= 1;
         transfer.waits_for_socket = false;
-        if self.is_ending {
-            return self.end_transfer(index, Err(SendError::GivenUp));
+        if self.is_shutting_down {
+            self.end_transfer(index, Err(SendError::GivenUp));
+            return;
         }
-        // An error of the socket shows in the splice that follows.
-        let next = match result {
-            0.. => transfer.next(),
-            _ if -result == Errno::CANCELED.raw_os_error() => Next::End(Err(SendError::GivenUp)),
-            _ => Next::End(Err(SendError::Socket(-result))),
+
+        let action = if 0 <= result {
+            // If the poll has reported an error of the socket, the next splice returns that error.
+            transfer.next_action()
+        } else if -result == Errno::CANCELED.raw_os_error() {
+            Action::End(Err(SendError::GivenUp))
+        } else {
+            Action::End(Err(SendError::Socket(-result)))
         };
-        self.push_send(index, next);
+        self.advance_transfer(index, action);
     }
 
     fn end_transfer(&mut self, index: usize, result: Result<(), SendError>) {
-        self.transfers.take_pipe(index);
-        let transfer = self.transfers.all[index].take().expect("it was under way");
+        self.transfers.release_pipe(index);
+        let transfer = self.transfers.table[index].take().expect("it was under way");
         assert_eq!(transfer.pending, 0, "the kernel still works on this transfer");
         self.transfers.free.push(index);
         if let SpliceFile::Own(slot) = transfer.source {
             self.files.unpin(slot);
         }
-        self.end(transfer.token, result);
+        self.report_send(transfer.token, result);
     }
 
-    /// Gives all transfers up: waits for hops, cancels waits. For the end of the ring.
+    /// Abandons all transfers when the ring is dropped. Polls are canceled, but the caller must
+    /// still wait for the splices that are in the kernel.
     pub(crate) fn give_up_sends(&mut self) {
         self.transfers.ready.clear();
-        self.transfers.wanting.clear();
-        for index in 0..self.transfers.all.len() {
-            if self.transfers.all[index].as_ref().is_some_and(|it| it.waits_for_socket) {
-                let waiting = Ticket::Writable { transfer: index }.encode();
-                let cancel = opcode::AsyncCancel::new(waiting).build();
+        self.transfers.waiting_for_pipe.clear();
+        for index in 0..self.transfers.table.len() {
+            let Some(transfer) = &self.transfers.table[index] else { continue };
+            if transfer.waits_for_socket {
+                let poll_ticket = Ticket::Writable { transfer: index };
+                let cancel = opcode::AsyncCancel::new(poll_ticket.encode()).build();
                 self.push(&[cancel.user_data(Ticket::Cancel.encode())]);
             }
         }
     }
 
-    /// Whether the kernel works on any transfer.
-    pub(crate) fn sends_in_kernel(&self) -> bool {
-        self.transfers.all.iter().flatten().any(|transfer| 0 < transfer.pending)
+    /// Whether any transfer has an entry in the kernel.
+    pub(crate) fn has_sends_in_kernel(&self) -> bool {
+        self.transfers.table.iter().flatten().any(|transfer| 0 < transfer.pending)
     }
 }

@@ -1,6 +1,6 @@
 //! Runs a step as a system call where the kernel cannot run it inside a chain.
 
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use rustix::fs::OFlags;
 
@@ -8,60 +8,57 @@ use crate::disk::errors;
 use crate::disk::plain::{lock, open_place, path_of, set_modified};
 use crate::disk::{DiskError, FileId, Place, Step};
 use crate::ring::disk::RingDisk;
-use crate::ring::setup;
+use crate::ring::files::FileSlot;
+use crate::ring::setup::errno_of;
+
+/// Registering this descriptor empties a slot of the file table.
+const NO_DESCRIPTOR: RawFd = -1;
 
 impl RingDisk {
-    pub(super) fn run_by_syscall(&mut self, index: usize) -> Result<(), DiskError> {
-        let slot = self.slots.get(index);
-        // The step leaves its plan for the time of the call: nothing of it is in the kernel.
-        match &slot.plan.steps[slot.progress.step] {
-            Step::Create { file, place } => {
-                let file = *file;
+    /// Runs the next step of a plan. No entry of that plan is in the kernel meanwhile.
+    pub(super) fn run_by_syscall(&mut self, slot_index: usize) -> Result<(), DiskError> {
+        // The step borrows from `self`, so its place is cloned for the calls that need `&mut self`.
+        match *self.slots.get(slot_index).next_step() {
+            Step::Create { file, ref place } => {
                 let place = place.clone();
                 self.open_registered(file, &place, OFlags::CREATE)
             }
-            Step::Open { file, place } => {
-                let file = *file;
+            Step::Open { file, ref place } => {
                 let place = place.clone();
                 self.open_registered(file, &place, OFlags::empty())
             }
-            Step::OpenDirect { file, place } => {
-                let file = *file;
+            Step::OpenDirect { file, ref place } => {
                 let place = place.clone();
                 self.open_registered(file, &place, OFlags::DIRECT)
             }
-            Step::Close { file } => {
-                let file = *file;
-                self.close_registered(file)
-            }
+            Step::Close { file } => self.close_registered(file),
             Step::Allocate { file, length } | Step::Truncate { file, length } => {
-                let descriptor = self.descriptors.get(file).ok_or_else(errors::not_open)?;
-                classified(rustix::fs::ftruncate(descriptor, length.0))
+                let descriptor = self.descriptors.get(&file).ok_or_else(errors::not_open)?;
+                classify_errno(rustix::fs::ftruncate(descriptor, length.0))
             }
-            Step::SetModified { place, modified_ms } => {
-                classified(set_modified(&path_of(place), *modified_ms))
+            Step::SetModified { ref place, modified_ms } => {
+                classify_errno(set_modified(&path_of(place), modified_ms))
             }
-            // The lock belongs to the open file description, which the table's file shares with the
-            // lent descriptor. So it lasts exactly as long as the ring holds the file.
-            &Step::Lock { file, is_exclusive } => lock(&self.lend(file)?, is_exclusive),
+            Step::Lock { file, is_exclusive } => {
+                // The lock belongs to the open file description, which this descriptor shares with
+                // the file in the table. So the lock lasts exactly as long as the ring holds the
+                // file.
+                let descriptor = self.lend(file)?;
+                lock(&descriptor, is_exclusive)
+            }
             _ => unreachable!("all other steps run inside chains"),
         }
     }
 
+    /// Opens a file, puts it into the ring's table, and keeps its descriptor for later calls.
     fn open_registered(
         &mut self,
         file: FileId,
         place: &Place,
-        more: OFlags,
+        extra_flags: OFlags,
     ) -> Result<(), DiskError> {
-        let slot = self.files.reserve(file).ok_or_else(errors::table_full)?;
-        let registered = open_place(place, more).and_then(|descriptor| {
-            let update =
-                self.ring.submitter().register_files_update(slot, &[descriptor.as_raw_fd()]);
-            update.map_err(|error| errors::classify(setup::errno_of(&error)))?;
-            Ok(descriptor)
-        });
-        match registered {
+        let file_slot = self.files.reserve(file).ok_or_else(errors::table_full)?;
+        match self.open_into_slot(file_slot, place, extra_flags) {
             Ok(descriptor) => {
                 self.descriptors.insert(file, descriptor.into());
                 Ok(())
@@ -73,17 +70,36 @@ impl RingDisk {
         }
     }
 
+    fn open_into_slot(
+        &self,
+        file_slot: FileSlot,
+        place: &Place,
+        extra_flags: OFlags,
+    ) -> Result<OwnedFd, DiskError> {
+        let descriptor = open_place(place, extra_flags)?;
+        self.set_file_slot(file_slot, descriptor.as_raw_fd())?;
+        Ok(descriptor)
+    }
+
     fn close_registered(&mut self, file: FileId) -> Result<(), DiskError> {
-        let slot = self.files.slot_of(file).ok_or_else(errors::not_open)?;
-        let update = self.ring.submitter().register_files_update(slot, &[-1]);
-        update.map_err(|error| errors::classify(setup::errno_of(&error)))?;
+        let file_slot = self.files.slot_of(file).ok_or_else(errors::not_open)?;
+        self.set_file_slot(file_slot, NO_DESCRIPTOR)?;
         self.files.release(file);
         self.descriptors.remove(&file);
         self.inline.forget(file);
         Ok(())
     }
+
+    /// Updates one slot of the kernel's file table.
+    fn set_file_slot(&self, file_slot: FileSlot, descriptor: RawFd) -> Result<(), DiskError> {
+        match self.ring.submitter().register_files_update(file_slot, &[descriptor]) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(errors::classify(errno_of(&error))),
+        }
+    }
 }
 
-pub(super) fn classified<T>(result: rustix::io::Result<T>) -> Result<T, DiskError> {
+/// Turns the errno of a failed system call into a [`DiskError`].
+pub(super) fn classify_errno<T>(result: rustix::io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|errno| errors::classify(errno.raw_os_error()))
 }

@@ -1,5 +1,7 @@
 //! Reads the batch headers and markers of a segment, and continues after damage.
 
+use std::ops::ControlFlow;
+
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::control;
 use crate::format::names::{FileKind, SegmentFile};
@@ -33,42 +35,58 @@ pub(super) enum Item {
 /// The batches whose checksums are verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Checksums {
+    /// Only the batches that look like markers are verified.
     Markers,
     All,
 }
 
-/// Passes the items of a segment from `reached` on to `take`, as long as it returns `true`.
+/// A batch that has passed the checks of [`valid_batch_at`].
+struct ValidBatch {
+    header: BatchHeader,
+    end: Boundary,
+}
+
+/// Passes the items of a segment to `visit`, from `start` on, until `visit` breaks.
 pub(super) fn read(
     files: &mut Files<'_>,
     span: Span,
-    mut reached: Boundary,
+    start: Boundary,
     checksums: Checksums,
-    mut take: impl FnMut(&mut Files<'_>, Item) -> Result<bool, OpenError>,
+    mut visit: impl FnMut(&mut Files<'_>, Item) -> Result<ControlFlow<()>, OpenError>,
 ) -> Result<(), OpenError> {
     let file = files.open(&SegmentFile::new(span.base, FileKind::Log).to_string())?;
     let mut window = Window::new(file, span.bytes);
-    let mut ahead = WINDOW_BYTES;
     window.segment = Some(span.base);
-    while reached.at < window.length {
-        let from = reached;
-        let item = match good_batch(files, &mut window, span, from, checksums, ahead)? {
-            Some((header, end)) => {
+
+    let mut read_ahead = WINDOW_BYTES;
+    let mut next = start;
+    while next.at < window.length {
+        let from = next;
+        let item = match valid_batch_at(files, &mut window, span, from, checksums, read_ahead)? {
+            Some(ValidBatch { header, end }) => {
                 // Up to this size, reading all bytes is faster than one read for each header.
-                let is_large = WINDOW_BYTES / 8 < header.size.0 && checksums != Checksums::All;
-                ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
-                reached = end;
-                Item::Batch(header, kind_of(files, &mut window, from.at, &header)?)
+                let is_large = WINDOW_BYTES / 8 < header.size.0;
+                let reads_only_headers = is_large && checksums != Checksums::All;
+                read_ahead = if reads_only_headers { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+                next = end;
+                let kind = kind_of(files, &mut window, from.at, &header)?;
+                Item::Batch(header, kind)
             }
             None => {
-                reached = end_of_damage(files, &mut window, span, from)?;
-                Item::Damage(CorruptRange { segment: span.base, from, to: reached })
+                next = end_of_damage(files, &mut window, span, from)?;
+                Item::Damage(CorruptRange { segment: span.base, from, to: next })
             }
         };
-        if !take(files, item)? {
+        if visit(files, item)?.is_break() {
             break;
         }
     }
     files.close(file)
+}
+
+/// Tells [`read`] to stop if `is_done`, and to continue otherwise.
+pub(super) fn stop_if(is_done: bool) -> ControlFlow<()> {
+    if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 /// Returns the boundary at which a segment begins.
@@ -100,39 +118,57 @@ pub(in crate::log::recovery) fn is_marker_like(header: &BatchHeader) -> bool {
     has_no_sequence || (header.is_control() && header.is_transactional())
 }
 
-fn good_batch(
+/// Returns the batch that begins at `from`, or `None` if the bytes there are damaged.
+fn valid_batch_at(
     files: &mut Files<'_>,
     window: &mut Window,
     span: Span,
-    Boundary { at, offset }: Boundary,
+    from: Boundary,
     checksums: Checksums,
-    ahead: u64,
-) -> Result<Option<(BatchHeader, Boundary)>, OpenError> {
-    let end = window.length;
-    let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
-    let Scan::Batch { header, next, .. } = scan::header_at(scan::Window { bytes, at }, at, end)
-    else {
+    read_ahead: u64,
+) -> Result<Option<ValidBatch>, OpenError> {
+    let at = from.at;
+    let file_end = window.length;
+    let bytes = window.get(files, at, u64_of(HEADER_BYTES), read_ahead)?;
+    let scan = scan::header_at(scan::Window { bytes, at }, at, file_end);
+    let Scan::Batch { header, next, .. } = scan else { return Ok(None) };
+
+    let Some(base_offset) = header.base() else { return Ok(None) };
+    let Some(last_offset) = header.last_offset() else { return Ok(None) };
+    let has_valid_offsets =
+        from.offset <= base_offset && base_offset <= last_offset && last_offset < span.end;
+    if !has_valid_offsets {
         return Ok(None);
-    };
-    let Some((first, last)) = header.base().zip(header.last_offset()) else { return Ok(None) };
-    let is_checked = checksums == Checksums::All || is_marker_like(&header);
-    let is_good = [offset, first, last].is_sorted()
-        && last < span.end
-        && (!is_checked || window.is_crc_right(files, at, &header)?)
-        && !window.is_displaced(files, at, &header, offset)?;
-    Ok(is_good.then_some((header, Boundary { at: next, offset: last + 1 })))
+    }
+
+    let verifies_checksum = checksums == Checksums::All || is_marker_like(&header);
+    if verifies_checksum && !window.is_crc_right(files, at, &header)? {
+        return Ok(None);
+    }
+    // The checksum does not cover the base offset, which therefore needs a check of its own.
+    if window.is_displaced(files, at, &header, from.offset)? {
+        return Ok(None);
+    }
+    Ok(Some(ValidBatch { header, end: Boundary { at: next, offset: last_offset + 1 } }))
 }
 
+/// Returns the start of the first valid batch after `damage_start`, or else the segment's end.
 fn end_of_damage(
     files: &mut Files<'_>,
     window: &mut Window,
     span: Span,
-    Boundary { at, offset }: Boundary,
+    damage_start: Boundary,
 ) -> Result<Boundary, OpenError> {
-    // Messages of old formats have no transactions, so none needs to be unpacked.
-    let from = at + ByteCount(1);
-    let unpacked_max = ByteCount(0);
-    let search = Search { base: span.base, next: offset, limit: span.end, from, unpacked_max };
-    let (at, offset) = search.run(files, window)?.batch.unwrap_or((window.length, span.end));
-    Ok(Boundary { at, offset })
+    let search = Search {
+        base: span.base,
+        next: damage_start.offset,
+        limit: span.end,
+        from: damage_start.at + ByteCount(1),
+        // Messages of old formats have no transactions, so none needs to be unpacked.
+        unpacked_max: ByteCount(0),
+    };
+    match search.run(files, window)?.batch {
+        Some((at, offset)) => Ok(Boundary { at, offset }),
+        None => Ok(Boundary { at: window.length, offset: span.end }),
+    }
 }

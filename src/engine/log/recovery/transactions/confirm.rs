@@ -1,9 +1,10 @@
 //! Checks the `.txnindex` of one segment against its `.log`, and rewrites a wrong one.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::batches::{self, Checksums, Item, start_of};
+use super::batches::{self, Checksums, Item, start_of, stop_if};
 use super::folder::{self, Folder};
 use super::lost::{self, CoordinatorLog, Hole, LostMarker};
 use super::tracker::{OpenTransactions, Tracker};
@@ -23,7 +24,7 @@ use crate::units::{ByteCount, Offset, Position, byte_count};
 pub struct TxnIndexCheck {
     /// The partition's directory.
     pub directory: Arc<Path>,
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
     /// The end of the segment's batches.
     pub end: Boundary,
@@ -64,8 +65,8 @@ impl TxnIndexCheck {
         confirm(&mut files, span, open, self.is_compacted)
     }
 
-    /// Writes the aborted transactions of `found` to the `.txnindex`. `owner` must be unique on
-    /// this disk.
+    /// Writes the aborted transactions of `confirmation` to the `.txnindex`. `owner` goes into the
+    /// ids of the files that are opened, and must be unique on this disk.
     ///
     /// # Errors
     /// The file can't be written.
@@ -73,19 +74,21 @@ impl TxnIndexCheck {
         &self,
         disk: &mut dyn Disk,
         owner: u32,
-        found: &Confirmation,
+        confirmation: &Confirmation,
     ) -> Result<(), OpenError> {
         let mut files = Files::new(disk, self.directory.clone(), owner);
-        write(&mut files, self.segment, &found.aborted).inspect_err(|_| files.abandon())
+        write_index(&mut files, self.segment, &confirmation.aborted)
+            .inspect_err(|_| files.abandon())
     }
 }
 
-/// Checks the active segment's `.txnindex` and rewrites it if it is wrong. That is needed when no
-/// durable point covers the file, because the next point will record it as correct.
+/// Checks the active segment's `.txnindex` and rewrites it if it is wrong. The check is needed when
+/// no durable point (a record of the synced state, from which a start can resume) covers the file,
+/// because the next durable point will record the file as correct.
 pub(in crate::log::recovery) fn confirm_active(
     files: &mut Files<'_>,
     span: Span,
-    known: &mut RebuiltProducers,
+    rebuilt: &mut RebuiltProducers,
     report: &mut RecoveryReport,
 ) -> Result<(), OpenError> {
     // The `.log` of an empty segment may not exist yet.
@@ -93,45 +96,61 @@ pub(in crate::log::recovery) fn confirm_active(
         return Ok(());
     }
     let open = open_at(files, span.base, None)?;
-    let found = confirm(files, span, open, true)?;
-    if found.is_index_right {
+    let may_be_compacted = true;
+    let confirmation = confirm(files, span, open, may_be_compacted)?;
+    if confirmation.is_index_right {
         return Ok(());
     }
-    write(files, span.base, &found.aborted)?;
-    known.aborted_files.insert(span.base, Prefix::default().and(&entries_of(&found.aborted)));
-    known.aborted.retain(|it| it.last_offset < span.base);
-    known.aborted.extend(found.aborted);
+
+    write_index(files, span.base, &confirmation.aborted)?;
+    let index_bytes = entries_of(&confirmation.aborted);
+    rebuilt.aborted_files.insert(span.base, Prefix::default().and(&index_bytes));
+    rebuilt.aborted.retain(|transaction| transaction.last_offset < span.base);
+    rebuilt.aborted.extend(confirmation.aborted);
+
     report.txn_indexes_rebuilt.push(span.base);
-    report.lost_markers.extend(found.lost.into_iter().filter(|it| it.loss().is_some()));
+    let in_doubt = confirmation.lost.into_iter().filter(|marker| marker.loss().is_some());
+    report.lost_markers.extend(in_doubt);
     Ok(())
 }
 
-/// Returns the transactions that are open at a segment's base offset. They come from the snapshot
-/// there, else from `known`, else from reading the segments since an earlier snapshot.
+/// Returns the transactions that are open at a segment's base offset. The sources are, in order of
+/// preference: the snapshot at that offset, `known`, and the segments since an earlier snapshot.
 pub(super) fn open_at(
     files: &mut Files<'_>,
     base: Offset,
     known: Option<&OpenTransactions>,
 ) -> Result<OpenTransactions, OpenError> {
-    if let Some(open) = folder::snapshot(files, base)?.or_else(|| known.cloned()) {
+    if let Some(open) = folder::snapshot(files, base)? {
         return Ok(open);
     }
+    if let Some(open) = known {
+        return Ok(open.clone());
+    }
+
+    // Go back to the newest earlier snapshot, or else to the first segment.
     let mut earlier = Folder::list(files)?.spans;
-    let mut unread = Vec::new();
-    earlier.retain(|it| it.base < base);
-    let mut open = OpenTransactions::none_known(earlier.first().map_or(base, |it| it.base));
-    while let Some(span) = earlier.pop() {
-        unread.push(span);
-        if let Some(found) = folder::snapshot(files, span.base)? {
-            open = found;
+    earlier.retain(|span| span.base < base);
+    let first_base = earlier.first().map_or(base, |span| span.base);
+    let mut open = OpenTransactions::none_known(first_base);
+    let mut replay_from = 0;
+    for (number, span) in earlier.iter().enumerate().rev() {
+        if let Some(snapshot) = folder::snapshot(files, span.base)? {
+            open = snapshot;
+            replay_from = number;
             break;
         }
     }
-    unread.into_iter().rev().try_fold(open, |open, span| Ok(confirm(files, span, open, true)?.open))
+
+    let may_be_compacted = true;
+    for &span in &earlier[replay_from..] {
+        open = confirm(files, span, open, may_be_compacted)?.open;
+    }
+    Ok(open)
 }
 
 /// Feeds a segment's batches to `tracker`, verifying all checksums. Returns the markers that were
-/// lost to damage, whose transactions it also ends in `tracker`.
+/// lost to damage, and also ends their transactions in `tracker`.
 pub(super) fn track(
     files: &mut Files<'_>,
     span: Span,
@@ -142,10 +161,13 @@ pub(super) fn track(
         match item {
             Item::Batch(header, kind) => tracker.take(&header, kind),
             Item::Damage(range) => {
-                lost.extend(pass(files, Hole::new(range, span.bytes, true), tracker)?)
+                let is_loss = true;
+                let hole = Hole::new(range, span.bytes, is_loss);
+                let markers = track_hole(files, hole, tracker)?;
+                lost.extend(markers);
             }
         }
-        Ok(true)
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(lost)
 }
@@ -156,35 +178,59 @@ fn confirm(
     files: &mut Files<'_>,
     span: Span,
     open: OpenTransactions,
-    is_compacted: bool,
+    may_be_compacted: bool,
 ) -> Result<Confirmation, OpenError> {
     let index = folder::read_whole(files, span.base, FileKind::TxnIndex)?;
     let mut tracker = Tracker::new(span.base, open.clone(), &index);
-    let mut is_whole = true;
+    let mut is_damaged = false;
     batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
         match item {
             Item::Batch(header, kind) => tracker.take(&header, kind),
-            Item::Damage(_) => is_whole = false,
+            Item::Damage(_) => is_damaged = true,
         }
-        Ok(is_whole)
+        Ok(stop_if(is_damaged))
     })?;
-    let is_cut = |it: &Tracker| {
-        (!is_compacted && !it.has_gaps && it.next < span.end) || it.lacks_marker(span.end)
-    };
+
     let mut lost = Vec::new();
-    let is_sound = is_whole && !is_cut(&tracker) && !has_lost_end(files, &tracker, span.end)?;
-    if !is_sound || !tracker.finish(span.end) {
+    let is_intact = !is_damaged && !is_cut_short(files, span, &tracker, may_be_compacted)?;
+    let does_index_agree = is_intact && tracker.finish(span.end);
+    if !does_index_agree {
         tracker = Tracker::new(span.base, open, &index);
         lost = track(files, span, &mut tracker)?;
     }
-    if is_cut(&tracker) || has_lost_end(files, &tracker, span.end)? {
-        let [from, to] =
-            [tracker.next, span.end].map(|offset| Boundary { at: Position(span.bytes.0), offset });
-        let hole = Hole::new(CorruptRange { segment: span.base, from, to }, span.bytes, false);
-        lost.extend(pass(files, hole, &mut tracker)?);
+
+    // Offsets that are lost after the last batch form a hole without any bytes.
+    if is_cut_short(files, span, &tracker, may_be_compacted)? {
+        let file_end = Position(span.bytes.0);
+        let range = CorruptRange {
+            segment: span.base,
+            from: Boundary { at: file_end, offset: tracker.next },
+            to: Boundary { at: file_end, offset: span.end },
+        };
+        let is_loss = false;
+        let hole = Hole::new(range, span.bytes, is_loss);
+        let markers = track_hole(files, hole, &mut tracker)?;
+        lost.extend(markers);
     }
+
     let is_index_right = tracker.finish(span.end);
     Ok(Confirmation { aborted: tracker.aborted, open: tracker.open, lost, is_index_right })
+}
+
+/// Whether batches were lost at the end of a segment. `tracker` must have taken all that remain.
+fn is_cut_short(
+    files: &mut Files<'_>,
+    span: Span,
+    tracker: &Tracker,
+    may_be_compacted: bool,
+) -> Result<bool, OpenError> {
+    // Gaps within the segment show that it was compacted once.
+    let may_have_gaps = may_be_compacted || tracker.has_gaps;
+    let ends_early = tracker.next < span.end;
+    if (ends_early && !may_have_gaps) || tracker.lacks_marker(span.end) {
+        return Ok(true);
+    }
+    has_lost_end(files, tracker, span.end)
 }
 
 /// Whether a transaction that still has records ended in the offsets that are missing before `end`.
@@ -194,49 +240,60 @@ pub(super) fn has_lost_end(
     tracker: &Tracker,
     end: Offset,
 ) -> Result<bool, OpenError> {
-    let mut ended = tracker.open.by_producer.clone();
-    if end <= tracker.next || ended.is_empty() {
+    if end <= tracker.next || tracker.open.by_producer.is_empty() {
         return Ok(false);
     }
-    let Some(later) = folder::snapshot(files, end)? else { return Ok(false) };
-    ended.retain(|id, _| later.by_producer.get(id).is_none_or(|it| tracker.next <= it.first));
-    let Some(first) = ended.values().map(|it| it.first).min() else { return Ok(false) };
+
+    // A transaction ended in the gap if it is open before the gap, but not in the snapshot after.
+    let Some(open_at_end) = folder::snapshot(files, end)? else { return Ok(false) };
+    let mut ended = tracker.open.by_producer.clone();
+    ended.retain(|&producer_id, _| !open_at_end.began_before(producer_id, tracker.next));
+    let first_offsets = ended.values().map(|transaction| transaction.first_offset);
+    let Some(search_start) = first_offsets.min() else { return Ok(false) };
+
+    let mut spans = Folder::list(files)?.spans;
+    spans.retain(|span| search_start < span.end && span.base < end);
     let mut has_records = false;
-    for span in Folder::list(files)?.spans.into_iter().filter(|it| first < it.end && it.base < end)
-    {
+    for span in spans {
         batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
             if let Item::Batch(header, _) = item
-                && let Some(begun) = ended.get(&header.producer_id)
+                && let Some(transaction) = ended.get(&header.producer_id)
             {
-                let is_its = !header.is_control() && Some(begun.first) <= header.base();
-                has_records |= is_its && 0 < header.record_count;
+                let is_in_transaction = !header.is_control()
+                    && header.base().is_some_and(|base| transaction.first_offset <= base);
+                has_records |= is_in_transaction && 0 < header.record_count;
             }
-            Ok(!has_records)
+            Ok(stop_if(has_records))
         })?;
     }
     Ok(has_records)
 }
 
-fn pass(
+/// Moves `tracker` past a hole, and ends the transactions whose markers the hole held. Returns
+/// those markers.
+fn track_hole(
     files: &mut Files<'_>,
     hole: Hole,
     tracker: &mut Tracker,
 ) -> Result<Vec<LostMarker>, OpenError> {
     let mut lost = lost::markers_in(files, hole, tracker)?;
-    lost.dyn_sort_by_key(|it| it.offset);
-    let mut next = hole.range.from.offset;
-    let end = hole.range.to.offset;
-    for marker in lost.iter_mut().filter(|it| it.needs_marker) {
-        marker.offset = marker.offset.max(next).min(Offset(end.0 - 1));
-        next = marker.offset + 1;
+    lost.dyn_sort_by_key(|marker| marker.offset);
+
+    // Each marker gets its own offset. If the hole has too few, the rest share its last offset.
+    let mut next_free = hole.range.from.offset;
+    let hole_end = hole.range.to.offset;
+    for marker in lost.iter_mut().filter(|marker| marker.needs_marker) {
+        let last_in_hole = Offset(hole_end.0 - 1);
+        marker.offset = marker.offset.max(next_free).min(last_in_hole);
+        next_free = marker.offset + 1;
         tracker.take_lost(marker.producer_id, marker.offset, marker.commits);
     }
-    tracker.skip_to(end);
+    tracker.skip_to(hole_end);
     Ok(lost)
 }
 
 /// Rewrites a `.txnindex` in place. That is safe because the file is checked again after a crash.
-fn write(files: &mut Files<'_>, base: Offset, aborted: &[Ended]) -> Result<(), OpenError> {
+fn write_index(files: &mut Files<'_>, base: Offset, aborted: &[Ended]) -> Result<(), OpenError> {
     let bytes = entries_of(aborted);
     let length = byte_count(bytes.len());
     let file = files.create(&SegmentFile::new(base, FileKind::TxnIndex).to_string())?;

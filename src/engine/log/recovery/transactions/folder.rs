@@ -16,29 +16,37 @@ use crate::units::Offset;
 pub(super) struct Folder {
     /// The segments, oldest first. The last one ends at `Offset::MAX`.
     pub spans: Vec<Span>,
+    /// The offsets that have a producer snapshot.
     pub snapshots: BTreeSet<Offset>,
 }
 
 impl Folder {
     pub fn list(files: &mut Files<'_>) -> Result<Folder, OpenError> {
-        let mut folder = Folder { spans: Vec::new(), snapshots: BTreeSet::new() };
-        for entry in files.list()?.into_iter().filter(|it| !it.is_directory) {
+        let mut spans = Vec::new();
+        let mut snapshots = BTreeSet::new();
+        for entry in files.list()? {
+            if entry.is_directory {
+                continue;
+            }
             match SegmentFile::parse(&entry.name) {
                 Some(SegmentFile { base, kind: FileKind::Log, suffix: Suffix::None }) => {
-                    folder.spans.push(Span { base, end: Offset::MAX, bytes: entry.length });
+                    spans.push(Span { base, end: Offset::MAX, bytes: entry.length });
                 }
                 Some(SegmentFile { base, kind: FileKind::Snapshot, suffix: Suffix::None }) => {
-                    folder.snapshots.insert(base);
+                    snapshots.insert(base);
                 }
                 _ => {}
             }
         }
-        folder.spans.dyn_sort_by_key(|it| it.base);
-        let mut end = Offset::MAX;
-        for span in folder.spans.iter_mut().rev() {
-            span.end = std::mem::replace(&mut end, span.base);
+
+        // Each segment ends where the next one begins.
+        spans.dyn_sort_by_key(|span| span.base);
+        let mut next_base = Offset::MAX;
+        for span in spans.iter_mut().rev() {
+            span.end = next_base;
+            next_base = span.base;
         }
-        Ok(folder)
+        Ok(Folder { spans, snapshots })
     }
 }
 
@@ -49,15 +57,18 @@ pub(in crate::log::recovery) fn read_whole(
     kind: FileKind,
 ) -> Result<BytesMut, OpenError> {
     let name = SegmentFile::new(base, kind).to_string();
-    let length = files.disk.length(&files.directory, &name);
-    let length = length.map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
+    let length = files
+        .disk
+        .length(&files.directory, &name)
+        .map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
     files.read_range(&name, 0, length.0.min(TXN_INDEX_BYTES_MAX))
 }
 
 /// Returns the open transactions of the snapshot at an offset, if it exists and is valid.
 pub(super) fn snapshot(
     files: &mut Files<'_>,
-    at: Offset,
+    offset: Offset,
 ) -> Result<Option<OpenTransactions>, OpenError> {
-    Ok(OpenTransactions::of_snapshot(&read_whole(files, at, FileKind::Snapshot)?))
+    let bytes = read_whole(files, offset, FileKind::Snapshot)?;
+    Ok(OpenTransactions::of_snapshot(&bytes))
 }

@@ -1,7 +1,8 @@
-//! Replaces a lost snapshot at the local start of a tiered log.
+//! Replaces a lost snapshot at the local start of a tiered log, which is its first offset on disk.
 //!
-//! A transaction may have its records in the bucket and its marker on the disk. Only that snapshot
-//! tells a replay of it, so without one its abort would be dropped from the `.txnindex`.
+//! A transaction may have its records in the bucket and its marker on the disk. A replay of the
+//! local segments learns of such a transaction only from the snapshot at the local start. Without
+//! that snapshot, the transaction's abort would be dropped from the `.txnindex`.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::units::{Offset, ProducerEpoch, Timestamp};
 
-/// Unless the snapshot at `base` is valid, writes one from the later snapshots and the listed
-/// aborts. Returns whether it did.
+/// Unless the snapshot at `base` is valid, writes a new one from the later snapshots and the
+/// `.txnindex` files. Returns whether a snapshot was written.
 pub(in crate::log::recovery) fn replace_lost_snapshot(
     files: &mut Files<'_>,
     base: Offset,
@@ -25,32 +26,42 @@ pub(in crate::log::recovery) fn replace_lost_snapshot(
     }
     let Folder { spans, snapshots } = Folder::list(files)?;
     let mut producers = BTreeMap::new();
-    for at in snapshots.into_iter().rev().take_while(|it| base < *it) {
-        let bytes = folder::read_whole(files, at, FileKind::Snapshot)?;
+
+    // Later snapshots may still have a batch or a transaction from before `base`. They are read
+    // newest first, so that the snapshot nearest to `base` has the last word.
+    for snapshot_offset in snapshots.into_iter().rev().take_while(|&offset| base < offset) {
+        let bytes = folder::read_whole(files, snapshot_offset, FileKind::Snapshot)?;
         for entry in producer_snapshot::decode(&bytes).unwrap_or_default() {
-            let batch = entry.batch.filter(|it| it.last_offset < base);
-            let transaction = entry.transaction.filter(|it| *it < base);
+            let batch = entry.batch.filter(|batch| batch.last_offset < base);
+            let transaction = entry.transaction.filter(|&first_offset| first_offset < base);
             if batch.is_some() || transaction.is_some() {
                 producers.insert(entry.producer_id, ProducerEntry { batch, transaction, ..entry });
             }
         }
     }
+
+    // An aborted transaction that began before `base` was open there.
     for span in spans {
         let index = folder::read_whole(files, span.base, FileKind::TxnIndex)?;
-        for ended in tracker::entries(&index).into_iter().filter(|it| it.first_offset < base) {
-            // The replay of its marker gives the producer its epochs.
-            let entry = producers.entry(ended.producer_id).or_insert(ProducerEntry {
-                producer_id: ended.producer_id,
+        for aborted in tracker::entries(&index) {
+            if base <= aborted.first_offset {
+                continue;
+            }
+            // The epochs are placeholders. The replay of the abort marker sets the real ones.
+            let entry = producers.entry(aborted.producer_id).or_insert(ProducerEntry {
+                producer_id: aborted.producer_id,
                 epoch: ProducerEpoch(0),
                 coordinator_epoch: -1,
                 timestamp: now,
                 batch: None,
                 transaction: None,
             });
-            entry.transaction = Some(ended.first_offset);
+            entry.transaction = Some(aborted.first_offset);
         }
     }
-    let entries = Vec::from_iter(producers.into_values());
+
+    let entries: Vec<ProducerEntry> = producers.into_values().collect();
     let name = SegmentFile::new(base, FileKind::Snapshot).to_string();
-    files.replace(&name, producer_snapshot::encode(&entries, entries.len())).map(|()| true)
+    files.replace(&name, producer_snapshot::encode(&entries, entries.len()))?;
+    Ok(true)
 }

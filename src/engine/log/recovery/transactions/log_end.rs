@@ -5,7 +5,7 @@
 
 use super::folder::Folder;
 use super::lost::{Basis, CoordinatorLog, Decision, LostMarker, Question};
-use super::neighbours::{self, ByProducer, Neighbours};
+use super::neighbours;
 use super::tracker::OpenTransactions;
 use crate::disk::Disk;
 use crate::format::control::MARKER_BATCH_BYTES;
@@ -18,7 +18,7 @@ use crate::log::recovery::segments::SEGMENT_BYTES_MAX;
 use crate::log::segment::relative;
 use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of, usize_of};
 
-/// Whether acknowledged markers may be gone with the end of a log.
+/// The likelihood that acknowledged markers were lost with the end of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EndLoss {
     /// Nothing suggests a loss, so the coordinator's log is not read.
@@ -32,8 +32,10 @@ pub enum EndLoss {
 impl RecoveryReport {
     /// Estimates from this report and the evidence whether markers were lost at the log's end.
     pub fn end_loss(&self, evidence: Evidence) -> EndLoss {
+        // A torn data batch accounts for one more offset, which cannot have been a marker.
         let known_end = self.log_end + u64::from(self.has_torn_records);
-        if Some(known_end) < evidence.point.max(evidence.checkpoint) {
+        let recorded_end = evidence.point.max(evidence.checkpoint);
+        if recorded_end.is_some_and(|recorded_end| known_end < recorded_end) {
             EndLoss::Likely
         } else if evidence.tears_unacknowledged || !self.is_lossy() {
             EndLoss::Unlikely
@@ -44,9 +46,11 @@ impl RecoveryReport {
 }
 
 impl PartitionLog {
-    /// Returns the markers to append to a log that was just opened. An open transaction that
-    /// `reported` lists as in doubt always gets one: the damaged range had no offset left for its
-    /// marker.
+    /// Returns the markers to append to a log that was just opened.
+    ///
+    /// A transaction is *in doubt* if nothing shows how it ended. An open transaction that
+    /// `reported` lists as in doubt always gets a marker here, because the damaged range had no
+    /// offset left for that marker.
     pub(crate) fn markers_lost_at_end<'a>(
         &mut self,
         disk: &mut dyn Disk,
@@ -60,37 +64,49 @@ impl PartitionLog {
         let open = OpenTransactions::of_entries(&self.producers.entries());
         let mut decisions = match loss {
             EndLoss::Unlikely => Vec::new(),
-            EndLoss::Possible | EndLoss::Likely => coordinator(&self.questions(disk, &open)?),
+            EndLoss::Possible | EndLoss::Likely => {
+                let questions = self.questions(disk, &open)?;
+                coordinator(&questions)
+            }
         };
         decisions.resize(open.by_producer.len(), Decision::Unknown);
+
         let mut lost = Vec::new();
-        for ((&producer_id, begun), decision) in open.by_producer.iter().zip(decisions) {
-            let doubt = (LossKind::InDoubt(producer_id), Some(begun.first));
-            let is_reported = reported.clone().any(|it| (it.kind, it.from) == doubt);
-            let (commits, time, basis) = match decision {
-                _ if is_reported => (false, Timestamp::NONE, Basis::Doubt),
-                Decision::Ended { commits, time } => (commits, time, Basis::Coordinator),
-                Decision::Unknown if loss == EndLoss::Likely => {
-                    (false, Timestamp::NONE, Basis::Doubt)
-                }
-                Decision::Unknown | Decision::Continues => continue,
-            };
-            lost.push(LostMarker {
+        for ((&producer_id, transaction), decision) in open.by_producer.iter().zip(decisions) {
+            let is_reported_in_doubt = reported.clone().any(|entry| {
+                entry.kind == LossKind::InDoubt(producer_id)
+                    && entry.from == Some(transaction.first_offset)
+            });
+            let abort_in_doubt = LostMarker {
                 producer_id,
-                epoch: begun.epoch,
-                first_offset: begun.first,
+                epoch: transaction.epoch,
+                first_offset: transaction.first_offset,
                 offset: self.cursors.next + u64_of(lost.len()),
-                time,
-                commits,
-                basis,
+                time: Timestamp::NONE,
+                commits: false,
+                basis: Basis::Doubt,
                 needs_marker: true,
                 next_marker: None,
-            });
+            };
+            if is_reported_in_doubt {
+                lost.push(abort_in_doubt);
+                continue;
+            }
+            match decision {
+                Decision::Ended { commits, time } => {
+                    let basis = Basis::Coordinator;
+                    lost.push(LostMarker { commits, time, basis, ..abort_in_doubt });
+                }
+                Decision::Unknown if loss == EndLoss::Likely => lost.push(abort_in_doubt),
+                Decision::Unknown | Decision::Continues => {}
+            }
         }
-        let room = SEGMENT_BYTES_MAX.saturating_sub(self.active.size.0) / MARKER_BATCH_BYTES.0;
-        lost.truncate(usize_of(room));
-        lost.retain(|it| {
-            it.offset < Offset::MAX && relative(self.active.base, it.offset).is_some()
+
+        // The markers must fit into the active segment, both by their size and by their offsets.
+        let free_bytes = SEGMENT_BYTES_MAX.saturating_sub(self.active.size.0);
+        lost.truncate(usize_of(free_bytes / MARKER_BATCH_BYTES.0));
+        lost.retain(|marker| {
+            marker.offset < Offset::MAX && relative(self.active.base, marker.offset).is_some()
         });
         Ok(lost)
     }
@@ -103,12 +119,19 @@ impl PartitionLog {
         lost: &[LostMarker],
         now: Timestamp,
     ) -> Result<(), OpenError> {
-        let epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
-        for lost in lost {
-            self.stage(lost.batch(epoch), Timestamp::NONE, Some(&lost.marker()), now);
+        if lost.is_empty() {
+            return Ok(());
         }
-        while !lost.is_empty() && self.is_dirty() {
-            let finished = disk.run(self.plan_steps(true));
+        let leader_epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
+        for lost_marker in lost {
+            let batch = lost_marker.batch(leader_epoch);
+            self.stage(batch, Timestamp::NONE, Some(&lost_marker.marker()), now);
+        }
+
+        while self.is_dirty() {
+            let is_synced = true;
+            let plan = self.plan_steps(is_synced);
+            let finished = disk.run(plan);
             if let Err(failure) = &finished.result {
                 let what = "append lost transaction markers".to_owned();
                 return Err(OpenError::Disk { what, error: failure.error });
@@ -118,37 +141,36 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Returns a question for the coordinator's log about each open transaction, by producer id.
+    /// Returns a question for the coordinator's log about each open transaction, in the order of
+    /// the producer ids.
     fn questions(
         &mut self,
         disk: &mut dyn Disk,
         open: &OpenTransactions,
     ) -> Result<Vec<Question>, OpenError> {
-        // For a producer that has had no marker here, the search would read all of the log.
-        let mut producers = self.producers.entries();
-        producers.retain(|it| 0 <= it.coordinator_epoch);
-        let sought = OpenTransactions::of_entries(&producers);
-        let mut found: ByProducer =
-            sought.by_producer.keys().map(|it| (*it, Neighbours::default())).collect();
+        // Only a marker gives a producer a coordinator epoch. Producers without one are left out
+        // of the search for previous markers, which would otherwise read the whole log.
+        let mut producers_with_markers = self.producers.entries();
+        producers_with_markers.retain(|producer| 0 <= producer.coordinator_epoch);
+        let to_search = OpenTransactions::of_entries(&producers_with_markers);
+        let mut by_producer = neighbours::empty_for(&to_search);
+
         let mut files = Files::new(disk, self.directory.clone(), self.number);
         files.count = self.files;
         let folder = Folder::list(&mut files)?;
-        neighbours::find_previous(&mut files, &folder, &sought, &mut found)
+        neighbours::find_previous(&mut files, &folder, &to_search, &mut by_producer)
             .inspect_err(|_| files.abandon())?;
         self.files = files.count;
-        let questions = open.by_producer.iter().map(|(&producer_id, begun)| {
-            let Neighbours { previous_marker, is_adjacent, .. } =
-                found.get(&producer_id).copied().unwrap_or_default();
-            let epoch = begun.epoch;
-            let has_ended = false;
-            let next_marker = None;
+
+        let questions = open.by_producer.iter().map(|(&producer_id, transaction)| {
+            let neighbours = by_producer.get(&producer_id).copied().unwrap_or_default();
             Question {
                 producer_id,
-                epoch,
-                previous_marker,
-                is_adjacent,
-                has_ended,
-                next_marker,
+                epoch: transaction.epoch,
+                previous_marker: neighbours.previous_marker,
+                is_adjacent: neighbours.is_adjacent,
+                has_ended: false,
+                next_marker: None,
                 is_at_log_end: true,
             }
         });

@@ -3,7 +3,7 @@
 //! | evidence | shows |
 //! |---|---|
 //! | the marker's checksum | the whole marker, if one bit has flipped |
-//! | `.txnindex` | an abort; a commit only if it is right up to the hole and continues after it |
+//! | `.txnindex` | an abort; a commit only if the file is right up to the hole and goes on after |
 //! | the coordinator's log | an abort or a commit, unless compaction has removed the record |
 //! | a later snapshot or epoch | whether the transaction had ended, but not how |
 
@@ -12,16 +12,16 @@ use std::path::Path;
 
 use super::folder::{self, Folder};
 use super::neighbours::{self, Neighbours, NextMarker};
-use super::remains::{self, Remains};
-use super::tracker::{self, Begun, Tracker};
-use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
+use super::remains::{self, CorrectedBatch, Remains};
+use super::tracker::{self, OngoingTransaction, Tracker};
+use crate::format::batch::{HEADER_BYTES, RecordBatch};
 use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::record::RecordsIter;
 use crate::log::append::marker_batch;
 use crate::log::corrupt_ranges::CorruptRange;
-use crate::log::producers::Marker;
+use crate::log::producers::{Ended, Marker};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
 use crate::log::recovery::walk::Window;
@@ -30,7 +30,8 @@ use crate::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, usize_of,
 };
 
-/// Asks `__transaction_state` about transactions of one partition; one decision for each question.
+/// Asks `__transaction_state` about transactions of one partition. Returns one decision for each
+/// question.
 pub type CoordinatorLog = dyn Fn(&[Question]) -> Vec<Decision>;
 
 /// Adds transactions in doubt to the loss report of the partition in a directory.
@@ -49,7 +50,7 @@ pub struct Question {
     pub is_adjacent: bool,
     /// Whether the transaction is known to have ended in the hole.
     pub has_ended: bool,
-    /// Epoch and time of the producer's first marker after the hole.
+    /// The epoch and the time of the producer's first marker after the hole.
     pub next_marker: Option<(ProducerEpoch, Timestamp)>,
     /// Whether the hole is a possible loss after the log's last batch.
     pub is_at_log_end: bool,
@@ -104,7 +105,8 @@ pub struct LostMarker {
     pub commits: bool,
     /// The evidence for the outcome.
     pub basis: Basis,
-    /// Whether a marker must be written; `false` if the producer's next marker aborts anyway.
+    /// Whether a marker must be written. None is needed if the producer's next marker aborts the
+    /// transaction anyway.
     pub needs_marker: bool,
     /// The producer's next marker, if that was looked for.
     pub(super) next_marker: Option<NextMarker>,
@@ -116,7 +118,7 @@ pub(super) struct Hole {
     /// The lost range. At the log's end it extends to `Offset::MAX`.
     pub range: CorruptRange,
     /// The most markers that the range can have held.
-    pub room: u64,
+    pub markers_max: u64,
     /// Whether the range is known to have held acknowledged batches.
     pub is_loss: bool,
 }
@@ -124,7 +126,7 @@ pub(super) struct Hole {
 /// The evidence about one transaction that is open at a hole.
 struct Case {
     producer_id: ProducerId,
-    begun: Begun,
+    transaction: OngoingTransaction,
     neighbours: Neighbours,
     /// The offset of the transaction's abort marker according to a `.txnindex`.
     aborted_at: Option<Offset>,
@@ -132,26 +134,48 @@ struct Case {
     has_ended: Option<bool>,
 }
 
+/// The way in which a transaction ended, and the evidence for it.
+struct Outcome {
+    commits: bool,
+    basis: Basis,
+}
+
+/// A marker that a hole may have held.
+struct Candidate {
+    marker: LostMarker,
+    /// Whether the transaction is known to have ended in the hole.
+    is_certain: bool,
+    /// Whether the producer has records between the hole and its next marker.
+    has_later_records: bool,
+}
+
 impl Hole {
     /// Describes a lost range of a `.log` that has `length` bytes.
     pub fn new(range: CorruptRange, length: ByteCount, is_loss: bool) -> Hole {
-        let offsets = range.to.offset - range.from.offset;
-        let bytes = range.to.at - range.from.at;
-        let fitting = bytes.0 / MARKER_BATCH_BYTES.0;
-        let is_full = fitting == offsets && bytes.0.is_multiple_of(MARKER_BATCH_BYTES.0);
-        // A hole at the file's end may have had more bytes. Elsewhere, bytes that markers do not
-        // fill belong to a data batch, which had at least one offset.
-        let is_open_ended = length.0 <= range.to.at.0;
-        let room =
-            if is_full || is_open_ended { offsets } else { fitting.min(offsets.saturating_sub(1)) };
-        Hole { range, room, is_loss }
+        let offset_count = range.to.offset - range.from.offset;
+        let size = range.to.at - range.from.at;
+        let markers_by_size = size.0 / MARKER_BATCH_BYTES.0;
+        let may_be_all_markers =
+            markers_by_size == offset_count && size.0.is_multiple_of(MARKER_BATCH_BYTES.0);
+        // A hole at the file's end may have had more bytes.
+        let is_at_file_end = length.0 <= range.to.at.0;
+        let markers_max = if may_be_all_markers || is_at_file_end {
+            offset_count
+        } else {
+            // Bytes that markers do not fill belong to a data batch, which had at least one offset.
+            markers_by_size.min(offset_count.saturating_sub(1))
+        };
+        Hole { range, markers_max, is_loss }
     }
 }
 
 impl LostMarker {
     /// Returns the entry for the loss report, if the transaction is in doubt.
     pub fn loss(&self) -> Option<Loss> {
-        matches!(self.basis, Basis::Doubt | Basis::NoRoom).then(|| Loss {
+        if !matches!(self.basis, Basis::Doubt | Basis::NoRoom) {
+            return None;
+        }
+        Some(Loss {
             kind: LossKind::InDoubt(self.producer_id),
             from: Some(self.first_offset),
             to: Some(self.offset),
@@ -172,13 +196,19 @@ impl LostMarker {
         batch
     }
 
-    /// Describes the marker in a batch that was corrected by its checksum; `None` if it holds no
-    /// marker.
-    pub(super) fn corrected(header: &BatchHeader, bytes: &[u8], offset: Offset) -> Option<Self> {
-        let is_marker = header.is_control() && header.is_transactional();
+    /// Describes the marker in a batch that was corrected by its checksum. Returns `None` if the
+    /// batch holds no marker.
+    pub(super) fn corrected(batch: &CorrectedBatch, offset: Offset) -> Option<Self> {
+        let CorrectedBatch { header, bytes } = batch;
+        if !header.is_control() || !header.is_transactional() {
+            return None;
+        }
         let record = RecordsIter::new(header, &bytes[HEADER_BYTES..]).next()?.ok()?;
-        let kind = control::kind(record.key).ok().filter(|_| is_marker)?;
-        [control::ABORT, control::COMMIT].contains(&kind).then_some(LostMarker {
+        let kind = control::kind(record.key).ok()?;
+        if kind != control::ABORT && kind != control::COMMIT {
+            return None;
+        }
+        Some(LostMarker {
             producer_id: header.producer_id,
             epoch: header.producer_epoch,
             first_offset: offset,
@@ -200,25 +230,30 @@ pub(super) fn markers_in(
     tracker: &Tracker,
 ) -> Result<Vec<LostMarker>, OpenError> {
     let CorruptRange { segment, from, to } = hole.range;
-    if hole.room == 0 || tracker.open.by_producer.is_empty() {
+    if hole.markers_max == 0 || tracker.open.by_producer.is_empty() {
         return Ok(Vec::new());
     }
+
     let file = files.open(&SegmentFile::new(segment, FileKind::Log).to_string())?;
     let mut window = Window::new(file, ByteCount(to.at.0));
     let remains = remains::examine(files, &mut window, hole.range)?;
-    let corrected = remains::correct(files, &mut window, from.at)?;
+    let corrected_batch = remains::correct(files, &mut window, from.at)?;
     files.close(file)?;
-    let corrected = corrected.and_then(|it| LostMarker::corrected(&it.0, &it.1, from.offset));
-    match (remains, corrected) {
+
+    // The damaged bytes may settle the matter by themselves.
+    let corrected_marker =
+        corrected_batch.and_then(|batch| LostMarker::corrected(&batch, from.offset));
+    match (remains, corrected_marker) {
         (Remains::NoMarker, _) => Ok(Vec::new()),
         (Remains::MarkerSized(_), Some(marker)) => Ok(vec![marker]),
-        _ => {
-            let cases = cases(files, hole, remains, tracker)?;
+        (Remains::MarkerSized(_), None) | (Remains::Unknown, _) => {
+            let cases = collect_cases(files, hole, remains, tracker)?;
             Ok(judge_all(files.coordinator, &cases, hole, remains, tracker))
         }
     }
 }
 
+/// Asks the coordinator's log about all cases. Returns the lost markers, the most certain first.
 fn judge_all(
     coordinator: Option<&CoordinatorLog>,
     cases: &[Case],
@@ -226,34 +261,51 @@ fn judge_all(
     remains: Remains,
     tracker: &Tracker,
 ) -> Vec<LostMarker> {
-    let is_sole = remains != Remains::Unknown && cases.len() == 1;
-    let questions = Vec::from_iter(cases.iter().map(|it| it.question(is_sole)));
-    let mut decisions = coordinator.map(|ask| ask(&questions)).unwrap_or_default();
+    // A hole of one marker's size presumably ended the only transaction that is open.
+    let is_sole_candidate = remains != Remains::Unknown && cases.len() == 1;
+    let questions: Vec<Question> =
+        cases.iter().map(|case| case.question(is_sole_candidate)).collect();
+    let mut decisions = match coordinator {
+        Some(ask) => ask(&questions),
+        None => Vec::new(),
+    };
     decisions.resize(cases.len(), Decision::Unknown);
+
     let is_index_right = tracker.is_right_across(hole.range.from.offset, hole.range.to.offset);
-    let judged = cases.iter().zip(decisions).filter_map(|(case, decision)| {
+    let mut candidates = Vec::new();
+    for (case, mut decision) in cases.iter().zip(decisions) {
         // With more damage ahead, the coordinator can't tell which hole had the marker.
-        let is_here = !case.neighbours.has_more_damage || case.has_ended.unwrap_or(is_sole);
-        let is_of_use = is_here || decision == Decision::Continues;
-        let decision = if is_of_use { decision } else { Decision::Unknown };
-        let marker = case.judge(hole, decision, is_index_right)?;
-        let is_certain = marker.basis != Basis::Doubt || case.has_ended == Some(true);
-        Some((marker, is_certain, case.neighbours.next_epoch.is_some()))
-    });
-    let mut judged: Vec<(LostMarker, bool, bool)> = judged.collect();
-    // Without its own marker, a transaction in doubt also aborts the producer's later records.
-    judged.dyn_sort_by_key(|(it, is_certain, has_later_records)| {
-        (!is_certain, !it.needs_marker, it.offset, !has_later_records)
-    });
-    // Where the certain markers fill the hole, the other transactions went on after it.
-    let room = usize_of(hole.room);
-    if room <= judged.iter().filter(|(_, is_certain, _)| *is_certain).count() {
-        judged.truncate(room);
+        let ended_in_this_hole = case.has_ended.unwrap_or(is_sole_candidate);
+        let may_be_in_later_hole = case.neighbours.has_more_damage && !ended_in_this_hole;
+        if may_be_in_later_hole && decision != Decision::Continues {
+            decision = Decision::Unknown;
+        }
+        let Some(marker) = case.judge(hole, decision, is_index_right) else { continue };
+        candidates.push(Candidate {
+            marker,
+            is_certain: marker.basis != Basis::Doubt || case.has_ended == Some(true),
+            has_later_records: case.neighbours.next_epoch.is_some(),
+        });
     }
-    judged.into_iter().map(|(marker, ..)| marker).collect()
+
+    // The hole's offsets are given out in this order, in which `false` sorts first. Later records
+    // break a tie: without its own marker, a transaction in doubt would abort those records too.
+    candidates.dyn_sort_by_key(|candidate| {
+        let Candidate { marker, is_certain, has_later_records } = candidate;
+        (!is_certain, !marker.needs_marker, marker.offset, !has_later_records)
+    });
+
+    // If the certain markers fill the hole, the other transactions continued after the hole.
+    let markers_max = usize_of(hole.markers_max);
+    let certain_count = candidates.iter().filter(|candidate| candidate.is_certain).count();
+    if markers_max <= certain_count {
+        candidates.truncate(markers_max);
+    }
+    candidates.into_iter().map(|candidate| candidate.marker).collect()
 }
 
-fn cases(
+/// Collects the evidence in the partition's own files, for each transaction open at the hole.
+fn collect_cases(
     files: &mut Files<'_>,
     hole: Hole,
     remains: Remains,
@@ -261,137 +313,184 @@ fn cases(
 ) -> Result<Vec<Case>, OpenError> {
     let folder = Folder::list(files)?;
     let open = &tracker.open;
-    let named = match remains {
-        Remains::MarkerSized(id) if open.by_producer.contains_key(&id) => Some(id),
+    // Zeroed bytes read as producer 0, so that id proves nothing.
+    let producer_in_remains = match remains {
+        Remains::MarkerSized(id) if id != ProducerId(0) && open.by_producer.contains_key(&id) => {
+            Some(id)
+        }
         _ => None,
     };
+
     let mut cases = Vec::new();
     for (producer_id, neighbours) in neighbours::find(files, &folder, hole.range, open)? {
-        let begun = open.by_producer[&producer_id];
-        let mut case = Case { producer_id, begun, neighbours, aborted_at: None, has_ended: None };
-        let by_index = case.ask_indexes(files, hole.range, tracker)?;
-        let by_snapshot = case.ask_snapshot(files, &folder, hole.range)?;
-        // Zeroed bytes read as producer 0, so that id proves nothing.
-        let by_name = named.filter(|it| it.0 != 0).map(|it| it == producer_id);
-        let before_next =
-            by_index.or(by_snapshot).filter(|it| !(*it && neighbours.has_more_damage));
-        case.has_ended = case.ask_epochs().or(before_next).or(by_name);
+        let transaction = open.by_producer[&producer_id];
+        let mut case =
+            Case { producer_id, transaction, neighbours, aborted_at: None, has_ended: None };
+        let index_entries = case.index_entries(files, hole.range.segment, tracker)?;
+        case.aborted_at = index_entries
+            .iter()
+            .find(|entry| entry.first_offset < hole.range.from.offset)
+            .map(|entry| entry.last_offset);
+
+        let by_index = case.has_ended_by_index(&index_entries, hole.range);
+        let by_snapshot = case.has_ended_by_snapshot(files, &folder, hole.range)?;
+        let by_files = match by_index.or(by_snapshot) {
+            // The transaction ended before the producer's next marker, but perhaps in a later hole.
+            Some(true) if neighbours.has_more_damage => None,
+            has_ended => has_ended,
+        };
+        let by_remains = producer_in_remains.map(|id| id == producer_id);
+        case.has_ended = case.has_ended_by_epochs().or(by_files).or(by_remains);
         cases.push(case);
     }
     Ok(cases)
 }
 
 impl Case {
-    /// Returns the question for the coordinator's log. `is_sole` says that the hole has the size of
-    /// one marker and that no other transaction is open.
-    fn question(&self, is_sole: bool) -> Question {
-        let Neighbours { previous_marker, is_adjacent, next_marker, .. } = self.neighbours;
-        let producer_id = self.producer_id;
-        let epoch = self.begun.epoch;
-        let next_marker = next_marker.map(|it| (it.epoch, it.time));
-        let has_ended = self.has_ended.unwrap_or(is_sole);
+    /// Returns the question for the coordinator's log. `is_sole_candidate` says that the hole has
+    /// the size of one marker and that no other transaction is open.
+    fn question(&self, is_sole_candidate: bool) -> Question {
         Question {
-            producer_id,
-            epoch,
-            previous_marker,
-            is_adjacent,
-            has_ended,
-            next_marker,
+            producer_id: self.producer_id,
+            epoch: self.transaction.epoch,
+            previous_marker: self.neighbours.previous_marker,
+            is_adjacent: self.neighbours.is_adjacent,
+            has_ended: self.has_ended.unwrap_or(is_sole_candidate),
+            next_marker: self.neighbours.next_marker.map(|marker| (marker.epoch, marker.time)),
             is_at_log_end: false,
         }
     }
 
-    /// Whether the transaction ended in the hole, if the producer's later epochs show that. A
-    /// transaction's records have one epoch, and its marker has that epoch or the next. A commit
-    /// raises the epoch only under the protocol that gives each transaction its own.
-    fn ask_epochs(&self) -> Option<bool> {
+    /// Whether the transaction ended in the hole, if the producer's later epochs show that. All
+    /// records of a transaction have one epoch, and its marker has that epoch or the next.
+    fn has_ended_by_epochs(&self) -> Option<bool> {
         let Neighbours { next_epoch, next_marker, has_more_damage, .. } = self.neighbours;
-        let rise = |epoch: ProducerEpoch| i32::from(epoch.0) - i32::from(self.begun.epoch.0);
-        match (next_epoch.map(rise), next_marker.map(|it| (rise(it.epoch), it.commits))) {
-            (Some(1..), _) | (None, Some((2.., _))) => Some(true),
-            (Some(0), Some((1, true))) if !has_more_damage => Some(false),
+        let own_epoch = i32::from(self.transaction.epoch.0);
+        let rise_to = |epoch: ProducerEpoch| i32::from(epoch.0) - own_epoch;
+        match (next_epoch, next_marker) {
+            // The next records belong to a later transaction.
+            (Some(epoch), _) if 0 < rise_to(epoch) => Some(true),
+            // The next marker belongs to a later transaction.
+            (None, Some(marker)) if 1 < rise_to(marker.epoch) => Some(true),
+            // A commit raises the epoch only under the protocol that gives each transaction its own
+            // epoch. Later records of the same epoch are then part of this transaction.
+            (Some(epoch), Some(marker)) if rise_to(epoch) == 0 && !has_more_damage => {
+                let is_raising_commit = marker.commits && rise_to(marker.epoch) == 1;
+                if is_raising_commit { Some(false) } else { None }
+            }
             _ => None,
         }
     }
 
-    /// Whether the transaction ended in the hole, if a `.txnindex` shows that: the entry of the
-    /// producer's next marker says which transaction it ends. Also sets `aborted_at`.
-    fn ask_indexes(
-        &mut self,
+    /// Returns the producer's `.txnindex` entries from the hole on. They come from the hole's
+    /// segment, and from the segment of the producer's next marker.
+    fn index_entries(
+        &self,
         files: &mut Files<'_>,
-        CorruptRange { segment, from, to }: CorruptRange,
+        hole_segment: Offset,
         tracker: &Tracker,
-    ) -> Result<Option<bool>, OpenError> {
-        let next = self.neighbours.next_marker;
-        let mut listed = Vec::from_iter(tracker.listed().copied());
-        if let Some(next) = next.filter(|it| it.segment != segment) {
-            let index = folder::read_whole(files, next.segment, FileKind::TxnIndex)?;
-            listed.extend(tracker::entries(&index));
+    ) -> Result<Vec<Ended>, OpenError> {
+        let mut entries: Vec<Ended> = tracker.entries_ahead().copied().collect();
+        if let Some(next_marker) = self.neighbours.next_marker
+            && next_marker.segment != hole_segment
+        {
+            let index = folder::read_whole(files, next_marker.segment, FileKind::TxnIndex)?;
+            entries.extend(tracker::entries(&index));
         }
-        listed.retain(|it| it.producer_id == self.producer_id);
-        let its = listed.iter().find(|it| it.first_offset < from.offset);
-        self.aborted_at = its.map(|it| it.last_offset);
-        if self.neighbours.has_more_damage && Some(to.offset) <= self.aborted_at {
-            return Ok(Some(false));
+        entries.retain(|entry| entry.producer_id == self.producer_id);
+        Ok(entries)
+    }
+
+    /// Whether the transaction ended in the hole, if the producer's index entries show that.
+    /// `aborted_at` must be set before.
+    fn has_ended_by_index(&self, entries: &[Ended], hole: CorruptRange) -> Option<bool> {
+        let was_aborted_later = self.aborted_at.is_some_and(|offset| hole.to.offset <= offset);
+        if self.neighbours.has_more_damage && was_aborted_later {
+            return Some(false);
         }
-        let of_next = listed.iter().find(|it| Some(it.last_offset) == next.map(|it| it.offset));
-        Ok(of_next.map(|it| from.offset <= it.first_offset))
+        // The entry of the producer's next marker says which transaction that marker ends.
+        let next_marker = self.neighbours.next_marker?;
+        let next_entry = entries.iter().find(|entry| entry.last_offset == next_marker.offset)?;
+        Some(hole.from.offset <= next_entry.first_offset)
     }
 
     /// Whether the transaction ended in the hole, according to the first snapshot after the hole. A
     /// snapshot after the producer's next marker shows nothing.
-    fn ask_snapshot(
+    fn has_ended_by_snapshot(
         &self,
         files: &mut Files<'_>,
         folder: &Folder,
-        CorruptRange { from, to, .. }: CorruptRange,
+        hole: CorruptRange,
     ) -> Result<Option<bool>, OpenError> {
-        let least = if to.offset == Offset::MAX { from.offset + 1 } else { to.offset };
-        let most = self.neighbours.next_marker.map_or(Offset::MAX, |it| it.offset);
-        let at = folder.snapshots.range(least..).next().filter(|it| **it <= most);
-        let Some(at) = at else { return Ok(None) };
-        Ok(folder::snapshot(files, *at)?.map(|open| {
-            open.by_producer.get(&self.producer_id).is_none_or(|it| from.offset <= it.first)
-        }))
+        let is_at_log_end = hole.to.offset == Offset::MAX;
+        let after_hole = if is_at_log_end { hole.from.offset + 1 } else { hole.to.offset };
+        let Some(&snapshot_offset) = folder.snapshots.range(after_hole..).next() else {
+            return Ok(None);
+        };
+        if self.neighbours.next_marker.is_some_and(|marker| marker.offset < snapshot_offset) {
+            return Ok(None);
+        }
+        let Some(open_later) = folder::snapshot(files, snapshot_offset)? else { return Ok(None) };
+        let is_still_open = open_later.began_before(self.producer_id, hole.from.offset);
+        Ok(Some(!is_still_open))
     }
 
     /// Combines the evidence into a lost marker. Returns `None` if the transaction continues after
     /// the hole.
     fn judge(&self, hole: Hole, decision: Decision, is_index_right: bool) -> Option<LostMarker> {
-        let lost = hole.range.from.offset..hole.range.to.offset;
-        let listed_at = self.aborted_at.filter(|it| lost.contains(it));
-        let next_commits = self.neighbours.next_marker.map(|it| it.commits);
-        let is_unlisted = is_index_right && self.aborted_at.is_none();
-        let is_last = next_commits.is_none() && self.neighbours.next_epoch.is_none();
-        let (commits, basis) = match (self.has_ended, decision) {
-            _ if listed_at.is_some() => (false, Basis::Index),
-            (Some(false), _) | (None, Decision::Continues) => return None,
-            (_, Decision::Ended { commits, .. }) => (commits, Basis::Coordinator),
-            // A later hole may have held an abort that this index does not list, so none may
-            // follow.
-            (Some(true), _) if is_unlisted && self.neighbours.follows_directly => {
-                (true, Basis::Index)
-            }
-            // The coordinator has yet to write the marker, and an abort would come before its own.
-            (Some(true), Decision::Continues) if is_last => return None,
-            // The transaction was committed, whether by a lost marker or by the next one.
-            (None, _) if is_unlisted && next_commits == Some(true) => return None,
-            (None, _) if !hole.is_loss => return None,
-            (Some(true) | None, _) => (false, Basis::Doubt),
+        let lost_offsets = hole.range.from.offset..hole.range.to.offset;
+        let abort_in_hole = self.aborted_at.filter(|offset| lost_offsets.contains(offset));
+        let Outcome { commits, basis } = match abort_in_hole {
+            Some(_) => Outcome { commits: false, basis: Basis::Index },
+            None => self.outcome(hole, decision, is_index_right)?,
         };
+        let time = match decision {
+            Decision::Ended { time, .. } => time,
+            Decision::Continues | Decision::Unknown => Timestamp::NONE,
+        };
+
+        // If the transaction may continue after the hole, the producer's next abort can end it.
+        let next_marker = self.neighbours.next_marker;
+        let may_continue = basis == Basis::Doubt && self.has_ended != Some(true);
+        let is_aborted_anyway = may_continue && next_marker.is_some_and(|marker| !marker.commits);
         Some(LostMarker {
             producer_id: self.producer_id,
-            epoch: self.begun.epoch,
-            first_offset: self.begun.first,
-            offset: listed_at.unwrap_or(lost.start),
-            time: if let Decision::Ended { time, .. } = decision { time } else { Timestamp::NONE },
+            epoch: self.transaction.epoch,
+            first_offset: self.transaction.first_offset,
+            offset: abort_in_hole.unwrap_or(lost_offsets.start),
+            time,
             commits,
             basis,
-            needs_marker: basis != Basis::Doubt
-                || self.has_ended == Some(true)
-                || next_commits != Some(false),
-            next_marker: self.neighbours.next_marker,
+            needs_marker: !is_aborted_anyway,
+            next_marker,
         })
+    }
+
+    /// Returns the outcome of a transaction for which no `.txnindex` lists an abort in the hole, or
+    /// `None` if the transaction continues after the hole.
+    fn outcome(&self, hole: Hole, decision: Decision, is_index_right: bool) -> Option<Outcome> {
+        let Neighbours { next_epoch, next_marker, follows_directly, .. } = self.neighbours;
+        let index_has_no_abort = is_index_right && self.aborted_at.is_none();
+        let has_later_batch = next_marker.is_some() || next_epoch.is_some();
+        let next_marker_commits = next_marker.is_some_and(|marker| marker.commits);
+        match (self.has_ended, decision) {
+            (Some(false), _) | (None, Decision::Continues) => None,
+            (_, Decision::Ended { commits, .. }) => {
+                Some(Outcome { commits, basis: Basis::Coordinator })
+            }
+            // The index proves a commit only if no other hole precedes the producer's next batch.
+            // Such a hole may have held an abort that this index does not list.
+            (Some(true), _) if index_has_no_abort && follows_directly => {
+                Some(Outcome { commits: true, basis: Basis::Index })
+            }
+            // The coordinator has yet to write its marker, and an abort would get in before it.
+            (Some(true), Decision::Continues) if !has_later_batch => None,
+            // The transaction was committed, whether by a lost marker or by the next one.
+            (None, _) if index_has_no_abort && next_marker_commits => None,
+            // Nothing shows that the hole held any acknowledged batch.
+            (None, _) if !hole.is_loss => None,
+            (Some(true) | None, _) => Some(Outcome { commits: false, basis: Basis::Doubt }),
+        }
     }
 }
 

@@ -1,5 +1,8 @@
 //! Determines how transactions ended when a `.txnindex` or a marker is damaged.
 //!
+//! A *marker* is the control batch that commits or aborts a transaction in a partition. A
+//! `.txnindex` lists the aborted transactions whose markers are in its segment.
+//!
 //! The markers in the `.log` are authoritative, and a `.txnindex` is checked against them. If a
 //! marker is lost, the index is one of several sources of evidence. Without evidence the
 //! transaction counts as aborted, because aborted records must never become visible.

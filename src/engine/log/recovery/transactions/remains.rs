@@ -13,38 +13,49 @@ use crate::units::{Position, ProducerId, byte_count, u64_of, usize_of};
 pub(super) enum Remains {
     /// The range was a single data batch.
     NoMarker,
-    /// The range has the size of one marker, and this value in the producer id field.
+    /// The range has the size of one marker. The id is read from the damaged bytes.
     MarkerSized(ProducerId),
     /// The range may have held any batches.
     Unknown,
+}
+
+/// A batch of the size of a marker, with a flipped bit corrected if there was one.
+pub(super) struct CorrectedBatch {
+    pub header: BatchHeader,
+    pub bytes: Vec<u8>,
 }
 
 /// Classifies the bytes of a corrupt range.
 pub(super) fn examine(
     files: &mut Files<'_>,
     window: &mut Window,
-    CorruptRange { from, to, .. }: CorruptRange,
+    range: CorruptRange,
 ) -> Result<Remains, OpenError> {
-    let size = to.at - from.at;
+    let at = range.from.at;
+    let size = range.to.at - at;
     if size < byte_count(HEADER_BYTES) {
         return Ok(Remains::Unknown);
     }
-    let bytes = window.get(files, from.at, MARKER_BATCH_BYTES.0, 0)?;
-    let length = bytes[..LENGTH_OVERHEAD_BYTES].last_chunk().expect("the length ends there");
-    let is_one_batch =
-        u64::from(u32::from_be_bytes(*length)) + u64_of(LENGTH_OVERHEAD_BYTES) == size.0;
-    let mut head = bytes[..HEADER_BYTES].to_vec();
-    batch::set_framing(&mut head, size);
-    let Ok(header) = BatchHeader::decode(&head) else { return Ok(Remains::Unknown) };
+    let bytes = window.get(files, at, MARKER_BATCH_BYTES.0, 0)?;
+    let length_field = bytes[..LENGTH_OVERHEAD_BYTES].last_chunk().expect("the length ends there");
+    let stored_size = u64::from(u32::from_be_bytes(*length_field)) + u64_of(LENGTH_OVERHEAD_BYTES);
+
+    // The header is decoded as if the whole range were one batch.
+    let mut header_bytes = bytes[..HEADER_BYTES].to_vec();
+    batch::set_framing(&mut header_bytes, size);
+    let Ok(header) = BatchHeader::decode(&header_bytes) else { return Ok(Remains::Unknown) };
+
+    // A single batch of another size than a marker's is no marker.
     if size != MARKER_BATCH_BYTES {
-        let is_one_batch = is_one_batch || window.is_crc32c_right(files, from.at, &header)?;
+        let is_one_batch = stored_size == size.0 || window.is_crc32c_right(files, at, &header)?;
         return Ok(if is_one_batch { Remains::NoMarker } else { Remains::Unknown });
     }
-    let has_records = match correct(files, window, from.at)? {
-        Some((header, _)) => !header.is_control(),
+
+    let is_data_batch = match correct(files, window, at)? {
+        Some(corrected) => !corrected.header.is_control(),
         None => !super::is_marker_like(&header) && has_plausible_count(&header),
     };
-    Ok(if has_records { Remains::NoMarker } else { Remains::MarkerSized(header.producer_id) })
+    Ok(if is_data_batch { Remains::NoMarker } else { Remains::MarkerSized(header.producer_id) })
 }
 
 /// Whether a header's record count looks like a data batch's and not like garbage. A batch of any
@@ -60,24 +71,31 @@ pub(super) fn correct(
     files: &mut Files<'_>,
     window: &mut Window,
     at: Position,
-) -> Result<Option<(BatchHeader, Vec<u8>)>, OpenError> {
-    let found = window.get(files, at, MARKER_BATCH_BYTES.0, 0)?;
-    let Some(mut bytes) = found.get(..usize_of(MARKER_BATCH_BYTES.0)).map(<[u8]>::to_vec) else {
-        return Ok(None);
-    };
+) -> Result<Option<CorrectedBatch>, OpenError> {
+    let available = window.get(files, at, MARKER_BATCH_BYTES.0, 0)?;
+    let Some(stored) = available.get(..usize_of(MARKER_BATCH_BYTES.0)) else { return Ok(None) };
+    let mut bytes = stored.to_vec();
     batch::set_framing(&mut bytes, MARKER_BATCH_BYTES);
-    let whole = |bytes: &[u8]| {
-        BatchHeader::decode(bytes).ok().filter(|it| batch::check_crc(it, bytes).is_ok())
-    };
-    if let Some(header) = whole(&bytes) {
-        return Ok(Some((header, bytes)));
+    if let Some(header) = header_if_crc_matches(&bytes) {
+        return Ok(Some(CorrectedBatch { header, bytes }));
     }
+
+    // Each bit is flipped in turn, and flipped back if the checksum still fails.
     for bit in 0..8 * bytes.len() {
-        bytes[bit / 8] ^= 1 << (bit % 8);
-        if let Some(header) = whole(&bytes).filter(|it| it.size == MARKER_BATCH_BYTES) {
-            return Ok(Some((header, bytes)));
+        let mask = 1 << (bit % 8);
+        bytes[bit / 8] ^= mask;
+        if let Some(header) = header_if_crc_matches(&bytes)
+            && header.size == MARKER_BATCH_BYTES
+        {
+            return Ok(Some(CorrectedBatch { header, bytes }));
         }
-        bytes[bit / 8] ^= 1 << (bit % 8);
+        bytes[bit / 8] ^= mask;
     }
     Ok(None)
+}
+
+fn header_if_crc_matches(bytes: &[u8]) -> Option<BatchHeader> {
+    let header = BatchHeader::decode(bytes).ok()?;
+    batch::check_crc(&header, bytes).ok()?;
+    Some(header)
 }

@@ -1,16 +1,18 @@
-//! What a partition remembers of idempotent producers (`ProducerStateManager`), so that a batch
-//! sent twice is written once and a lost one is noticed.
+//! A partition's state of idempotent producers (Kafka's `ProducerStateManager`). It ensures that a
+//! batch which is sent twice is written once, and that a lost batch is noticed.
 //!
-//! Kept in `.snapshot` files as Kafka keeps it, one at each roll and one at a clean stop; a start
-//! reads the newest and replays the headers of what follows. An append to a known producer
-//! allocates nothing.
+//! The state is stored in `.snapshot` files as in Kafka, one at each roll and one at a clean stop.
+//! A start reads the newest snapshot and replays the headers of the batches after it. An append by
+//! a known producer allocates nothing.
 //!
-//! Silent producers are forgotten by this server's clock: counted from their last append or, after
-//! a start, from the start. Kafka counts from the time of their last record, so that records of the
-//! past (an import) have no idempotence there across a restart: the batch that was written, but not
-//! answered, before a kill is taken again. Such producers are remembered here, but no longer
-//! written to snapshots, which stay what Kafka's would be. A transactional batch may go on with the
-//! producer's open transaction; to begin one here its coordinator must have vouched for it.
+//! Silent producers expire by this server's clock, counted from their last append or from the
+//! server's start. Kafka counts from the timestamp of their last record. So in Kafka, a producer of
+//! old records (an import) loses its idempotence at a restart: a batch that was written but not
+//! acknowledged before a kill is appended again. Here such producers are remembered, but
+//! *unlisted*: they are no longer written to snapshots, which therefore stay equal to Kafka's.
+//!
+//! A transactional batch may always continue its producer's open transaction. To begin a
+//! transaction in this partition, the batch must have been verified with the coordinator.
 
 mod eviction;
 
@@ -26,15 +28,16 @@ use crate::format::batch::BatchHeader;
 use crate::format::producer_snapshot::{self, LastBatch, ProducerEntry};
 use crate::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// How many of a producer's last batches are recognised when they come again; clients keep at most
-/// five in flight for that reason.
+/// The number of a producer's last batches that are recognised as duplicates. Clients keep at most
+/// five batches in flight for that reason.
 const BATCHES_REMEMBERED: usize = 5;
 
-/// How many producers one partition remembers, about 20 MB. Kafka has no limit, so that short-lived
-/// producers (one a second makes 86,400 a day) may take its whole heap.
+/// The most producers that one partition remembers, which take about 20 MB. Kafka has no limit, so
+/// short-lived producers (one a second makes 86,400 a day) may take its whole heap.
 pub const PRODUCERS_MAX: usize = 100_000;
 
-/// How many are forgotten at once when a replayed log has more than [`PRODUCERS_MAX`].
+/// The number of producers that are forgotten at once when a replayed log has more than
+/// [`PRODUCERS_MAX`].
 const FORGOTTEN_AT_ONCE: usize = PRODUCERS_MAX / 8;
 
 const COORDINATOR_EPOCH_NONE: i32 = -1;
@@ -44,15 +47,15 @@ const SEQUENCE_NONE: Sequence = Sequence(-1);
 /// The result of checking a valid batch against its producer's sequence numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SequenceCheck {
-    /// Append it.
+    /// The batch is new and must be appended.
     New,
-    /// It is in the log already: answer with these, write nothing.
+    /// The batch is in the log already. Nothing is written, and the response has these values.
     Duplicate {
-        /// Offset of its first record.
+        /// The offset of the stored batch's first record.
         base_offset: Offset,
-        /// Offset of its last record.
+        /// The offset of the stored batch's last record.
         last_offset: Offset,
-        /// Its max timestamp as stored, which Kafka answers as the append time.
+        /// The stored batch's max timestamp, which Kafka returns as the append time.
         timestamp: Timestamp,
     },
 }
@@ -90,6 +93,7 @@ impl Batches {
         &self.ring[..self.len]
     }
 
+    /// Adds the newest batch, and drops the oldest if there is no room.
     fn push(&mut self, batch: Batch) {
         if self.len == BATCHES_REMEMBERED {
             self.ring.rotate_left(1);
@@ -100,24 +104,25 @@ impl Batches {
     }
 }
 
-/// State of one producer id.
+/// The state of one producer id.
 #[derive(Clone, Copy, Debug)]
 struct Producer {
     epoch: ProducerEpoch,
     batches: Batches,
-    /// When its last batch or marker was appended or replayed, by this server's clock.
+    /// The time at which the last batch or marker was appended or replayed, by this server's clock.
     last_seen: Timestamp,
-    /// Where its open transaction began, which only a replayed log can have.
+    /// The first offset of the producer's open transaction.
     transaction: Option<Offset>,
-    /// Last offset that it wrote to; whoever wrote last is forgotten last.
+    /// The last offset that the producer wrote. The most recent writer is forgotten last.
     last_offset: Offset,
-    /// Time of its last batch or marker, as the log has it.
+    /// The timestamp that the last batch or marker has in the log.
     timestamp: Timestamp,
     /// The epoch of the coordinator that wrote the producer's last marker.
     coordinator_epoch: i32,
-    /// Whether Kafka would have forgotten it when it read the snapshot.
+    /// Whether the producer is left out of snapshots, because Kafka would have forgotten it when
+    /// loading the last snapshot.
     is_unlisted: bool,
-    /// Its place among all producers in the order in which Kafka got to know them.
+    /// The producer's place in the order in which Kafka would have got to know all producers.
     arrival: u64,
 }
 
@@ -142,10 +147,12 @@ impl Producer {
         if header.producer_epoch != self.epoch {
             return None;
         }
-        let base = header.base_sequence;
-        let last = header.last_sequence();
-        let batches = self.batches.as_slice().iter();
-        batches.rev().find(|it| it.base_sequence == base && it.last_sequence == last)
+        let base_sequence = header.base_sequence;
+        let last_sequence = header.last_sequence();
+        let mut newest_first = self.batches.as_slice().iter().rev();
+        newest_first.find(|batch| {
+            batch.base_sequence == base_sequence && batch.last_sequence == last_sequence
+        })
     }
 
     fn check_epoch(&self, header: &BatchHeader) -> Result<(), AppendError> {
@@ -159,13 +166,15 @@ impl Producer {
         Ok(())
     }
 
-    /// A new epoch begins at 0. A producer that isn't known (expired, or its records are gone) may
-    /// begin anywhere: its earlier batches can't be told from lost ones any more.
+    /// Checks that a batch continues the producer's sequence. A new epoch begins at sequence 0. An
+    /// unknown producer (one that has expired, or whose records are gone) may begin anywhere,
+    /// because its earlier batches can no longer be told from lost ones.
     fn check_sequence(&self, header: &BatchHeader) -> Result<(), AppendError> {
-        let last =
-            if header.producer_epoch == self.epoch { self.last_sequence() } else { SEQUENCE_NONE };
-        let expected = last.plus(1);
-        if self.epoch == EPOCH_NONE || header.base_sequence == expected {
+        let is_same_epoch = header.producer_epoch == self.epoch;
+        let last_sequence = if is_same_epoch { self.last_sequence() } else { SEQUENCE_NONE };
+        let expected = last_sequence.plus(1);
+        let is_unknown = self.epoch == EPOCH_NONE;
+        if is_unknown || header.base_sequence == expected {
             return Ok(());
         }
         Err(AppendError::OutOfOrderSequence {
@@ -176,7 +185,7 @@ impl Producer {
         })
     }
 
-    /// As a snapshot has it: of the batches only the last.
+    /// Returns the producer's entry for a snapshot, which has only the last batch.
     fn entry(&self, producer_id: ProducerId) -> ProducerEntry {
         let batch = self.batches.as_slice().last().map(|batch| LastBatch {
             last_sequence: batch.last_sequence,
@@ -205,21 +214,24 @@ impl Producer {
 /// The producers of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
-    // Ordered, so that the same history always gives the same state; and the keys come from
-    // clients, which could aim at the weakness of a fixed hash function.
+    // The map is ordered, so that the same history always gives the same state. Also, the keys come
+    // from clients, which could exploit the weakness of a fixed hash function.
     producers: BTreeMap<ProducerId, Producer>,
+    /// The number of producers that [`Producers::forget_oldest`] has removed.
     forgotten: u64,
-    /// When the full table was last searched for room.
+    /// The time at which the full table was last searched for outdated producers.
     searched_at: Option<Timestamp>,
     transactions: Transactions,
-    /// The next one's [`Producer::arrival`].
+    /// The [`Producer::arrival`] of the next new producer.
     arrivals: u64,
-    /// How many are listed, and how many were at most: Kafka's table never shrinks.
+    /// The number of producers that are written to snapshots.
     listed: usize,
+    /// The highest value that `listed` has had. Kafka's hash table never shrinks, and its size
+    /// determines the order of a snapshot's entries.
     listed_max: usize,
 }
 
-/// How the marker of a transaction came to be.
+/// A marker that a coordinator writes to commit or abort a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
     /// The producer whose transaction ends.
@@ -228,14 +240,14 @@ pub struct Marker {
     pub epoch: ProducerEpoch,
     /// Whether each marker raises the producer's epoch (transaction version 2, KIP-890).
     pub raises_epoch: bool,
-    /// Epoch of the coordinator that writes it.
+    /// The epoch of the coordinator that writes the marker.
     pub coordinator_epoch: i32,
-    /// Whether the records count.
+    /// Whether the transaction is committed rather than aborted.
     pub commits: bool,
 }
 
 impl Producers {
-    /// Judges a validated batch of a client, in Kafka's order of checks.
+    /// Checks a client's validated batch against its producer's state, in Kafka's order of checks.
     ///
     /// # Errors
     /// [`AppendError::InvalidProducerEpoch`], [`AppendError::InvalidTxnState`],
@@ -252,20 +264,27 @@ impl Producers {
         if header.producer_id <= ProducerId::NONE && !header.is_transactional() {
             return Ok(SequenceCheck::New);
         }
-        let known = self.producers.get(&header.producer_id);
-        // Kafka has forgotten the unlisted: they may begin anywhere.
-        let producer = known.filter(|it| !it.is_unlisted).unwrap_or(&Producer::UNKNOWN);
+
+        let remembered = self.producers.get(&header.producer_id);
+        // Kafka would have forgotten an unlisted producer, so it may begin with any sequence.
+        let producer = match remembered {
+            Some(producer) if !producer.is_unlisted => producer,
+            Some(_) | None => &Producer::UNKNOWN,
+        };
         if origin == AppendOrigin::Coordinator {
             producer.check_epoch(header)?;
-            return self.with_room(known);
+            return self.accept_if_room(remembered);
         }
-        if let Some(batch) = known.and_then(|it| it.duplicate_of(header)) {
+
+        // A duplicate is recognised even if its producer is unlisted.
+        if let Some(batch) = remembered.and_then(|producer| producer.duplicate_of(header)) {
             return Ok(SequenceCheck::Duplicate {
                 base_offset: batch.base_offset,
                 last_offset: batch.last_offset,
                 timestamp: batch.timestamp,
             });
         }
+
         producer.check_epoch(header)?;
         let is_open = producer.transaction.is_some();
         if header.is_transactional() && !is_open && origin == AppendOrigin::Unverified {
@@ -275,17 +294,18 @@ impl Producers {
         if !header.is_transactional() && is_open {
             return Err(invalid_transaction(header, TRANSACTION_OPEN));
         }
-        self.with_room(known)
+        self.accept_if_room(remembered)
     }
 
-    fn with_room(&self, known: Option<&Producer>) -> Result<SequenceCheck, AppendError> {
-        if known.is_none() && self.producers.len() >= PRODUCERS_MAX {
+    /// Accepts a batch as new, unless its producer needs an entry and the table is full.
+    fn accept_if_room(&self, remembered: Option<&Producer>) -> Result<SequenceCheck, AppendError> {
+        if remembered.is_none() && self.producers.len() >= PRODUCERS_MAX {
             return Err(AppendError::TooManyProducers { limit: PRODUCERS_MAX });
         }
         Ok(SequenceCheck::New)
     }
 
-    /// Where a producer stands; `None` when it isn't known.
+    /// Returns a producer's state, or `None` if the producer is unknown.
     pub fn producer_state(&self, producer_id: ProducerId) -> Option<ProducerState> {
         let producer = self.producers.get(&producer_id)?;
         Some(ProducerState {
@@ -295,21 +315,22 @@ impl Producers {
         })
     }
 
-    /// Judges a marker that a transaction coordinator wants to write.
+    /// Checks a marker that a transaction coordinator wants to write.
     ///
     /// # Errors
     /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`].
     pub fn check_marker(&self, marker: &Marker) -> Result<(), AppendError> {
         let Some(producer) = self.producers.get(&marker.producer_id) else { return Ok(()) };
-        // A second try of a marker that was written, but not answered.
+        // The coordinator repeats a marker that was written if it got no response.
         let is_retry = producer.transaction.is_none() && marker.epoch == producer.epoch;
         let is_newer = producer.epoch < marker.epoch;
-        let is_right = match marker.raises_epoch {
+        let is_epoch_valid = if marker.raises_epoch {
             // The largest epoch cannot be raised (KAFKA-20090).
-            true => is_newer || is_retry || marker.epoch == ProducerEpoch(i16::MAX),
-            false => producer.epoch <= marker.epoch,
+            is_newer || is_retry || marker.epoch == ProducerEpoch(i16::MAX)
+        } else {
+            producer.epoch <= marker.epoch
         };
-        if !is_right {
+        if !is_epoch_valid {
             return Err(AppendError::InvalidProducerEpoch {
                 producer_id: marker.producer_id,
                 current: producer.epoch,
@@ -326,38 +347,41 @@ impl Producers {
         Ok(())
     }
 
-    /// The first offset of a transaction that is not over, or whose end is not replicated.
+    /// Returns the first offset of the oldest transaction that is open, or whose marker is not yet
+    /// replicated.
     pub fn first_unstable(&self) -> Option<Offset> {
         self.transactions.first_unstable()
     }
 
-    /// The open transaction with the lowest first offset.
+    /// Returns the open transaction with the lowest first offset.
     pub fn oldest_open(&self) -> Option<OpenTransaction> {
         self.transactions.ongoing.values().next().copied()
     }
 
-    /// How many producers have written a marker, of the first `among` that are remembered.
-    pub fn with_markers(&self, among: usize) -> usize {
-        let sample = self.producers.values().take(among);
-        sample.filter(|it| it.coordinator_epoch != COORDINATOR_EPOCH_NONE).count()
+    /// Counts the producers that have had a marker, among the first `sample_size` in the table.
+    pub fn with_markers(&self, sample_size: usize) -> usize {
+        let sample = self.producers.values().take(sample_size);
+        sample.filter(|producer| producer.coordinator_epoch != COORDINATOR_EPOCH_NONE).count()
     }
 
-    /// Ends of transactions before the high watermark hold readers up no longer.
+    /// Notes a new high watermark. Transactions whose markers lie before it no longer hold back
+    /// readers.
     pub fn replicated(&mut self, high_watermark: Offset) {
         self.transactions.replicated(high_watermark);
     }
 
-    /// A replica was opened with a marker beyond its high watermark.
-    pub(super) fn ended_unreplicated(&mut self, first: Offset, marker: Offset) {
-        let last = self.transactions.unreplicated.entry(first).or_insert(marker);
-        *last = marker.max(*last);
+    /// Notes a transaction whose marker lay beyond the high watermark when a replica was opened.
+    pub(super) fn ended_unreplicated(&mut self, first_offset: Offset, marker_offset: Offset) {
+        let latest = self.transactions.unreplicated.entry(first_offset).or_insert(marker_offset);
+        *latest = marker_offset.max(*latest);
     }
 
-    /// Remembers an appended batch, or one read back from the log at start, markers of transactions
-    /// included: its offsets are assigned. Batches without a producer change nothing.
+    /// Remembers a batch or a marker that was appended, or that a start has replayed from the log.
+    /// Its offsets must be assigned. Batches without a producer change nothing. Returns the
+    /// transaction that a marker ends.
     ///
-    /// A batch read back counts as seen at the start, too: the server may have been down for longer
-    /// than producers are remembered, while the answer to this batch was still being waited for.
+    /// A replayed batch counts as seen at the start. The server may have been down for longer than
+    /// producers are remembered, while the client was still waiting for the response to that batch.
     pub fn update(&mut self, header: &BatchHeader, now: Timestamp) -> Option<Ended> {
         self.update_with(header, None, now)
     }
@@ -380,13 +404,17 @@ impl Producers {
         if self.producers.len() >= PRODUCERS_MAX && !self.is_known(header.producer_id) {
             self.forget_oldest();
         }
+
         let producer = self.producers.entry(header.producer_id).or_insert(Producer::UNKNOWN);
-        if std::mem::take(&mut producer.is_unlisted) {
+        // A new producer starts as unlisted, so this lists both new and returning producers.
+        if producer.is_unlisted {
+            producer.is_unlisted = false;
             producer.arrival = self.arrivals;
             self.arrivals += 1;
             self.listed += 1;
             self.listed_max = self.listed_max.max(self.listed);
         }
+
         producer.enter_epoch(header.producer_epoch);
         producer.last_seen = now;
         producer.last_offset = last_offset;
@@ -394,9 +422,11 @@ impl Producers {
         if let Some(epoch) = coordinator_epoch {
             producer.coordinator_epoch = epoch;
         }
+
         if header.is_control() {
-            let first = producer.transaction.take()?;
-            return Some(self.transactions.end(header.producer_id, first, last_offset));
+            let first_offset = producer.transaction.take()?;
+            let ended = self.transactions.end(header.producer_id, first_offset, last_offset);
+            return Some(ended);
         }
         producer.batches.push(Batch {
             base_sequence: header.base_sequence,
@@ -412,12 +442,11 @@ impl Producers {
         None
     }
 
-    /// The producers of a snapshot that is read at a start. Those that have been silent for
-    /// `expiration_ms` by their records are no longer written to snapshots, as Kafka forgets them
-    /// here.
+    /// Builds the table from a snapshot that is read at a start. A producer whose last record is
+    /// `expiration_ms` old becomes unlisted, because Kafka would forget it at this point.
     pub fn of_entries(entries: &[ProducerEntry], now: Timestamp, expiration_ms: u64) -> Producers {
-        let limit = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
-        let mut producers = Producers::default();
+        let expiration_ms = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
+        let mut table = Producers::default();
         for entry in entries {
             let mut batches = Batches::EMPTY;
             if let Some(batch) = &entry.batch {
@@ -430,6 +459,7 @@ impl Producers {
                     timestamp: batch.timestamp,
                 });
             }
+
             let age_ms = now.0.saturating_sub(entry.timestamp.0);
             let producer = Producer {
                 epoch: entry.epoch,
@@ -439,62 +469,71 @@ impl Producers {
                 last_offset: entry.batch.map_or(Offset(0), |batch| batch.last_offset),
                 timestamp: entry.timestamp,
                 coordinator_epoch: entry.coordinator_epoch,
-                is_unlisted: entry.transaction.is_none() && limit <= age_ms,
-                arrival: producers.arrivals,
+                is_unlisted: entry.transaction.is_none() && expiration_ms <= age_ms,
+                arrival: table.arrivals,
             };
-            producers.arrivals += 1;
-            producers.listed += usize::from(!producer.is_unlisted);
-            producers.listed_max = producers.listed;
-            if let Some(first) = entry.transaction {
-                producers.transactions.begin(entry.producer_id, first, now);
+
+            table.arrivals += 1;
+            if !producer.is_unlisted {
+                table.listed += 1;
             }
-            producers.producers.insert(entry.producer_id, producer);
+            if let Some(first_offset) = entry.transaction {
+                table.transactions.begin(entry.producer_id, first_offset, now);
+            }
+            table.producers.insert(entry.producer_id, producer);
         }
-        producers
+        table.listed_max = table.listed;
+        table
     }
 
     /// Forgets producers without an open transaction that were last seen `expiration_ms` or longer
     /// before `now` (`producer.id.expiration.ms`).
     pub fn expire(&mut self, now: Timestamp, expiration_ms: u64) {
-        let limit = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
+        let expiration_ms = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
         self.producers.retain(|_, producer| {
             let age_ms = now.0.saturating_sub(producer.last_seen.0);
-            producer.transaction.is_some() || age_ms < limit
+            producer.transaction.is_some() || age_ms < expiration_ms
         });
         self.count_listed();
     }
 
     fn count_listed(&mut self) {
-        self.listed = self.producers.values().filter(|it| !it.is_unlisted).count();
+        self.listed = self.producers.values().filter(|producer| !producer.is_unlisted).count();
     }
 
-    /// How many producers are remembered.
+    /// Returns the number of producers that are remembered.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// Whether none is remembered.
+    /// Whether no producer is remembered.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }
 
-    /// How many were forgotten because a replayed log had more than [`PRODUCERS_MAX`].
+    /// Returns the number of producers that were forgotten because a replayed log had more than
+    /// [`PRODUCERS_MAX`].
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }
 
-    /// Epoch and last sequence of a producer; the sequence is -1 when its epoch has no batch yet.
+    /// Returns a producer's epoch and last sequence. The sequence is -1 if the epoch has no batch
+    /// yet.
     pub fn last_sequence(&self, producer_id: ProducerId) -> Option<(ProducerEpoch, Sequence)> {
         let producer = self.producers.get(&producer_id)?;
         Some((producer.epoch, producer.last_sequence()))
     }
 
-    /// The last data batch of a producer, if it has one, and its epoch, as long as Kafka would know
-    /// the producer (`UnifiedLog#lastRecordsOfActiveProducers`).
+    /// Returns the last offset of a producer's last data batch, if there is one, and the producer's
+    /// epoch. Returns `None` if Kafka would not know the producer
+    /// (`UnifiedLog#lastRecordsOfActiveProducers`).
     pub fn last_data(&self, producer_id: ProducerId) -> Option<(Option<Offset>, ProducerEpoch)> {
-        let producer = self.producers.get(&producer_id).filter(|it| !it.is_unlisted)?;
-        let last = producer.batches.as_slice().last().map(|batch| batch.last_offset);
-        Some((last, producer.epoch))
+        let producer = self.producers.get(&producer_id)?;
+        if producer.is_unlisted {
+            return None;
+        }
+        let last_offset = producer.batches.as_slice().last().map(|batch| batch.last_offset);
+        Some((last_offset, producer.epoch))
     }
 
     fn is_known(&self, producer_id: ProducerId) -> bool {
@@ -502,26 +541,26 @@ impl Producers {
     }
 }
 
-/// Whether a transaction coordinator has vouched for a client's transactional batch (KIP-890).
+/// Whether a client's transactional batch was verified with its coordinator (KIP-890).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendOrigin {
-    /// Nobody has: such a batch may go on with a transaction, but not begin one.
+    /// The batch was not verified. It may continue a transaction, but not begin one.
     Unverified,
-    /// The coordinator has the partition in the transaction.
+    /// The coordinator has confirmed that the partition is part of the transaction.
     Verified,
-    /// A group coordinator writes on behalf of the producer (`AppendOrigin.COORDINATOR`): all its
-    /// batches have sequence 0, so sequences say nothing, and nothing is a duplicate.
+    /// A group coordinator writes on behalf of the producer (`AppendOrigin.COORDINATOR`). All such
+    /// batches have sequence 0, so sequences are not checked, and no batch is a duplicate.
     Coordinator,
 }
 
-/// Where a producer stands on a partition.
+/// The state of a producer in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerState {
-    /// Its epoch.
+    /// The producer's current epoch.
     pub epoch: ProducerEpoch,
-    /// Whether it has a transaction open.
+    /// Whether the producer has an open transaction.
     pub is_open: bool,
-    /// Last offset that it wrote to, markers included.
+    /// The last offset that the producer wrote, markers included.
     pub last_offset: Offset,
 }
 
@@ -530,9 +569,9 @@ pub struct ProducerState {
 pub struct OpenTransaction {
     /// The producer of the transaction.
     pub producer_id: ProducerId,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// When that was appended or replayed, by this server's clock.
+    /// The time at which the first record was appended or replayed, by this server's clock.
     pub first_seen: Timestamp,
 }
 
@@ -541,17 +580,17 @@ pub struct OpenTransaction {
 pub struct Ended {
     /// The producer of the transaction.
     pub producer_id: ProducerId,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// The marker.
+    /// The offset of the marker.
     pub last_offset: Offset,
-    /// Before it all transactions are over: the oldest other one's first record, or what follows
-    /// the marker.
+    /// The offset before which all transactions had ended. It is the first offset of the oldest
+    /// other open transaction, or else the offset after the marker.
     pub last_stable_offset: Offset,
 }
 
 impl Ended {
-    /// The entry of an aborted one in a `.txnindex`.
+    /// Returns the `.txnindex` entry for this transaction, which must have been aborted.
     pub fn entry(&self) -> AbortedTransaction {
         AbortedTransaction {
             version: aborted::VERSION,
@@ -562,7 +601,7 @@ impl Ended {
         }
     }
 
-    /// What an entry says; `None` when it can't be.
+    /// Converts a `.txnindex` entry. Returns `None` if one of its offsets is invalid.
     pub fn of_entry(entry: &AbortedTransaction) -> Option<Ended> {
         Some(Ended {
             producer_id: entry.producer_id,
@@ -573,11 +612,11 @@ impl Ended {
     }
 }
 
-/// Transactions by where they began.
+/// The transactions that hold back the last stable offset, by their first offsets.
 #[derive(Clone, Debug, Default)]
 struct Transactions {
     ongoing: BTreeMap<Offset, OpenTransaction>,
-    /// Over, by first offset, with the marker's offset, while that is not replicated.
+    /// The marker's offset of each ended transaction whose marker is not yet replicated.
     unreplicated: BTreeMap<Offset, Offset>,
 }
 
@@ -587,22 +626,28 @@ impl Transactions {
         self.ongoing.insert(first_offset, open);
     }
 
-    fn end(&mut self, producer_id: ProducerId, first: Offset, last: Offset) -> Ended {
-        self.ongoing.remove(&first);
-        self.unreplicated.insert(first, last);
-        let last_stable_offset = self.ongoing.keys().next().copied().unwrap_or(last + 1);
-        Ended { producer_id, first_offset: first, last_offset: last, last_stable_offset }
+    fn end(&mut self, producer_id: ProducerId, first_offset: Offset, last_offset: Offset) -> Ended {
+        self.ongoing.remove(&first_offset);
+        self.unreplicated.insert(first_offset, last_offset);
+        let oldest_ongoing = self.ongoing.keys().next().copied();
+        let last_stable_offset = oldest_ongoing.unwrap_or(last_offset + 1);
+        Ended { producer_id, first_offset, last_offset, last_stable_offset }
     }
 
     fn replicated(&mut self, high_watermark: Offset) {
         if !self.unreplicated.is_empty() {
-            self.unreplicated.retain(|_, last| high_watermark <= *last);
+            self.unreplicated.retain(|_, marker_offset| high_watermark <= *marker_offset);
         }
     }
 
     fn first_unstable(&self) -> Option<Offset> {
-        let unreplicated = self.unreplicated.keys().next();
-        self.ongoing.keys().next().into_iter().chain(unreplicated).min().copied()
+        let oldest_ongoing = self.ongoing.keys().next().copied();
+        let oldest_unreplicated = self.unreplicated.keys().next().copied();
+        match (oldest_ongoing, oldest_unreplicated) {
+            (Some(ongoing), Some(unreplicated)) => Some(ongoing.min(unreplicated)),
+            (ongoing, None) => ongoing,
+            (None, unreplicated) => unreplicated,
+        }
     }
 }
 
@@ -615,7 +660,7 @@ fn invalid_transaction(header: &BatchHeader, message: &'static str) -> AppendErr
 }
 
 impl Producers {
-    /// What a snapshot of this moment holds, in the order in which they came.
+    /// Returns the entries for a snapshot of the current state, in order of arrival.
     pub fn entries(&self) -> Vec<ProducerEntry> {
         let listed = self.producers.iter().filter(|(_, producer)| !producer.is_unlisted);
         let mut listed: Vec<_> = listed.collect();
@@ -623,20 +668,20 @@ impl Producers {
         listed.into_iter().map(|(id, producer)| producer.entry(*id)).collect()
     }
 
-    /// The `.snapshot` file of this moment.
+    /// Encodes the current state as a `.snapshot` file.
     pub fn snapshot(&self) -> Vec<u8> {
         producer_snapshot::encode(&self.entries(), self.listed_max)
     }
 
-    /// What a start would find that reads the snapshot which was just written. What is known of the
-    /// producers' batches is kept.
+    /// Lists and orders the producers as a start would that reads the snapshot just written. The
+    /// producers' remembered batches are kept.
     pub fn reload(&mut self, now: Timestamp, expiration_ms: u64) {
         let entries = producer_snapshot::in_order(&self.entries(), self.listed_max);
         let loaded = Producers::of_entries(&entries, now, expiration_ms);
         for (id, producer) in &mut self.producers {
-            if let Some(it) = loaded.producers.get(id) {
-                producer.arrival = it.arrival;
-                producer.is_unlisted = it.is_unlisted;
+            if let Some(loaded_producer) = loaded.producers.get(id) {
+                producer.arrival = loaded_producer.arrival;
+                producer.is_unlisted = loaded_producer.is_unlisted;
             }
         }
         self.arrivals = loaded.arrivals;
@@ -834,7 +879,7 @@ mod tests {
         partition.replay(transactional(0, 0));
         partition.replay(transactional(0, 1));
         assert!(is_txn_error(&partition.append(batch(0, 2, 1))));
-        // Sent once more it is still known.
+        // A batch that is sent again is still recognised.
         let again = partition.append(transactional(0, 1));
         assert!(matches!(again, Ok(SequenceCheck::Duplicate { base_offset: Offset(1), .. })));
         partition.producers.expire(Timestamp(i64::MAX), 0);

@@ -8,15 +8,22 @@ use std::collections::BTreeMap;
 use super::{BATCHES_REMEMBERED, Batches, PRODUCERS_MAX, Producer, Producers};
 use crate::units::{Offset, ProducerId, Sequence};
 
-/// How many producers that a snapshot leaves out are taken from a durable point. Their expiration
-/// begins anew with each start, so without a limit a daily restart would keep all for ever.
+/// The most *unlisted* producers, which a snapshot leaves out, that a start takes from a durable
+/// point (the saved state of a synced log). Their expiration begins anew with each start, so
+/// without a limit a daily restart would keep them all for ever.
 const UNLISTED_RECALLED_MAX: usize = 1_000;
 
 impl Producers {
-    /// The producers that may have written batches before the known ones, by the base offset of
-    /// the oldest known batch.
+    /// Returns the producers that may have written batches before their known ones. The key is the
+    /// base offset of a producer's oldest known batch.
     pub(in crate::log) fn incomplete(&self) -> BTreeMap<Offset, ProducerId> {
-        self.producers.iter().filter_map(|(id, it)| Some((it.unknown_before()?, *id))).collect()
+        let mut incomplete = BTreeMap::new();
+        for (&id, producer) in &self.producers {
+            if let Some(oldest_known) = producer.unknown_before() {
+                incomplete.insert(oldest_known, id);
+            }
+        }
+        incomplete
     }
 
     /// Whether some of the producer's last five batches may be unknown.
@@ -24,42 +31,53 @@ impl Producers {
         self.producers.get(&id).and_then(Producer::unknown_before).is_some()
     }
 
-    /// Adds the batches that `earlier`, a state of the same log, has before the known ones.
+    /// Adds the batches that precede each producer's known ones. They come from `earlier`, which is
+    /// an earlier state of the same log.
     pub(in crate::log) fn recall_batches(&mut self, earlier: &Producers) {
-        for (id, then) in &earlier.producers {
-            if let Some(now) = self.producers.get_mut(id).filter(|it| it.epoch == then.epoch) {
-                now.prepend(&then.batches);
+        for (id, earlier_producer) in &earlier.producers {
+            if let Some(producer) = self.producers.get_mut(id)
+                && producer.epoch == earlier_producer.epoch
+            {
+                producer.prepend(&earlier_producer.batches);
             }
         }
     }
 
-    /// Adds the newest of the producers that `whole`, the state at the same offset, has in
-    /// addition. A snapshot leaves out producers whose records are old, as in an import.
-    pub(in crate::log) fn recall_unlisted(&mut self, whole: &Producers) {
-        let missing = whole.producers.iter().filter(|(id, _)| !self.is_known(**id));
-        let mut missing = Vec::from_iter(missing.filter(|(_, it)| it.transaction.is_none()));
-        missing.sort_unstable_by_key(|(_, it)| it.last_offset);
+    /// Adds the newest of the producers that only `complete` has, which is the full state at the
+    /// same offset. A snapshot leaves out producers whose records are old, as in an import.
+    pub(in crate::log) fn recall_unlisted(&mut self, complete: &Producers) {
+        let mut missing: Vec<_> = complete
+            .producers
+            .iter()
+            .filter(|&(&id, producer)| !self.is_known(id) && producer.transaction.is_none())
+            .collect();
+        missing.sort_unstable_by_key(|(_, producer)| producer.last_offset);
+
         let room = PRODUCERS_MAX.saturating_sub(self.len()).min(UNLISTED_RECALLED_MAX);
-        for (id, producer) in missing.into_iter().rev().take(room) {
-            self.producers.insert(*id, Producer { is_unlisted: true, ..*producer });
+        for (&id, producer) in missing.into_iter().rev().take(room) {
+            self.producers.insert(id, Producer { is_unlisted: true, ..*producer });
         }
     }
 }
 
 impl Producer {
-    /// The base offset of the oldest known batch, unless five are known or it began the epoch.
+    /// Returns the base offset of the oldest known batch, if batches are missing before it. None is
+    /// missing if five are known, or if the oldest one began the epoch.
     fn unknown_before(&self) -> Option<Offset> {
         let oldest = self.batches.as_slice().first()?;
-        let has_earlier = Sequence(0) < oldest.base_sequence;
-        (has_earlier && self.batches.len < BATCHES_REMEMBERED).then_some(oldest.base_offset)
+        let has_earlier_batches = Sequence(0) < oldest.base_sequence;
+        let has_room = self.batches.len < BATCHES_REMEMBERED;
+        (has_earlier_batches && has_room).then_some(oldest.base_offset)
     }
 
+    /// Fills up the remembered batches with those in `earlier` that precede them.
     fn prepend(&mut self, earlier: &Batches) {
-        let Some(before) = self.unknown_before() else { return };
-        let known = std::mem::replace(&mut self.batches, Batches::EMPTY);
-        let earlier = earlier.as_slice().iter().filter(|it| it.last_offset < before);
-        for batch in earlier.chain(known.as_slice()) {
-            self.batches.push(*batch);
+        let Some(oldest_known) = self.unknown_before() else { return };
+        let older = earlier.as_slice().iter().filter(|batch| batch.last_offset < oldest_known);
+        let mut merged = Batches::EMPTY;
+        for batch in older.chain(self.batches.as_slice()) {
+            merged.push(*batch);
         }
+        self.batches = merged;
     }
 }

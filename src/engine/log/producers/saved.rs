@@ -1,5 +1,7 @@
-//! Producers as a durable point keeps them. A `.snapshot` won't do: it has one batch of each, and
-//! after a kill a client sends up to five again.
+//! Encodes the producers for a *durable point*, the saved state from which a start can resume.
+//!
+//! The format of a `.snapshot` is not enough. It has one batch of each producer, but after the
+//! server is killed a client sends up to five batches again.
 //!
 //! ```text
 //! producer  id i64, epoch i16, coordinator epoch i32, timestamp i64, last offset i64,
@@ -7,7 +9,7 @@
 //! batch     base and last sequence i32, base and last offset i64, timestamp i64
 //! ```
 //!
-//! Big-endian; producers in the order in which they came, batches oldest first.
+//! Numbers are big-endian. Producers are in order of arrival, and their batches oldest first.
 
 use bytes::{Buf, BufMut};
 
@@ -18,12 +20,13 @@ const PRODUCER_BYTES: usize = 8 + 2 + 4 + 3 * 8 + 1;
 const BATCH_BYTES: usize = 2 * 4 + 3 * 8;
 
 impl Producers {
-    /// All that the log's batches have left in it.
+    /// Encodes all state that the log's batches have left in this table.
     pub fn save(&self) -> Vec<u8> {
-        let mut all = Vec::from_iter(&self.producers);
+        let mut by_arrival: Vec<_> = self.producers.iter().collect();
+        by_arrival.sort_by_key(|(_, producer)| producer.arrival);
+
         let mut out = Vec::new();
-        all.sort_by_key(|(_, producer)| producer.arrival);
-        for (id, producer) in all {
+        for (id, producer) in by_arrival {
             out.put_i64(id.0);
             out.put_i16(producer.epoch.0);
             out.put_i32(producer.coordinator_epoch);
@@ -42,42 +45,55 @@ impl Producers {
         out
     }
 
-    /// What [`Producers::save`] gave, as if their batches had been replayed `now`.
+    /// Decodes the result of [`Producers::save`], as if the producers' batches had been replayed at
+    /// `now`. Returns `None` if the bytes are invalid.
     pub fn restore(mut saved: &[u8], now: Timestamp) -> Option<Producers> {
-        let mut all = Producers::default();
+        let mut table = Producers::default();
         while !saved.is_empty() {
-            let mut it = saved.split_off(..PRODUCER_BYTES)?;
-            let id = ProducerId(it.get_i64());
+            let mut fields = saved.split_off(..PRODUCER_BYTES)?;
+            let id = ProducerId(fields.get_i64());
+            let epoch = ProducerEpoch(fields.get_i16());
+            let coordinator_epoch = fields.get_i32();
+            let timestamp = Timestamp(fields.get_i64());
+            let last_offset = Offset::from_wire(fields.get_i64())?;
+            let transaction = Offset::from_wire(fields.get_i64());
+            let batch_count = usize::from(fields.get_u8());
+            let batch_bytes = saved.split_off(..batch_count * BATCH_BYTES)?;
+
             let producer = Producer {
-                epoch: ProducerEpoch(it.get_i16()),
-                coordinator_epoch: it.get_i32(),
-                timestamp: Timestamp(it.get_i64()),
-                last_offset: Offset::from_wire(it.get_i64())?,
-                transaction: Offset::from_wire(it.get_i64()),
-                batches: batches(saved.split_off(..usize::from(it.get_u8()) * BATCH_BYTES)?)?,
+                epoch,
+                coordinator_epoch,
+                timestamp,
+                last_offset,
+                transaction,
+                batches: decode_batches(batch_bytes)?,
                 last_seen: now,
                 is_unlisted: false,
-                arrival: all.arrivals,
+                arrival: table.arrivals,
             };
-            all.arrivals += 1;
-            if let Some(first) = producer.transaction {
-                all.transactions.begin(id, first, now);
+            table.arrivals += 1;
+            if let Some(first_offset) = producer.transaction {
+                table.transactions.begin(id, first_offset, now);
             }
-            all.producers.insert(id, producer);
+            table.producers.insert(id, producer);
         }
-        (all.listed, all.listed_max) = (all.len(), all.len());
-        Some(all)
+        table.listed = table.len();
+        table.listed_max = table.len();
+        Some(table)
     }
 }
 
-fn batches(saved: &[u8]) -> Option<Batches> {
+fn decode_batches(saved: &[u8]) -> Option<Batches> {
     let mut batches = Batches::EMPTY;
-    for mut it in saved.chunks(BATCH_BYTES) {
-        let base_sequence = Sequence(it.get_i32());
-        let last_sequence = Sequence(it.get_i32());
-        let base_offset = Offset::from_wire(it.get_i64())?;
-        let last_offset = Offset::from_wire(it.get_i64()).filter(|last| base_offset <= *last)?;
-        let timestamp = Timestamp(it.get_i64());
+    for mut fields in saved.chunks(BATCH_BYTES) {
+        let base_sequence = Sequence(fields.get_i32());
+        let last_sequence = Sequence(fields.get_i32());
+        let base_offset = Offset::from_wire(fields.get_i64())?;
+        let last_offset = Offset::from_wire(fields.get_i64())?;
+        if last_offset < base_offset {
+            return None;
+        }
+        let timestamp = Timestamp(fields.get_i64());
         batches.push(Batch { base_sequence, last_sequence, base_offset, last_offset, timestamp });
     }
     Some(batches)

@@ -1,4 +1,6 @@
-//! Finds the batches with a right checksum in a `.log` that arrives in pieces, also after damage.
+//! Finds the batches with a valid checksum in a `.log` that is read in pieces.
+//!
+//! After damage, the scanner searches byte by byte for the next valid batch.
 
 use std::ops::Range;
 
@@ -9,40 +11,46 @@ use crate::log::recovery::walk::CHECKSUMMED_FROM;
 use crate::log::retention::SegmentInfo;
 use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 
-/// The search after damage ends at so many headers that were none: each costs a checksum.
+/// The search after damage gives up after this many *false headers*: bytes that look like a header
+/// but fail the checksum. The limit is needed because each of them costs a checksum.
 const FALSE_HEADERS_MAX: usize = 256;
 
+/// The state of the scan of one segment.
 #[derive(Debug)]
-pub(super) struct SoundBatches {
-    offsets: Range<Offset>,
-    end: Position,
-    /// Where the next batch begins, or may begin after damage.
+pub(super) struct BatchScanner {
+    segment_offsets: Range<Offset>,
+    segment_end: Position,
+    /// The position at which the next batch begins, or may begin after damage.
     at: Position,
+    /// Whether the scanner has met damage, and has found no valid batch since.
     is_searching: bool,
     false_headers: usize,
-    /// The batch at `at`, while only a part of it has arrived.
-    partial: Option<Partial>,
+    /// The batch at `at`, while only a part of it has been read.
+    partial: Option<PartialBatch>,
 }
 
+/// A batch whose checksum is being computed.
 #[derive(Debug)]
-struct Partial {
+struct PartialBatch {
     header: BatchHeader,
-    /// The checksum covers the bytes before it.
-    summed: Position,
+    /// The position up to which `checksum` covers the batch.
+    summed_to: Position,
     checksum: Checksum,
 }
 
 #[derive(Debug)]
 enum Checksum {
+    /// The CRC-32C of a record batch.
     Batch(u32),
+    /// The CRC-32 of a message in format 0 or 1.
     Legacy(flate2::Crc),
 }
 
-impl SoundBatches {
-    pub fn new(segment: SegmentInfo) -> SoundBatches {
-        SoundBatches {
-            offsets: segment.base..segment.next_base,
-            end: Position(segment.size.0),
+impl BatchScanner {
+    pub fn new(segment: SegmentInfo) -> BatchScanner {
+        BatchScanner {
+            segment_offsets: segment.base..segment.next_base,
+            segment_end: Position(segment.size.0),
             at: Position(0),
             is_searching: false,
             false_headers: 0,
@@ -50,79 +58,97 @@ impl SoundBatches {
         }
     }
 
-    /// Where the next piece has to begin; the segment's end when all is read.
-    pub fn wanted(&self) -> Position {
-        self.partial.as_ref().map_or(self.at, |it| it.summed)
+    /// Returns the position at which the next piece must begin, or the segment's end once the scan
+    /// is over.
+    pub fn next_position(&self) -> Position {
+        self.partial.as_ref().map_or(self.at, |batch| batch.summed_to)
     }
 
-    /// Takes a piece of at least a header's length, unless the segment ends before.
-    pub fn take(&mut self, piece: Window<'_>, mut found: impl FnMut(Position, &BatchHeader)) {
-        // A wrong length may have led on over several pieces.
-        while piece.at <= self.wanted() {
-            let Some(mut partial) = self.partial.take().or_else(|| self.next_header(piece)) else {
-                return;
-            };
-            let end = self.at + partial.header.size;
-            partial.sum(piece, end);
-            if partial.summed < end {
-                self.partial = Some(partial);
+    /// Scans a piece, and calls `on_batch` for each valid batch that ends in it. The piece needs
+    /// at least a header's length, unless the segment ends before.
+    pub fn take(&mut self, piece: Window<'_>, mut on_batch: impl FnMut(Position, &BatchHeader)) {
+        // A batch with a wrong length may have spanned several pieces. When its checksum fails, the
+        // search goes back to a position before this piece, which ends the loop.
+        while piece.at <= self.next_position() {
+            if self.partial.is_none() {
+                self.partial = self.begin_batch(piece);
+            }
+            let Some(batch) = &mut self.partial else { return };
+            let batch_end = self.at + batch.header.size;
+            batch.add_to_checksum(piece, batch_end);
+            if batch.summed_to < batch_end {
                 return;
             }
-            if partial.is_right() {
-                found(self.at, &partial.header);
-                self.at = end;
+
+            if batch.is_checksum_right() {
+                on_batch(self.at, &batch.header);
+                self.at = batch_end;
                 self.is_searching = false;
+                self.partial = None;
+                continue;
+            }
+            if self.is_searching {
+                self.false_headers += 1;
+            }
+            if self.false_headers == FALSE_HEADERS_MAX {
+                self.search_from(self.segment_end);
             } else {
-                self.false_headers += usize::from(self.is_searching);
-                let is_over = self.false_headers == FALSE_HEADERS_MAX;
-                self.search_from(if is_over { self.end } else { self.at + ByteCount(1) });
+                self.search_from(self.at + ByteCount(1));
             }
         }
     }
 
-    /// Goes on after bytes that are damaged or can't be read.
+    /// Continues at `at`, after bytes that are damaged or can't be read.
     pub fn search_from(&mut self, at: Position) {
         self.at = at;
         self.is_searching = true;
         self.partial = None;
     }
 
-    fn next_header(&mut self, piece: Window<'_>) -> Option<Partial> {
+    /// Advances to the next plausible header. Returns `None` if the piece has no further one.
+    fn begin_batch(&mut self, piece: Window<'_>) -> Option<PartialBatch> {
         loop {
-            match scan::header_at(piece, self.at, self.end) {
+            match scan::header_at(piece, self.at, self.segment_end) {
                 Scan::End | Scan::NeedMore { .. } => return None,
-                Scan::Batch { header, .. } if !self.is_searching || self.fits(&header) => {
-                    let bytes = &piece.bytes[usize_of((self.at - piece.at).0)..];
-                    let (skipped, checksum) = match legacy::is_at(bytes) {
-                        true => {
-                            (byte_count(legacy::CRC_FROM), Checksum::Legacy(flate2::Crc::new()))
-                        }
-                        false => (ByteCount(CHECKSUMMED_FROM), Checksum::Batch(0)),
-                    };
-                    return Some(Partial { header, summed: self.at + skipped, checksum });
+                Scan::Batch { header, .. } if !self.is_searching || self.fits_segment(&header) => {
+                    return Some(PartialBatch::new(header, self.at, piece));
                 }
                 Scan::Batch { .. } | Scan::Invalid(_) => self.search_from(self.at + ByteCount(1)),
             }
         }
     }
 
-    fn fits(&self, header: &BatchHeader) -> bool {
-        header.last_offset().is_some_and(|it| self.offsets.contains(&it))
+    fn fits_segment(&self, header: &BatchHeader) -> bool {
+        header.last_offset().is_some_and(|offset| self.segment_offsets.contains(&offset))
     }
 }
 
-impl Partial {
-    fn sum(&mut self, piece: Window<'_>, end: Position) {
-        let rest = &piece.bytes[usize_of((self.summed - piece.at).0)..];
-        let bytes = &rest[..rest.len().min(usize_of((end - self.summed).0))];
+impl PartialBatch {
+    /// Begins the checksum of the batch at `at`, whose header lies in `piece`.
+    fn new(header: BatchHeader, at: Position, piece: Window<'_>) -> PartialBatch {
+        let bytes = &piece.bytes[usize_of((at - piece.at).0)..];
+        if legacy::is_at(bytes) {
+            let summed_to = at + byte_count(legacy::CRC_FROM);
+            PartialBatch { header, summed_to, checksum: Checksum::Legacy(flate2::Crc::new()) }
+        } else {
+            let summed_to = at + ByteCount(CHECKSUMMED_FROM);
+            PartialBatch { header, summed_to, checksum: Checksum::Batch(0) }
+        }
+    }
+
+    /// Extends the checksum up to the end of the piece or of the batch, whichever comes first.
+    fn add_to_checksum(&mut self, piece: Window<'_>, batch_end: Position) {
+        let rest_of_piece = &piece.bytes[usize_of((self.summed_to - piece.at).0)..];
+        let missing_bytes = usize_of((batch_end - self.summed_to).0);
+        let bytes = &rest_of_piece[..rest_of_piece.len().min(missing_bytes)];
         match &mut self.checksum {
             Checksum::Batch(crc) => *crc = crc32c::crc32c_append(*crc, bytes),
             Checksum::Legacy(crc) => crc.update(bytes),
         }
-        self.summed += byte_count(bytes.len());
+        self.summed_to += byte_count(bytes.len());
     }
 
-    fn is_right(&self) -> bool {
+    fn is_checksum_right(&self) -> bool {
         match &self.checksum {
             Checksum::Batch(crc) => *crc == self.header.crc,
             Checksum::Legacy(crc) => crc.sum() == self.header.crc,

@@ -1,12 +1,14 @@
-//! The check of one sealed segment: what to read next, and what the bytes show.
+//! Checks one sealed segment: decides which bytes to read next, and evaluates them.
 //!
-//! The last time entry says that the batch at its offset is the newest. The headers from that batch
-//! to the end prove it. A changed timestamp or offset doesn't match the batch, and an index that
-//! was cut leaves newer batches after it. Where timestamps rise, that is the last few kilobytes.
+//! The last entry of the time index claims that the batch at its offset is the *newest*, the one
+//! with the largest timestamp. The headers from that batch to the segment's end prove the claim. A
+//! changed timestamp or offset doesn't match the batch, and an index that was cut short leaves
+//! newer batches after its last entry. If timestamps rise, the proof reads only a few kilobytes.
 //!
-//! If the proof fails, either file may be at fault. Then all batches are read with their checksums.
+//! If the proof fails, either the index or the `.log` may be at fault. Then all batches are read
+//! with their checksums, and compared with both indexes.
 
-use super::batches::SoundBatches;
+use super::batches::BatchScanner;
 use super::comparison::IndexComparison;
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::FileKind;
@@ -15,99 +17,137 @@ use crate::log::config::LogConfig;
 use crate::log::segment::{IndexBytes, Largest, SealedSegment, relative};
 use crate::units::{Offset, Position, Timestamp, u64_of};
 
-/// How much of a `.log` one plan reads.
+/// The number of bytes of a `.log` that one plan reads.
 const SLICE_BYTES: u64 = 256 << 10;
 
-/// How much it reads while batches are so large that only their headers are wanted.
+/// The number of bytes that one plan reads while the batches are so large that it pays to read only
+/// their headers.
 const HEADER_SLICE_BYTES: u64 = 4 << 10;
 
-/// How much of the offset index is searched for the newest batch. Its walk begins at the segment's
-/// start otherwise.
+/// The number of bytes at the end of the offset index that are searched for the newest batch. If
+/// that batch comes earlier, the scan of the headers begins at the segment's start.
 const LAST_ENTRIES_BYTES: usize = 512 * OFFSET_ENTRY_BYTES;
 
-/// What a check reads next.
+/// The state of a check, named after the bytes that it reads next.
 #[derive(Debug)]
 pub(super) enum Check {
-    /// The last entry of `.timeindex`, if the start has left it unread.
+    /// Reads the last entry of the `.timeindex`, which the server's start has left unread.
     LastTime {
+        /// Whether the full comparison follows, instead of the proof.
         compares_all: bool,
     },
-    /// The end of `.index`: the proof begins with this.
+    /// Reads the end of the `.index`. The proof begins here.
     LastEntries,
-    Headers(Headers),
-    /// All of `.index`: the comparison begins with this.
+    /// Reads the headers that prove the last time entry.
+    Headers(HeaderScan),
+    /// Reads the whole `.index`. The full comparison begins here.
     OffsetIndex,
-    /// All of `.timeindex`, after the other one.
-    TimeIndex(Option<Vec<u8>>),
-    Batches(Box<Batches>),
+    /// Reads the whole `.timeindex`.
+    TimeIndex {
+        /// The contents of the `.index`, or `None` if that file can't be read.
+        offset_index: Option<Vec<u8>>,
+    },
+    /// Reads all batches.
+    Batches(Box<FullComparison>),
 }
 
-/// A walk over the headers up to the segment's end.
+/// A range of one of the segment's files that a check needs.
+pub(super) struct ReadRequest {
+    pub kind: FileKind,
+    pub at: Position,
+    /// The number of bytes, which may be 0.
+    pub length: u64,
+}
+
+/// A scan of the batch headers up to the segment's end.
 #[derive(Debug)]
-pub(super) struct Headers {
-    from: Position,
+pub(super) struct HeaderScan {
+    /// The position at which the scan began.
+    start: Position,
+    /// The position of the next header.
     at: Position,
+    /// The length of the next read.
     slice_bytes: u64,
     /// The offset after the last batch.
-    next: Offset,
+    next_offset: Offset,
+    /// Whether the scan has met the batch that the last time entry names.
     has_met_newest: bool,
 }
 
+/// The result of checking the last time entry against the headers read so far.
+enum Proof {
+    Holds,
+    Fails,
+    NeedsMoreHeaders,
+}
+
+/// A comparison of both indexes with all batches.
 #[derive(Debug)]
-pub(super) struct Batches {
-    sound: SoundBatches,
+pub(super) struct FullComparison {
+    scanner: BatchScanner,
     comparison: IndexComparison,
     /// The largest timestamp of all valid batches, including those after damage.
     newest: Timestamp,
 }
 
-/// How a check ends.
+/// The result of a check.
 #[derive(Debug)]
 pub(super) enum CheckOutcome {
     /// The largest timestamp is right.
     Confirmed,
-    /// All batches are sound, and say this.
+    /// All batches are valid. `largest` and `rebuilt` are derived from them, and `wrong` lists the
+    /// index files that disagree with them.
     Compared { largest: Largest, rebuilt: IndexBytes, wrong: Vec<FileKind> },
-    /// The `.log` is damaged. The sound batches have no later time than this.
+    /// The `.log` is damaged. `newest` is the largest timestamp of its valid batches.
     Damaged { newest: Timestamp },
 }
 
 impl Check {
-    /// File, position and length of the next read. The length may be 0.
-    pub fn wanted(&self, segment: &SealedSegment) -> (FileKind, Position, u64) {
-        let slice =
-            |at: Position, bytes: u64| (FileKind::Log, at, bytes.min(segment.size.0 - at.0));
+    /// Returns the range that must be read next.
+    pub fn next_read(&self, segment: &SealedSegment) -> ReadRequest {
+        let log_slice = |at: Position, length_max: u64| {
+            let length = length_max.min(segment.size.0 - at.0);
+            ReadRequest { kind: FileKind::Log, at, length }
+        };
         let index_bytes = u64::from(segment.index_bytes);
+        let time_index_bytes = u64::from(segment.time_index_bytes);
         match self {
             Check::LastTime { .. } => {
-                let end = u64::from(segment.time_index_bytes);
-                let length = end.min(u64_of(TIME_ENTRY_BYTES));
-                (FileKind::TimeIndex, Position(end - length), length)
+                let length = time_index_bytes.min(u64_of(TIME_ENTRY_BYTES));
+                let at = Position(time_index_bytes - length);
+                ReadRequest { kind: FileKind::TimeIndex, at, length }
             }
             Check::LastEntries => {
                 let length = index_bytes.min(u64_of(LAST_ENTRIES_BYTES));
-                (FileKind::Index, Position(index_bytes - length), length)
+                let at = Position(index_bytes - length);
+                ReadRequest { kind: FileKind::Index, at, length }
             }
-            Check::Headers(headers) => slice(headers.at, headers.slice_bytes),
-            Check::OffsetIndex => (FileKind::Index, Position(0), index_bytes),
-            Check::TimeIndex(_) => {
-                (FileKind::TimeIndex, Position(0), segment.time_index_bytes.into())
+            Check::Headers(headers) => log_slice(headers.at, headers.slice_bytes),
+            Check::OffsetIndex => {
+                ReadRequest { kind: FileKind::Index, at: Position(0), length: index_bytes }
             }
-            Check::Batches(batches) => slice(batches.sound.wanted(), SLICE_BYTES),
+            Check::TimeIndex { .. } => {
+                ReadRequest { kind: FileKind::TimeIndex, at: Position(0), length: time_index_bytes }
+            }
+            Check::Batches(batches) => log_slice(batches.scanner.next_position(), SLICE_BYTES),
         }
     }
 
-    /// Takes what was wanted, or `None` if it can't be read.
+    /// Advances the check with the bytes that [`Check::next_read`] asked for. `bytes` is `None` if
+    /// they can't be read. Returns the outcome once the check is over.
     pub fn take(
         &mut self,
         bytes: Option<&[u8]>,
         segment: &mut SealedSegment,
         config: &LogConfig,
     ) -> Option<CheckOutcome> {
-        let (_, at, length) = self.wanted(segment);
+        let ReadRequest { at, length, .. } = self.next_read(segment);
         let piece = bytes.map(|bytes| Window { bytes, at });
-        *self = match std::mem::replace(self, Check::OffsetIndex) {
-            Check::LastTime { compares_all } => match last_time(bytes, segment) {
+
+        // The state is moved out, and a placeholder stands in until the next state is known.
+        let state = std::mem::replace(self, Check::OffsetIndex);
+        *self = match state {
+            Check::LastTime { compares_all } => match decode_last_time(bytes, segment) {
                 Some(largest) => {
                     segment.largest = largest;
                     segment.trust.is_unread = false;
@@ -115,34 +155,37 @@ impl Check {
                 }
                 None => Check::OffsetIndex,
             },
-            Check::LastEntries => Check::Headers(Headers::near_newest(bytes, segment)),
+            Check::LastEntries => Check::Headers(HeaderScan::near_newest(bytes, segment)),
             Check::Headers(mut headers) => {
-                match piece.map_or(Some(false), |it| headers.take(it, segment)) {
-                    None => Check::Headers(headers),
-                    Some(true) => return Some(CheckOutcome::Confirmed),
-                    // The entry of the offset index may have been wrong.
-                    Some(false) if Position(0) < headers.from => {
-                        Check::Headers(Headers::new(Position(0), segment))
+                let proof = match piece {
+                    Some(piece) => headers.take(piece, segment),
+                    None => Proof::Fails,
+                };
+                match proof {
+                    Proof::Holds => return Some(CheckOutcome::Confirmed),
+                    Proof::NeedsMoreHeaders => Check::Headers(headers),
+                    // The scan began at an entry of the offset index, which may have been wrong.
+                    Proof::Fails if Position(0) < headers.start => {
+                        Check::Headers(HeaderScan::new(Position(0), segment))
                     }
-                    Some(false) => Check::OffsetIndex,
+                    Proof::Fails => Check::OffsetIndex,
                 }
             }
-            Check::OffsetIndex => Check::TimeIndex(bytes.map(<[u8]>::to_vec)),
-            Check::TimeIndex(offsets) => Check::Batches(Box::new(Batches {
-                sound: SoundBatches::new(segment.info()),
-                comparison: IndexComparison::new(
-                    segment.info(),
-                    config,
-                    [offsets.as_deref(), bytes],
-                ),
-                newest: Timestamp::NONE,
-            })),
+            Check::OffsetIndex => Check::TimeIndex { offset_index: bytes.map(<[u8]>::to_vec) },
+            Check::TimeIndex { offset_index } => {
+                let indexes = [offset_index.as_deref(), bytes];
+                Check::Batches(Box::new(FullComparison {
+                    scanner: BatchScanner::new(segment.info()),
+                    comparison: IndexComparison::new(segment.info(), config, indexes),
+                    newest: Timestamp::NONE,
+                }))
+            }
             Check::Batches(mut batches) => {
                 match piece {
                     Some(piece) => batches.take(piece),
-                    None => batches.sound.search_from(Position(at.0 + length)),
+                    None => batches.scanner.search_from(Position(at.0 + length)),
                 }
-                if batches.sound.wanted().0 == segment.size.0 {
+                if batches.scanner.next_position() == Position(segment.size.0) {
                     return Some(batches.outcome(segment.base));
                 }
                 Check::Batches(batches)
@@ -154,54 +197,75 @@ impl Check {
 
 /// Decodes the end of a time index. Returns `None` for an entry that is unreadable, all zeros or
 /// outside the segment.
-fn last_time(bytes: Option<&[u8]>, segment: &SealedSegment) -> Option<Largest> {
-    let times = bytes.filter(|it| it.is_empty() || !scan::are_zeros(it))?.to_vec();
-    let largest = IndexBytes { offsets: Vec::new(), times }.last_time(segment.base);
+fn decode_last_time(bytes: Option<&[u8]>, segment: &SealedSegment) -> Option<Largest> {
+    let entry = bytes?;
+    if !entry.is_empty() && scan::are_zeros(entry) {
+        return None;
+    }
+    let index = IndexBytes { offsets: Vec::new(), times: entry.to_vec() };
+    let largest = index.last_time(segment.base);
     (largest.offset < segment.next_base).then_some(largest)
 }
 
-impl Headers {
-    fn new(from: Position, segment: &SealedSegment) -> Headers {
-        // Without a timestamp the file's time counts, and it is to be shown that no batch has one.
+impl HeaderScan {
+    fn new(start: Position, segment: &SealedSegment) -> HeaderScan {
+        // A segment without a timestamp ages by its file's time. It has no newest batch, and
+        // the scan only has to show that no batch has a timestamp.
         let has_met_newest = segment.largest.timestamp == Timestamp::NONE;
-        Headers { from, at: from, slice_bytes: SLICE_BYTES, next: segment.base, has_met_newest }
+        HeaderScan {
+            start,
+            at: start,
+            slice_bytes: SLICE_BYTES,
+            next_offset: segment.base,
+            has_met_newest,
+        }
     }
 
-    fn near_newest(entries: Option<&[u8]>, segment: &SealedSegment) -> Headers {
-        let Largest { timestamp, offset } = segment.largest;
-        let newest = relative(segment.base, offset).filter(|_| Timestamp::NONE < timestamp);
-        let floor = entries.zip(newest).and_then(|(all, it)| index::floor_by_offset(all, it));
-        let from = floor.map(|it| u64::from(it.position)).filter(|it| *it < segment.size.0);
-        Headers::new(Position(from.unwrap_or(0)), segment)
+    /// Begins a scan shortly before the newest batch if `offset_entries`, the end of the offset
+    /// index, has a position for that. Otherwise the scan begins at the segment's start.
+    fn near_newest(offset_entries: Option<&[u8]>, segment: &SealedSegment) -> HeaderScan {
+        if Timestamp::NONE < segment.largest.timestamp
+            && let Some(offset_entries) = offset_entries
+            && let Some(newest_offset) = relative(segment.base, segment.largest.offset)
+            && let Some(entry) = index::floor_by_offset(offset_entries, newest_offset)
+            && u64::from(entry.position) < segment.size.0
+        {
+            return HeaderScan::new(Position(u64::from(entry.position)), segment);
+        }
+        HeaderScan::new(Position(0), segment)
     }
 
-    /// Whether the headers prove the last time entry; `None` while more are needed.
-    fn take(&mut self, piece: Window<'_>, segment: &SealedSegment) -> Option<bool> {
+    /// Checks the headers in `piece` against the last time entry.
+    fn take(&mut self, piece: Window<'_>, segment: &SealedSegment) -> Proof {
         let largest = segment.largest;
+        let segment_end = Position(segment.size.0);
         loop {
-            let (header, end) = match scan::header_at(piece, self.at, Position(segment.size.0)) {
+            let (header, batch_end) = match scan::header_at(piece, self.at, segment_end) {
                 Scan::Batch { header, next, .. } => (header, next),
-                Scan::NeedMore { .. } => return None,
-                Scan::End => return Some(self.has_met_newest),
-                Scan::Invalid(_) => return Some(false),
+                Scan::NeedMore { .. } => return Proof::NeedsMoreHeaders,
+                Scan::End if self.has_met_newest => return Proof::Holds,
+                Scan::End | Scan::Invalid(_) => return Proof::Fails,
             };
-            let Some(last) = header.last_offset() else { return Some(false) };
+            let Some(last_offset) = header.last_offset() else { return Proof::Fails };
             if largest.timestamp < header.max_timestamp {
-                return Some(false);
+                return Proof::Fails;
             }
-            self.has_met_newest |= header.max_timestamp == largest.timestamp
-                && (self.next..=last).contains(&largest.offset);
-            self.at = end;
-            self.next = Offset(last.0 + 1);
+            let has_entry_offset = (self.next_offset..=last_offset).contains(&largest.offset);
+            if has_entry_offset && header.max_timestamp == largest.timestamp {
+                self.has_met_newest = true;
+            }
+
+            self.at = batch_end;
+            self.next_offset = Offset(last_offset.0 + 1);
             let is_large = SLICE_BYTES / 4 < header.size.0;
             self.slice_bytes = if is_large { HEADER_SLICE_BYTES } else { SLICE_BYTES };
         }
     }
 }
 
-impl Batches {
+impl FullComparison {
     fn take(&mut self, piece: Window<'_>) {
-        self.sound.take(piece, |at, header| {
+        self.scanner.take(piece, |at, header| {
             self.newest = self.newest.max(header.max_timestamp);
             self.comparison.take(at, header);
         });
@@ -212,6 +276,7 @@ impl Batches {
             return CheckOutcome::Damaged { newest: self.newest };
         };
         let (largest, mut rebuilt) = self.comparison.rebuilt();
+        // The time index of a sealed segment closes with the largest timestamp.
         rebuilt.push_time(base, largest);
         CheckOutcome::Compared { largest, rebuilt, wrong }
     }

@@ -1,13 +1,15 @@
-//! The plans of index checks. Each opens and closes its own files, so a check can be dropped
-//! between any two. No failure of one takes the log out of service.
+//! Runs a log's index checks, as a sequence of plans (lists of file operations).
 //!
-//! They go before the slices of a round, so no segment is swapped during its check. A confirmation
-//! only reads, and so works on a full disk.
+//! Each plan opens and closes its own files, so a check can be dropped between any two plans. A
+//! failed plan never takes the log out of service.
+//!
+//! These plans run before those of a compaction, so no segment is swapped during its check. A
+//! confirmation only reads, and therefore works on a full disk.
 
 use bytes::{Bytes, BytesMut};
 
-use super::Request;
-use super::check::{Check, CheckOutcome};
+use super::check::{Check, CheckOutcome, ReadRequest};
+use super::{RebuildRetry, Request};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile};
@@ -21,131 +23,156 @@ use crate::log::segment::{IndexBytes, Largest, SealedSegment, u32_of};
 use crate::logger;
 use crate::units::{Offset, Position, Timestamp, usize_of};
 
-const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
+const INDEX_KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
 /// Each attempt at a rebuild reads the whole segment, so attempts are spaced to keep to this rate.
 const RETRY_BYTES_PER_MS: u64 = 4 << 10;
 
-/// The check that has the lane.
+/// The check that is in progress.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct RunningCheck {
     pub base: Offset,
-    /// Files that are known to be wrong.
+    /// The files that are known to be wrong.
     wrong: Vec<FileKind>,
     phase: Phase,
 }
 
+/// The work that a check's next plan does.
 #[derive(Debug)]
 enum Phase {
+    /// Reads a part of a sealed segment or of one of its indexes.
     Read(Check),
-    /// Replaces both files of a sealed segment.
+    /// Replaces both indexes of a sealed segment.
     Replace(IndexBytes),
-    /// Removes what a failed replacement has left.
+    /// Removes the temporary files that a failed replacement has left.
     Undo,
     /// Writes the active segment's entries again, from memory.
     Rewrite,
 }
 
 impl PartitionLog {
-    /// The next plan of the checks, if any is wanted.
+    /// Returns the steps of the checks' next plan, if a check can go on.
     pub(in crate::log) fn index_check_steps(&mut self) -> Option<Steps> {
         self.choose_check();
-        // A swap that found no room has left the files under other names.
-        if self.is_swapping(self.index_checks.running.as_ref()?.base) {
+        let base = self.index_checks.running.as_ref()?.base;
+        // A compaction's swap that found no room has left the files under other names.
+        if self.is_swapping(base) {
             return None;
         }
+
         let running = self.index_checks.running.take()?;
-        let base = running.base;
         let steps = match &running.phase {
             Phase::Read(check) => {
                 let number = self.sealed_number(base).expect("it was just chosen");
-                let (kind, at, length) = check.wanted(&self.sealed[number]);
-                self.read_file_steps(SegmentFile::new(base, kind), at, length)
+                let read = check.next_read(&self.sealed[number]);
+                self.read_file_steps(base, read)
             }
             Phase::Replace(index) => self.replace_index_steps(base, index),
-            Phase::Undo => KINDS.into_iter().map(|kind| self.undo_step(base, kind)).collect(),
+            Phase::Undo => INDEX_KINDS.into_iter().map(|kind| self.undo_step(base, kind)).collect(),
             Phase::Rewrite => self.rewrite_steps(),
         };
         self.index_checks.running = Some(running);
         Some(steps)
     }
 
-    /// A plan of a check is over. A retention pass that has waited for it is repeated.
+    /// Handles the result of a check's plan. Repeats a retention pass that waited for the check.
     pub(in crate::log) fn complete_index_check(
         &mut self,
         plan: Plan,
         result: Result<(), StepFailure>,
         now: Timestamp,
     ) -> Completed {
-        let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
-        self.housekeeping.close_later(opened(&plan.steps[..done]));
+        let steps_done = match &result {
+            Ok(()) => plan.steps.len(),
+            Err(failure) => failure.step,
+        };
+        self.housekeeping.close_later(opened(&plan.steps[..steps_done]));
+
         let running = self.index_checks.running.take().expect("it stays while it has a plan");
-        let Running { base, mut wrong, phase } = *running;
+        let RunningCheck { base, mut wrong, phase } = *running;
         let result = result.map_err(|failure| failure.error);
-        let next = match phase {
-            Phase::Read(check) => self.take_read(base, &mut wrong, check, result.map(|()| &plan)),
-            Phase::Replace(index) => self.replaced(base, &wrong, &index, result, now),
+        let next_phase = match phase {
+            Phase::Read(check) => {
+                let read_result = result.map(|()| bytes_read(&plan));
+                self.complete_check_read(base, &mut wrong, check, read_result)
+            }
+            Phase::Replace(index) => self.complete_replacement(base, &wrong, &index, result, now),
             Phase::Undo => None,
             Phase::Rewrite => {
                 self.note_rewritten(base, &wrong, result);
                 None
             }
         };
-        self.index_checks.running = next.map(|phase| Box::new(Running { base, wrong, phase }));
+        if let Some(phase) = next_phase {
+            self.index_checks.running = Some(Box::new(RunningCheck { base, wrong, phase }));
+        }
         self.choose_check();
+
         let has_checked = !self.is_checking(base);
-        let is_due = self.index_checks.retention_awaits.is_some_and(|it| !self.is_checking(it));
-        if is_due {
+        let mut retained = None;
+        if let Some(awaited_segment) = self.index_checks.retention_awaits
+            && !self.is_checking(awaited_segment)
+        {
             self.index_checks.retention_awaits = None;
+            retained = Some(self.retain(now));
         }
-        Completed {
-            has_checked,
-            retained: is_due.then(|| self.retain(now)),
-            ..Completed::default()
-        }
+        Completed { has_checked, retained, ..Completed::default() }
     }
 
-    /// Leaves a check running whose segment is still there, if any such is wanted.
+    /// Keeps the running check if its segment still exists. Otherwise starts the first queued check
+    /// that has work to do.
     fn choose_check(&mut self) {
-        let is_possible = |it: &Running| match it.phase {
-            Phase::Read(_) | Phase::Replace(_) => self.sealed_number(it.base).is_some(),
-            Phase::Undo => true,
-            Phase::Rewrite => it.base == self.active.base,
-        };
-        if self.index_checks.running.as_deref().is_some_and(is_possible) {
-            return;
+        if let Some(running) = &self.index_checks.running {
+            let can_continue = match running.phase {
+                Phase::Read(_) | Phase::Replace(_) => self.sealed_number(running.base).is_some(),
+                Phase::Undo => true,
+                Phase::Rewrite => running.base == self.active.base,
+            };
+            if can_continue {
+                return;
+            }
         }
+
         self.index_checks.running = None;
-        while let Some((base, request)) = self.index_checks.wanted.pop_first() {
+        while let Some((base, request)) = self.index_checks.queued.pop_first() {
             if let Some(phase) = self.first_phase(base, &request) {
-                let running = Running { base, wrong: request.wrong, phase };
+                let running = RunningCheck { base, wrong: request.wrong, phase };
                 self.index_checks.running = Some(Box::new(running));
                 return;
             }
         }
     }
 
+    /// Returns the phase with which a check begins, or `None` if it is needless or impossible.
     fn first_phase(&self, base: Offset, request: &Request) -> Option<Phase> {
         if base == self.active.base {
-            let has_entries = self.active.written_entries().iter().any(|it| !it.is_empty());
-            return (has_entries && !self.active.awaits_index_files()).then_some(Phase::Rewrite);
+            let has_entries = self.active.written_entries().iter().any(|bytes| !bytes.is_empty());
+            let can_rewrite = has_entries && !self.active.awaits_index_files();
+            return can_rewrite.then_some(Phase::Rewrite);
         }
-        // The files of one that isn't flushed are open, and may still be written to.
-        let segment =
-            Some(&self.sealed[self.sealed_number(base)?]).filter(|it| it.unflushed.is_none())?;
+
+        let segment = &self.sealed[self.sealed_number(base)?];
+        // The files of a segment that is not yet synced are open, and may still be written to.
+        if segment.unflushed.is_some() {
+            return None;
+        }
         if segment.trust.is_unread && !segment.trust.is_confirmed {
-            return Some(Phase::Read(Check::LastTime { compares_all: request.compares_all }));
-        }
-        match request.compares_all {
-            true => Some(Phase::Read(Check::OffsetIndex)),
-            false => (!segment.trust.is_confirmed).then_some(Phase::Read(Check::LastEntries)),
+            Some(Phase::Read(Check::LastTime { compares_all: request.compares_all }))
+        } else if request.compares_all {
+            Some(Phase::Read(Check::OffsetIndex))
+        } else if !segment.trust.is_confirmed {
+            Some(Phase::Read(Check::LastEntries))
+        } else {
+            None
         }
     }
 
-    fn read_file_steps(&mut self, name: SegmentFile, at: Position, length: u64) -> Steps {
+    fn read_file_steps(&mut self, base: Offset, read: ReadRequest) -> Steps {
+        let ReadRequest { kind, at, length } = read;
         let file = self.new_file();
-        let place = self.place_of(name);
-        let mut steps = Steps::from_iter([Step::Open { file, place }]);
+        let place = self.place_of(SegmentFile::new(base, kind));
+        let mut steps = Steps::new();
+        steps.push(Step::Open { file, place });
         if 0 < length {
             steps.push(Step::Read { file, at, bytes: BytesMut::zeroed(usize_of(length)) });
         }
@@ -153,14 +180,16 @@ impl PartitionLog {
         steps
     }
 
-    /// Not by way of `.cleaned`: such a leftover makes recovery undo a compaction's swap.
+    /// Returns the steps that replace both indexes of a sealed segment. The temporary files must
+    /// not end in `.cleaned`, because such a leftover makes recovery undo a compaction's swap.
     fn replace_index_steps(&mut self, base: Offset, index: &IndexBytes) -> Steps {
         let mut steps = Steps::new();
-        for (kind, bytes) in KINDS.into_iter().zip([&index.offsets, &index.times]) {
+        for (kind, bytes) in INDEX_KINDS.into_iter().zip([&index.offsets, &index.times]) {
             let name = SegmentFile::new(base, kind).to_string();
             steps.extend(self.replace_steps(&name, bytes.clone()));
         }
-        // An old file that a power cut brings back is found to be wrong again.
+        // The directory needs no sync. If a power cut brings back an old file, a later check finds
+        // that file to be wrong again.
         steps.retain(|step| !matches!(step, Step::SyncDirectory { .. }));
         steps
     }
@@ -171,11 +200,15 @@ impl PartitionLog {
         Step::Remove { place }
     }
 
-    /// In place. Appends go on meanwhile: they write the same bytes or later ones.
+    /// Returns the steps that overwrite the active segment's indexes in place. Appends may go on
+    /// meanwhile, because they write the same bytes or later ones.
     fn rewrite_steps(&mut self) -> Steps {
-        let written = self.active.written_entries().map(Bytes::copy_from_slice);
+        let contents = self.active.written_entries().map(Bytes::copy_from_slice);
         let mut steps = Steps::new();
-        for (kind, bytes) in KINDS.into_iter().zip(written).filter(|it| !it.1.is_empty()) {
+        for (kind, bytes) in INDEX_KINDS.into_iter().zip(contents) {
+            if bytes.is_empty() {
+                continue;
+            }
             let file = self.new_file();
             steps.extend([
                 Step::Open { file, place: self.place_of(SegmentFile::new(self.active.base, kind)) },
@@ -186,17 +219,19 @@ impl PartitionLog {
         steps
     }
 
-    fn take_read(
+    /// Passes the result of a read to the check. Returns the next phase, unless the check is over.
+    fn complete_check_read(
         &mut self,
         base: Offset,
         wrong: &mut Vec<FileKind>,
         mut check: Check,
-        read: Result<&Plan, DiskError>,
+        read_result: Result<&[u8], DiskError>,
     ) -> Option<Phase> {
         let number = self.sealed_number(base)?;
-        let is_log = check.wanted(&self.sealed[number]).0 == FileKind::Log;
-        let bytes = match read {
-            Ok(plan) => Some(bytes_read(plan)),
+        let is_log = check.next_read(&self.sealed[number]).kind == FileKind::Log;
+        let bytes = match read_result {
+            Ok(bytes) => Some(bytes),
+            // These errors are faults of the file, so the check goes on without the bytes.
             Err(DiskError::NotFound | DiskError::UnexpectedEnd | DiskError::Io(_)) => None,
             Err(DiskError::Denied(_)) if !is_log => None,
             Err(error) => {
@@ -204,14 +239,15 @@ impl PartitionLog {
                 return None;
             }
         };
+
         self.sealed[number].trust.failure = None;
         match check.take(bytes, &mut self.sealed[number], &self.config) {
-            Some(outcome) => self.take_outcome(number, outcome, wrong),
+            Some(outcome) => self.apply_check_outcome(number, outcome, wrong),
             None => Some(Phase::Read(check)),
         }
     }
 
-    /// Whoever needs the segment asks again later.
+    /// Ends a check without a result. Whoever needs the segment queues another check later.
     fn give_up_check(&mut self, number: usize, error: DiskError) {
         let partition = self.directory.display();
         let segment = &mut self.sealed[number];
@@ -226,7 +262,9 @@ impl PartitionLog {
         );
     }
 
-    fn take_outcome(
+    /// Updates a segment with the outcome of its check. Returns the phase that replaces the
+    /// indexes, if one of them is wrong.
+    fn apply_check_outcome(
         &mut self,
         number: usize,
         outcome: CheckOutcome,
@@ -234,10 +272,11 @@ impl PartitionLog {
     ) -> Option<Phase> {
         let segment = &mut self.sealed[number];
         let base = segment.base;
-        let before = segment.largest.timestamp;
+        let old_timestamp = segment.largest.timestamp;
         segment.trust.is_confirmed = true;
         segment.trust.is_compared |= !matches!(outcome, CheckOutcome::Confirmed);
-        let mut next = None;
+
+        let mut next_phase = None;
         match outcome {
             CheckOutcome::Confirmed => {}
             CheckOutcome::Compared { largest, rebuilt, wrong } => {
@@ -246,30 +285,36 @@ impl PartitionLog {
                 if known_wrong.is_empty() {
                     *known_wrong = wrong;
                 }
-                next = (!known_wrong.is_empty()).then_some(Phase::Replace(rebuilt));
+                if !known_wrong.is_empty() {
+                    next_phase = Some(Phase::Replace(rebuilt));
+                }
             }
             CheckOutcome::Damaged { .. } if segment.trust.is_unread => {
                 let finding = "is unusable, so neither its damaged segment nor later ones expire \
                                by time; stop the server and run `uringlog repair`";
                 self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
-            // The index may be all that still knows the time of a damaged batch.
-            CheckOutcome::Damaged { newest } if newest <= before => {}
+            // The index's timestamp stays, because it may be the only trace of a damaged batch.
+            CheckOutcome::Damaged { newest } if newest <= old_timestamp => {}
             CheckOutcome::Damaged { newest } => {
                 segment.largest = Largest { timestamp: newest, offset: base };
-                segment.use_indexes(segment.index_bytes, 0);
+                segment.set_index_lengths(segment.index_bytes, 0);
                 let finding = "disagrees with a segment that is damaged too, and is not used; stop \
                                the server and run `uringlog repair`";
                 self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
         }
-        if self.sealed[number].largest.timestamp != before {
+
+        // A compaction in progress may have chosen its segments by the old timestamp.
+        if self.sealed[number].largest.timestamp != old_timestamp {
             self.cleaning.abort();
         }
-        next
+        next_phase
     }
 
-    fn replaced(
+    /// Handles the result of replacing a segment's indexes. After a failure, the segment is read
+    /// without indexes, and the next phase removes the temporary files.
+    fn complete_replacement(
         &mut self,
         base: Offset,
         wrong: &[FileKind],
@@ -279,42 +324,51 @@ impl PartitionLog {
     ) -> Option<Phase> {
         self.note_rewritten(base, wrong, result);
         if let Some(number) = self.sealed_number(base) {
-            // Readers have met the old files meanwhile.
-            self.index_checks.wanted.remove(&base);
+            // Any check that readers have queued meanwhile was about the old files.
+            self.index_checks.queued.remove(&base);
             let segment = &mut self.sealed[number];
             match result {
                 Ok(()) => {
-                    segment.use_indexes(u32_of(index.offsets.len()), u32_of(index.times.len()))
+                    let index_bytes = u32_of(index.offsets.len());
+                    let time_index_bytes = u32_of(index.times.len());
+                    segment.set_index_lengths(index_bytes, time_index_bytes);
                 }
-                Err(_) => segment.use_indexes(0, 0),
+                Err(_) => segment.set_index_lengths(0, 0),
             }
-            let may_pass = result.is_err_and(|error| CleanError::Disk(error).is_passing());
-            let pause_ms = i64::try_from(segment.size.0 / RETRY_BYTES_PER_MS).unwrap_or(i64::MAX);
-            let retry_at = Timestamp(now.0.saturating_add(pause_ms));
-            segment.trust.unwritten = wrong.last().map(|it| (*it, retry_at)).filter(|_| may_pass);
             segment.trust.is_compared = result.is_err();
+
+            segment.trust.rebuild_retry = None;
+            let is_transient = result.is_err_and(|error| CleanError::Disk(error).is_passing());
+            if is_transient && let Some(&kind) = wrong.last() {
+                let pause_ms =
+                    i64::try_from(segment.size.0 / RETRY_BYTES_PER_MS).unwrap_or(i64::MAX);
+                let due = Timestamp(now.0.saturating_add(pause_ms));
+                segment.trust.rebuild_retry = Some(RebuildRetry { kind, due });
+            }
         }
         result.is_err().then_some(Phase::Undo)
     }
 
+    /// Reports each wrong file, with the result of the attempt to rewrite it.
     fn note_rewritten(&mut self, base: Offset, wrong: &[FileKind], result: Result<(), DiskError>) {
-        for kind in wrong {
-            self.note_mismatch(match result {
-                Ok(()) => Mismatch::rebuilt_index(base, *kind),
+        for &kind in wrong {
+            let mismatch = match result {
+                Ok(()) => Mismatch::rebuilt_index(base, kind),
                 Err(error) => {
                     let finding = format!(
                         "disagrees with the segment's batches and is not used; rebuilding it \
                          failed: {error}"
                     );
-                    Mismatch::of_segment(base, *kind, &finding)
+                    Mismatch::of_segment(base, kind, &finding)
                 }
-            });
+            };
+            self.note_mismatch(mismatch);
         }
     }
 }
 
 impl Mismatch {
-    /// An `.index` or `.timeindex` that has been written anew.
+    /// Describes an `.index` or `.timeindex` that was rebuilt.
     pub(in crate::log) fn rebuilt_index(base: Offset, kind: FileKind) -> Mismatch {
         Mismatch::of_segment(base, kind, "disagreed with the segment's batches and was rebuilt")
     }
@@ -325,8 +379,8 @@ impl Mismatch {
 }
 
 impl SealedSegment {
-    /// The next read loads so many bytes of each index.
-    fn use_indexes(&mut self, index_bytes: u32, time_index_bytes: u32) {
+    /// Drops the loaded indexes, and sets how many bytes of each index the next read loads.
+    fn set_index_lengths(&mut self, index_bytes: u32, time_index_bytes: u32) {
         self.index_bytes = index_bytes;
         self.time_index_bytes = time_index_bytes;
         self.loaded = None;
@@ -334,10 +388,11 @@ impl SealedSegment {
     }
 }
 
+/// Returns the buffer of a plan's read step, or no bytes if the plan has no such step.
 fn bytes_read(plan: &Plan) -> &[u8] {
-    let read = plan.steps.iter().find_map(|step| match step {
+    let buffer = plan.steps.iter().find_map(|step| match step {
         Step::Read { bytes, .. } => Some(&bytes[..]),
         _ => None,
     });
-    read.unwrap_or_default()
+    buffer.unwrap_or_default()
 }

@@ -1,13 +1,13 @@
-//! Checks of `.index` and `.timeindex` against the `.log`, and the rebuilding of wrong ones.
+//! Checks `.index` and `.timeindex` files against their `.log`, and rebuilds wrong ones.
 //!
 //! A start takes a sealed segment's largest timestamp from its time index, which has no checksum.
-//! Retention, compaction and lookups by time have that value *confirmed* before they act on it.
-//! Segments that this process has written or walked need no confirmation, and none gets two.
-//! Where a durable point covers the segment, the start leaves the value *unread*, and the first
-//! check begins by reading it.
+//! Retention, compaction and lookups by time have that value *confirmed* against the batches before
+//! they act on it. Segments that this process has written or scanned need no confirmation, and no
+//! segment is confirmed twice. If a durable point (the saved state of a synced log) covers the
+//! segment, the start leaves the value *unread*, and the first check begins by reading it.
 //!
-//! This file says who needs which check. `jobs` runs them in the housekeeping lane, one segment at
-//! a time, and `check` has the proof.
+//! This file decides which segments need which check. `jobs` runs the checks as part of the log's
+//! housekeeping, one segment at a time, and `check` evaluates the bytes of one segment.
 
 mod batches;
 
@@ -18,7 +18,7 @@ mod check;
 mod jobs;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 pub use comparison::IndexComparison;
 pub use comparison::PendingEntries;
@@ -32,21 +32,28 @@ use crate::units::{Offset, Timestamp};
 /// The most segments that are confirmed ahead of need at a time.
 const READ_AHEAD_MAX: usize = 256;
 
-/// What is known of a sealed segment's indexes.
+/// The results of the checks of a sealed segment's indexes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IndexTrust {
     /// Whether the largest timestamp is known to be that of the batches.
     is_confirmed: bool,
-    /// Whether `SegmentInfo::UNREAD` stands for the largest timestamp.
+    /// Whether the largest timestamp is still the placeholder `SegmentInfo::UNREAD`.
     is_unread: bool,
-    /// Whether a comparison has left the files as they are, so that another would, too.
+    /// Whether a comparison has left the files unchanged, so that another one would be useless.
     is_compared: bool,
     /// Whether the files have changed since the load in flight was planned.
     pub is_load_stale: bool,
-    /// A wrong index whose replacement found no room, and from when a retention pass tries again.
-    unwritten: Option<(FileKind, Timestamp)>,
-    /// Why the last check was given up.
+    rebuild_retry: Option<RebuildRetry>,
+    /// The error with which the last check was given up.
     failure: Option<DiskError>,
+}
+
+/// A wrong index whose replacement failed with a transient error, such as a full disk.
+#[derive(Clone, Copy, Debug)]
+struct RebuildRetry {
+    kind: FileKind,
+    /// The time from which a retention pass repeats the rebuild.
+    due: Timestamp,
 }
 
 impl IndexTrust {
@@ -61,64 +68,72 @@ impl IndexTrust {
     }
 }
 
-/// The checks of one log.
+/// The index checks of one log.
 #[derive(Debug, Default)]
 pub(super) struct IndexChecks {
-    /// By base offset, so at most one for each segment.
-    wanted: BTreeMap<Offset, Request>,
-    running: Option<Box<jobs::Running>>,
-    /// The last segment that a retention pass waits for. The pass is repeated after its check.
+    /// The checks that have not begun, by base offset. Each segment has at most one.
+    queued: BTreeMap<Offset, Request>,
+    running: Option<Box<jobs::RunningCheck>>,
+    /// The last segment that a retention pass waits for. The pass is repeated after that segment's
+    /// check.
     retention_awaits: Option<Offset>,
-    /// How many later segments are confirmed together with the next unread one.
+    /// The number of later segments that are confirmed together with the next unread one.
     read_ahead: usize,
 }
 
-/// By default only the largest timestamp is confirmed.
+/// A queued check. The default request only confirms the largest timestamp.
 #[derive(Debug, Default)]
 struct Request {
+    /// Whether both indexes are compared with all batches.
     compares_all: bool,
-    /// Files that are known to be wrong.
+    /// The files that are known to be wrong.
     wrong: Vec<FileKind>,
 }
 
 impl IndexChecks {
+    /// Whether a check is running or queued.
     pub fn is_due(&self) -> bool {
-        self.running.is_some() || !self.wanted.is_empty()
+        self.running.is_some() || !self.queued.is_empty()
     }
 }
 
 impl PartitionLog {
-    /// Has the indexes of a segment written anew, because these files of it are wrong. That is done
-    /// in the housekeeping lane, and noted as a mismatch.
+    /// Queues a rebuild of a segment's indexes, because the files in `wrong` are wrong. The log's
+    /// housekeeping does the rebuild and reports it as a mismatch.
     pub fn rebuild_indexes(&mut self, base: Offset, wrong: &[FileKind]) {
-        let request = self.index_checks.wanted.entry(base).or_default();
-        *request = Request { compares_all: true, wrong: wrong.to_vec() };
+        let request = Request { compares_all: true, wrong: wrong.to_vec() };
+        self.index_checks.queued.insert(base, request);
     }
 
-    /// Has the indexes of a sealed segment compared with its batches, and rebuilt if they are
-    /// wrong. For a reader, who can't tell a wrong entry from a damaged batch.
+    /// Queues a comparison of a sealed segment's indexes with its batches, which rebuilds wrong
+    /// indexes. Readers call this, because they can't tell a wrong entry from a damaged batch.
     pub fn compare_indexes(&mut self, base: Offset) {
-        if self.sealed_number(base).is_some_and(|it| !self.sealed[it].trust.is_compared) {
-            self.index_checks.wanted.entry(base).or_default().compares_all = true;
+        let Some(number) = self.sealed_number(base) else { return };
+        if !self.sealed[number].trust.is_compared {
+            self.index_checks.queued.entry(base).or_default().compares_all = true;
         }
     }
 
-    /// Has the segments confirmed that a search for `target` passes over, or all of them. Returns
-    /// the last one that has to be waited for.
+    /// Queues the confirmation of the segments from `from` on that a search for `target` would
+    /// skip, or of all of them if `target` is `None`. Returns the last segment to wait for.
     pub(crate) fn confirm_before(
         &mut self,
         target: Option<Timestamp>,
         from: Offset,
     ) -> Option<Offset> {
         let from = from.max(self.cursors.log_start);
-        let first = self.sealed.partition_point(|it| it.next_base <= from);
-        let passed = self.sealed.range(first..).take_while(|it| {
-            it.size.0 == 0 || target.is_none_or(|target| it.largest.timestamp < target)
+        let first = self.sealed.partition_point(|segment| segment.next_base <= from);
+        let skipped = self.sealed.range(first..).take_while(|segment| {
+            segment.size.0 == 0 || target.is_none_or(|target| segment.largest.timestamp < target)
         });
-        let end = first + passed.count();
-        let may_pass = self.sealed.get(end).is_some_and(|it| it.trust.is_unread);
-        let numbers = first..end + usize::from(may_pass);
-        self.confirm(numbers).map(|(_, last)| self.sealed[last].base)
+        let mut end = first + skipped.count();
+        // The search may also skip the next segment, once that segment's timestamp is read.
+        if self.sealed.get(end).is_some_and(|segment| segment.trust.is_unread) {
+            end += 1;
+        }
+
+        let unconfirmed = self.queue_confirmations(first..end)?;
+        Some(self.sealed[*unconfirmed.end()].base)
     }
 
     /// Whether a retention pass waits for a confirmation, and will be repeated.
@@ -126,84 +141,112 @@ impl PartitionLog {
         self.index_checks.retention_awaits.is_some()
     }
 
-    /// How the check of a segment has ended; `None` while it is wanted or running.
+    /// Returns the result of a segment's check, or `None` while the check is queued or running.
     pub(crate) fn index_check_outcome(&self, base: Offset) -> Option<Result<(), DiskError>> {
-        let failure = self.sealed_number(base).and_then(|it| self.sealed[it].trust.failure);
-        (!self.is_checking(base)).then_some(failure.map_or(Ok(()), Err))
+        if self.is_checking(base) {
+            return None;
+        }
+        let failure = self.sealed_number(base).and_then(|number| self.sealed[number].trust.failure);
+        match failure {
+            Some(error) => Some(Err(error)),
+            None => Some(Ok(())),
+        }
     }
 
-    /// What the active segment's index files begin with. `None` while a plan may be writing them.
+    /// Returns the active segment's base offset, and the bytes with which its `.index` and
+    /// `.timeindex` should begin. Returns `None` while a plan may be writing those files.
     pub fn written_indexes(&self) -> Option<(Offset, [Vec<u8>; 2])> {
         let is_at_rest = self.append_refusal().is_none()
             && !self.is_paused()
             && !self.has_steps_in_flight()
             && !self.housekeeping.is_writing_out();
-        is_at_rest.then(|| (self.active.base, self.active.written_entries().map(<[u8]>::to_vec)))
+        if !is_at_rest {
+            return None;
+        }
+        let contents = self.active.written_entries().map(<[u8]>::to_vec);
+        Some((self.active.base, contents))
     }
 
-    /// What of a retention pass's decision rests on confirmed timestamps. The segment at which the
-    /// pass stops is confirmed too, or too large a timestamp would keep it for ever.
+    /// Limits a retention pass's decision to the part that rests on confirmed timestamps, and
+    /// queues the missing confirmations. The segment at which the pass stops is confirmed too,
+    /// because a timestamp that is too large would keep that segment for ever.
     pub(super) fn only_confirmed(&mut self, expired: Expired) -> Expired {
-        let unconfirmed = self.confirm(expired.judged_by_time());
-        self.index_checks.retention_awaits = unconfirmed.map(|(_, last)| self.sealed[last].base);
-        unconfirmed.map_or(expired, |(first, _)| expired.before(first))
+        let Some(unconfirmed) = self.queue_confirmations(expired.judged_by_time()) else {
+            self.index_checks.retention_awaits = None;
+            return expired;
+        };
+        self.index_checks.retention_awaits = Some(self.sealed[*unconfirmed.end()].base);
+        expired.before(*unconfirmed.start())
     }
 
-    /// Confirms the segments whose age `min.compaction.lag.ms` asks for. Checks go before the
-    /// slices of a round, and one that corrects a timestamp aborts the round.
+    /// Queues the confirmation of the segments whose age matters for `min.compaction.lag.ms`.
+    /// Checks run before the next plan of a compaction, and a check that corrects a timestamp
+    /// aborts the compaction.
     pub(super) fn confirm_dirty(&mut self, first_dirty: Offset) {
         if self.config.cleanup_policy.compact && 0 < self.config.compaction_lag_min_ms {
-            let first = self.sealed.partition_point(|it| it.next_base <= first_dirty);
-            self.confirm(first..self.sealed.len());
+            let first = self.sealed.partition_point(|segment| segment.next_base <= first_dirty);
+            self.queue_confirmations(first..self.sealed.len());
         }
     }
 
-    /// With each retention pass: repeats rebuilds that found no room, and confirms the timestamps
-    /// that may keep a round from beginning at all.
+    /// Queues the failed rebuilds that are due again, and the confirmation of timestamps that may
+    /// keep a compaction from beginning at all. Each retention pass calls this.
     pub(super) fn renew_index_checks(&mut self, now: Timestamp) {
         for number in 0..self.sealed.len() {
-            if let Some((kind, _)) = self.sealed[number].trust.unwritten.take_if(|it| it.1 <= now) {
-                self.rebuild_indexes(self.sealed[number].base, &[kind]);
+            let segment = &mut self.sealed[number];
+            let base = segment.base;
+            let due_retry = segment.trust.rebuild_retry.take_if(|retry| retry.due <= now);
+            if let Some(retry) = due_retry {
+                self.rebuild_indexes(base, &[retry.kind]);
             }
         }
         self.confirm_dirty(self.first_dirty().unwrap_or_default());
     }
 
-    /// After a resume, whose recovery has read the time indexes again.
-    pub(super) fn inherit_index_trust(&mut self, before: &PartitionLog) {
+    /// Takes over the results of the checks of `old_log`, which this log replaces after a resume.
+    /// Recovery has read the time indexes again, so a confirmation holds only for an equal value.
+    pub(super) fn inherit_index_trust(&mut self, old_log: &PartitionLog) {
         for segment in &mut self.sealed {
-            let known = before.sealed_number(segment.base).map(|it| &before.sealed[it]);
-            let Some(known) = known.filter(|it| it.size == segment.size) else { continue };
-            segment.trust.is_confirmed |=
-                known.trust.is_confirmed && known.largest == segment.largest;
-            segment.trust.unwritten = known.trust.unwritten;
+            let Some(old_number) = old_log.sealed_number(segment.base) else { continue };
+            let old_segment = &old_log.sealed[old_number];
+            if old_segment.size != segment.size {
+                continue;
+            }
+            if old_segment.trust.is_confirmed && old_segment.largest == segment.largest {
+                segment.trust.is_confirmed = true;
+            }
+            segment.trust.rebuild_retry = old_segment.trust.rebuild_retry;
         }
     }
 
-    /// Asks for the confirmations that these sealed segments lack. Returns the numbers of the first
-    /// and the last that lack one.
-    fn confirm(&mut self, numbers: Range<usize>) -> Option<(usize, usize)> {
-        let mut ends = None;
-        let ahead = if numbers.is_empty() { 0 } else { self.read_ahead_of(numbers.end - 1) };
-        for number in numbers.start..(numbers.end + ahead).min(self.sealed.len()) {
+    /// Queues the confirmations that the sealed segments with these numbers lack, and those of the
+    /// read-ahead. Returns the numbers from the first to the last unconfirmed segment among them.
+    fn queue_confirmations(&mut self, numbers: Range<usize>) -> Option<RangeInclusive<usize>> {
+        let read_ahead = if numbers.is_empty() { 0 } else { self.take_read_ahead(numbers.end - 1) };
+        let end = (numbers.end + read_ahead).min(self.sealed.len());
+
+        let mut first_unconfirmed = None;
+        let mut last_unconfirmed = None;
+        for number in numbers.start..end {
             let segment = &self.sealed[number];
             if !segment.trust.is_confirmed && 0 < segment.size.0 {
-                self.index_checks.wanted.entry(segment.base).or_default();
-                ends = Some((ends.map_or(number, |(first, _)| first), number));
+                self.index_checks.queued.entry(segment.base).or_default();
+                first_unconfirmed.get_or_insert(number);
+                last_unconfirmed = Some(number);
             }
         }
-        ends
+        Some(first_unconfirmed?..=last_unconfirmed?)
     }
 
-    /// Returns how many segments after this one are confirmed with it. A retention pass or a search
-    /// stops at an unread segment and then starts over, so the count doubles to keep the
-    /// repetitions few.
-    fn read_ahead_of(&mut self, number: usize) -> usize {
-        let is_new = self.sealed.get(number).is_some_and(|it| {
-            let IndexTrust { is_unread, is_confirmed, failure, .. } = it.trust;
-            is_unread && !is_confirmed && failure.is_none() && !self.is_checking(it.base)
-        });
-        if !is_new {
+    /// Returns how many segments after the one with this number are confirmed with it. A retention
+    /// pass or a search stops at an unread segment and then starts over, so the count doubles each
+    /// time to keep the repetitions few.
+    fn take_read_ahead(&mut self, number: usize) -> usize {
+        let Some(segment) = self.sealed.get(number) else { return 0 };
+        let IndexTrust { is_unread, is_confirmed, failure, .. } = segment.trust;
+        let is_first_request =
+            is_unread && !is_confirmed && failure.is_none() && !self.is_checking(segment.base);
+        if !is_first_request {
             return 0;
         }
         let count = self.index_checks.read_ahead;
@@ -211,12 +254,14 @@ impl PartitionLog {
         count
     }
 
+    /// Whether a check of this segment is queued or running.
     fn is_checking(&self, base: Offset) -> bool {
-        let IndexChecks { wanted, running, .. } = &self.index_checks;
-        wanted.contains_key(&base) || running.as_ref().is_some_and(|it| it.base == base)
+        let IndexChecks { queued, running, .. } = &self.index_checks;
+        queued.contains_key(&base) || running.as_ref().is_some_and(|check| check.base == base)
     }
 
+    /// Returns a segment's *number*, which is its index in `self.sealed`.
     fn sealed_number(&self, base: Offset) -> Option<usize> {
-        self.sealed.binary_search_by_key(&base, |it| it.base).ok()
+        self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()
     }
 }

@@ -4,12 +4,12 @@
 //! log_start <= local_start <= uploaded_end <= high_watermark
 //! ```
 //!
-//! Others move the bytes. The log keeps the catalog, writes it in its housekeeping lane, and
+//! The broker uploads and downloads the bytes. The log keeps the *catalog*, which lists its
+//! segments in the bucket, and writes the catalog's file as part of its housekeeping. The log also
 //! decides which local segments may be *evicted*: deleted without a move of the log start.
 
 use std::sync::Arc;
 
-use super::config::LogConfig;
 use super::epochs::LeaderEpochs;
 use super::partition::{LogState, PartitionLog};
 use super::retention::{self, RetentionView, SegmentInfo};
@@ -18,7 +18,7 @@ use crate::disk::{Place, Step};
 use crate::format::remote::{CATALOG_NAME, Catalog, RemotePartition, RemoteSegment, Span};
 use crate::units::{ByteCount, Offset, Timestamp};
 
-/// The limits for a tiered partition's local segments. `None` has no limit.
+/// The limits for a tiered partition's local segments. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct LocalRetention {
     /// `local.retention.ms`.
@@ -36,7 +36,7 @@ pub struct RemoteStart {
     pub snapshot: Vec<u8>,
 }
 
-/// How a log's topic uses the bucket.
+/// The way in which a log's topic uses the bucket.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum RemoteUse {
     /// The topic is not tiered.
@@ -48,14 +48,15 @@ pub enum RemoteUse {
     Uploading,
 }
 
-/// Deletions go on after so many writes of the log start have found no space. The shard offers its
-/// reserve in between, so that happens only where there is none.
+/// The number of times that writing the log start may find no space before deletions stop waiting
+/// for it. The shard offers its reserve of disk space between the attempts, so the limit is reached
+/// only where there is no reserve.
 const FAILED_WRITES_MAX: u32 = 3;
 
 /// A log's catalog, and the state of its file.
 #[derive(Debug, Default)]
 pub(super) struct Remote {
-    /// It is never empty.
+    /// The catalog. It is `None` rather than empty.
     pub catalog: Option<Arc<Catalog>>,
     /// The file is known to list the offsets before this one.
     pub listed_end: Offset,
@@ -65,7 +66,7 @@ pub(super) struct Remote {
     pub incomplete_end: Offset,
     /// Whether the file has to be written.
     pub is_dirty: bool,
-    /// Whether the last write found no space. Deletions, which free some, then go first.
+    /// Whether the last write found no space. Deletions then go first, because they free space.
     pub lacks_room: bool,
     pub usage: RemoteUse,
     /// The writes of the epochs or the catalog that have found no space since the last success.
@@ -73,12 +74,12 @@ pub(super) struct Remote {
 }
 
 impl PartitionLog {
-    /// The log's segments in the bucket, if it has any.
+    /// Returns the log's segments in the bucket, if it has any.
     pub fn catalog(&self) -> Option<&Arc<Catalog>> {
         self.remote.catalog.as_ref()
     }
 
-    /// How the log's topic uses the bucket, as it was last set.
+    /// Returns the value that was last given to [`PartitionLog::set_remote_use`].
     pub fn remote_use(&self) -> RemoteUse {
         self.remote.usage
     }
@@ -88,26 +89,29 @@ impl PartitionLog {
         self.remote.usage = usage;
     }
 
-    /// Whether deletions wait for a write that lacks space. The epochs and the catalog record how
-    /// far retention has come. Without that, a start would take the deleted records for those of a
-    /// lost catalog, and keep the partition offline.
+    /// Whether deletions must wait until the new log start is written, a write that may lack space.
+    ///
+    /// The leader epochs and the catalog record how far retention has come. Without that record, a
+    /// start would take the deleted records for those of a lost catalog, and would keep the
+    /// partition offline.
     pub(super) fn awaits_log_start(&self) -> bool {
         let is_unwritten = self.housekeeping.has_new_epochs || self.remote.is_dirty;
         let is_tiered = self.remote.usage != RemoteUse::Off;
         is_tiered && is_unwritten && self.remote.failed_writes < FAILED_WRITES_MAX
     }
 
-    /// Whether the catalog's file must stay for now, because only the epochs can take its place.
+    /// Whether the file of an emptied catalog must stay until the leader epochs are written. After
+    /// its removal, only the epochs record the log start.
     pub(super) fn awaits_epochs_for_removal(&self) -> bool {
         self.catalog().is_none() && self.housekeeping.has_new_epochs && self.awaits_log_start()
     }
 
-    /// Whether the folder durably has the catalog as it is now.
+    /// Whether the catalog's file is durable and up to date.
     pub fn is_catalog_stored(&self) -> bool {
         !self.remote.is_dirty && self.remote.writing_end.is_none()
     }
 
-    /// The first offset that can be read from the disk.
+    /// Returns the first offset that can be read from the disk.
     pub fn local_start(&self) -> Offset {
         match self.remote.catalog {
             Some(_) => self.first_base().max(self.cursors.log_start),
@@ -115,77 +119,97 @@ impl PartitionLog {
         }
     }
 
-    /// The offset before which consumers read from the bucket. That is the local start, unless a
-    /// segment was damaged after its upload.
+    /// Returns the offset before which consumers read from the bucket. That is the local start,
+    /// unless a segment was damaged after its upload.
     pub fn remote_read_end(&self) -> Offset {
         let Some(catalog) = self.catalog() else { return self.cursors.log_start };
-        let damaged = self.corrupt_ranges.iter().filter_map(|it| self.resting_segment(it.segment));
-        let ends = damaged.map(|it| it.next_base).chain([self.remote.incomplete_end]);
-        ends.filter(|it| *it <= catalog.end).fold(self.local_start(), Offset::max)
+        let mut read_end = self.local_start();
+        for range in &self.corrupt_ranges {
+            if let Some(damaged) = self.resting_segment(range.segment)
+                && damaged.next_base <= catalog.end
+            {
+                read_end = read_end.max(damaged.next_base);
+            }
+        }
+        if self.remote.incomplete_end <= catalog.end {
+            read_end = read_end.max(self.remote.incomplete_end);
+        }
+        read_end
     }
 
-    /// Whether a record that is read from the bucket may have this timestamp or a later one.
+    /// Whether a record that is read from the bucket may have the timestamp `least` or a later one.
     pub fn may_have_remote_time(&self, least: Timestamp) -> bool {
-        let start = self.cursors.log_start;
-        let end = self.remote_read_end();
-        let spans = self.catalog().into_iter().flat_map(|it| it.spans_from(start));
-        let mut read = spans.take_while(|it| it.segment.base.max(start) < end);
-        read.any(|it| least <= it.segment.max_timestamp)
+        let Some(catalog) = self.catalog() else { return false };
+        let log_start = self.cursors.log_start;
+        let read_end = self.remote_read_end();
+        catalog
+            .spans_from(log_start)
+            .take_while(|span| span.segment.base.max(log_start) < read_end)
+            .any(|span| least <= span.segment.max_timestamp)
     }
 
-    /// Whether the local segments from `offset` on have all that their copies have.
+    /// Whether the local segments from `offset` on have every batch that their copies have.
     pub fn is_complete_from(&self, offset: Offset) -> bool {
         self.remote_read_end() <= offset.max(self.local_start())
     }
 
-    /// The first offset that is still to be uploaded.
+    /// Returns the first offset that is still to be uploaded.
     pub fn uploaded_end(&self) -> Offset {
-        self.catalog().map_or(self.cursors.log_start, |it| it.end)
+        self.catalog().map_or(self.cursors.log_start, |catalog| catalog.end)
     }
 
-    /// The leader epochs from the log start to before `end`.
+    /// Returns the leader epochs from the log start to before `end`.
     pub fn epochs_before(&self, end: Offset) -> LeaderEpochs {
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
         epochs
     }
 
-    /// The sealed segments with offsets that the bucket lacks, oldest first.
+    /// Returns the sealed segments with offsets that the bucket lacks, oldest first.
     pub fn not_uploaded(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
-        let uploaded = self.sealed.partition_point(|it| it.next_base <= self.uploaded_end());
-        self.sealed.range(uploaded..).map(|it| it.info())
+        let uploaded_end = self.uploaded_end();
+        let uploaded_count = self.sealed.partition_point(|sealed| sealed.next_base <= uploaded_end);
+        self.sealed.range(uploaded_count..).map(|sealed| sealed.info())
     }
 
-    /// The segments that can be uploaded now: they are flushed, and their transactions have ended.
+    /// Returns the segments that can be uploaded now: they are synced, and their transactions have
+    /// ended.
     pub fn uploadable(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
         let limit = self.last_stable().min(self.resting_end());
-        self.not_uploaded().take_while(move |it| it.next_base <= limit)
+        self.not_uploaded().take_while(move |segment| segment.next_base <= limit)
     }
 
-    /// Lists a segment whose objects are complete and have this log's records. Returns `false`,
-    /// and changes nothing, unless it continues the catalog with committed offsets.
+    /// Adds a segment to the catalog. Its objects must be complete and have this log's records.
+    /// Returns `false`, and changes nothing, unless the segment continues the catalog with
+    /// committed offsets.
     pub fn add_remote(&mut self, partition: &RemotePartition, segment: RemoteSegment) -> bool {
         self.add_all_remote(partition, &[segment])
     }
 
-    /// As [`PartitionLog::add_remote`], for segments without a gap between them. Each has this
-    /// log's records up to the base of the next.
+    /// Adds several segments as [`PartitionLog::add_remote`] does. There must be no gap between
+    /// them, and each must have this log's records up to the base of the next.
     pub fn add_all_remote(
         &mut self,
         partition: &RemotePartition,
         segments: &[RemoteSegment],
     ) -> bool {
-        let base = segments.iter().map(|it| it.base).min();
-        let Some((base, end)) = base.zip(segments.last().map(|it| it.end)) else { return false };
-        let continues = (base..end).contains(&self.uploaded_end());
-        if !continues || self.cursors.high_watermark < end || self.is_truncating() {
+        let Some(base) = segments.iter().map(|segment| segment.base).min() else { return false };
+        let Some(end) = segments.last().map(|segment| segment.end) else { return false };
+        let continues_catalog = (base..end).contains(&self.uploaded_end());
+        let is_committed = end <= self.cursors.high_watermark;
+        if !continues_catalog || !is_committed || self.is_truncating() {
             return false;
         }
-        let start = self.cursors.log_start;
+
         let epochs = self.epochs_before(end);
-        self.remote.catalog.get_or_insert_with(|| Arc::new(Catalog::new(partition.clone(), start)));
+        if self.remote.catalog.is_none() {
+            let catalog = Catalog::new(partition.clone(), self.cursors.log_start);
+            self.remote.catalog = Some(Arc::new(catalog));
+        }
         self.change_catalog(base, |catalog| {
-            segments.iter().for_each(|it| catalog.push(*it));
+            for segment in segments {
+                catalog.push(*segment);
+            }
             catalog.epochs = epochs.entries().to_vec();
         });
         true
@@ -193,118 +217,156 @@ impl PartitionLog {
 
     /// Takes the local offsets from `offset` on out of the catalog, so that they are uploaded anew.
     pub fn forget_remote_from(&mut self, offset: Offset) {
-        let end = offset.max(self.local_start());
-        self.change_catalog(end, |catalog| catalog.truncate(end));
+        let new_end = offset.max(self.local_start());
+        self.change_catalog(new_end, |catalog| catalog.truncate(new_end));
     }
 
-    /// Gives up the records that only the bucket has, and the catalog.
+    /// Drops the catalog, and with it the records that only the bucket has.
     pub fn end_tiering(&mut self) {
         self.raise_log_start(self.local_start());
         self.forget_remote_from(Offset(0));
     }
 
-    /// The offset before which the local segments have outlived `retention`, uploaded or not, or
-    /// are not read any more.
+    /// Returns the offset before which the local segments are no longer wanted, whether or not they
+    /// are uploaded. They have outlived `retention`, or consumers read their copies instead.
     pub fn locally_expired_end(&self, retention: LocalRetention, now: Timestamp) -> Offset {
-        // An eviction loses nothing, so a timestamp that is unread or in the future holds up none.
-        let segments = Vec::from_iter(self.segments().map(|it| match now < it.largest_timestamp {
-            true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
-            false => it,
-        }));
-        let retention_ms = retention.ms;
-        let retention_bytes = retention.bytes;
-        let mut config = LogConfig { retention_ms, retention_bytes, ..self.config.clone() };
+        // An eviction loses no records, so a timestamp in the future must not delay it. A timestamp
+        // that is not yet read from the time index also compares as later than `now`.
+        let mut segments: Vec<SegmentInfo> = self.segments().collect();
+        for segment in &mut segments {
+            if now < segment.largest_timestamp {
+                segment.largest_timestamp = Timestamp::NONE;
+            }
+        }
+
+        let mut config = self.config.clone();
+        config.retention_ms = retention.ms;
+        config.retention_bytes = retention.bytes;
         config.cleanup_policy.delete = true;
-        let count = retention::expired(self.retention_view(&segments), &config, now).count();
-        let end = segments[..count].last().map_or(self.first_base(), |it| it.next_base);
-        Some(self.remote_read_end())
-            .filter(|it| self.local_start() < *it)
-            .map_or(end, |it| it.max(end))
+        let expired_count =
+            retention::expired(self.retention_view(&segments), &config, now).count();
+        let expired_end = match segments[..expired_count].last() {
+            Some(last_expired) => last_expired.next_base,
+            None => self.first_base(),
+        };
+
+        let read_end = self.remote_read_end();
+        if self.local_start() < read_end { expired_end.max(read_end) } else { expired_end }
     }
 
     /// Rolls the active segment if it is the only one still to upload, and has outlived `retention`
-    /// or is needed by new followers. For those, local records may be uploaded a second time.
+    /// or is needed by new followers. For the followers, local records may be uploaded again.
     pub fn roll_for_upload(&mut self, retention: LocalRetention, now: Timestamp) {
-        let is_free = self.state == LogState::Serving && !self.is_truncating();
-        if !is_free || self.not_uploaded().next().is_some() {
+        let can_roll = self.state == LogState::Serving && !self.is_truncating();
+        if !can_roll || self.not_uploaded().next().is_some() {
             return;
         }
-        let is_needed = self.lacks_restart_point();
-        let committed = self.cursors.high_watermark;
-        // Without the follower, the leader may be unable to commit a record for a new segment.
-        let is_whole = self.first_damage().is_none() && self.is_complete_from(Offset(0));
-        if is_needed && committed <= self.uploaded_end() && is_whole {
+
+        // Without the follower, the leader may be unable to commit a record for a new segment. So
+        // if all committed records are uploaded, the local ones are uploaded a second time.
+        let followers_need_upload = self.lacks_restart_point();
+        let high_watermark = self.cursors.high_watermark;
+        let is_all_uploaded = high_watermark <= self.uploaded_end();
+        let is_undamaged = self.first_damage().is_none() && self.is_complete_from(Offset(0));
+        if followers_need_upload && is_all_uploaded && is_undamaged {
             self.forget_remote_from(self.local_start());
         }
-        if (is_needed && self.active.base < committed)
-            || self.active.base < self.locally_expired_end(retention, now)
-        {
+
+        let rolls_for_followers = followers_need_upload && self.active.base < high_watermark;
+        if rolls_for_followers || self.active.base < self.locally_expired_end(retention, now) {
             self.roll(now);
         }
     }
 
-    /// The end of the last segment before `limit` that may be evicted, if there is one.
+    /// Returns the end of the last segment before `limit` that may be evicted, if there is one.
     pub fn evictable_end(&self, limit: Offset) -> Option<Offset> {
+        let catalog = self.catalog()?;
         let limit = limit.min(self.remote.listed_end).min(self.resting_end());
-        // No follower can restart inside an object, so a replica keeps a segment to upload for it.
-        let is_cut = |it: &Catalog| it.segments.last().is_some_and(|last| it.end < last.end);
-        let cut = self.catalog().filter(|it| self.is_replica() && is_cut(it)).map(|it| it.end);
-        let count =
-            self.sealed.partition_point(|it| it.next_base <= limit && Some(it.next_base) != cut);
-        self.catalog().and(count.checked_sub(1)).map(|last| self.sealed[last].next_base)
+        // No follower can restart inside an object. If the catalog ends inside one, a replica keeps
+        // the local segment that ends there, so that it has a segment to upload for a follower.
+        let ends_inside_object = catalog.segments.last().is_some_and(|last| catalog.end < last.end);
+        let keeps_last_segment = self.is_replica() && ends_inside_object;
+        let evictable_count = self.sealed.partition_point(|sealed| {
+            let is_kept = keeps_last_segment && sealed.next_base == catalog.end;
+            sealed.next_base <= limit && !is_kept
+        });
+        let last_evictable = evictable_count.checked_sub(1)?;
+        Some(self.sealed[last_evictable].next_base)
     }
 
     /// Evicts the segments before `limit` that the durable catalog covers, and returns their count.
-    /// The caller has just checked their objects.
+    /// The caller must have just checked their objects.
     pub fn evict(&mut self, limit: Offset) -> usize {
         let Some(end) = self.evictable_end(limit) else { return 0 };
         assert!(end <= self.uploaded_end(), "only uploaded records leave the disk");
-        let count = self.sealed.partition_point(|it| it.base < end);
-        self.housekeeping.deleted.extend(self.sealed.drain(..count));
-        self.aborted.drain(..self.aborted.partition_point(|it| it.last_offset < end));
-        self.corrupt_ranges.retain(|it| end <= it.segment);
-        count
+        let evicted_count = self.sealed.partition_point(|sealed| sealed.base < end);
+        let evicted = self.sealed.drain(..evicted_count);
+        self.housekeeping.deleted.extend(evicted);
+
+        let aborted_count = self.aborted.partition_point(|entry| entry.last_offset < end);
+        self.aborted.drain(..aborted_count);
+        self.corrupt_ranges.retain(|range| end <= range.segment);
+        evicted_count
     }
 
-    /// The segments before the local start, as retention sees them. The size of a part of a segment
-    /// is not known, so a part counts as one byte, and no byte counts twice.
+    /// Returns the segments before the local start, as retention sees them.
     pub fn remote_segments(&self) -> Vec<SegmentInfo> {
-        let start = self.cursors.log_start;
-        let local = self.local_start();
-        let Some(catalog) = self.catalog().filter(|_| start < local) else { return Vec::new() };
-        let info = |Span { segment, end }| SegmentInfo {
-            base: segment.base,
-            size: if segment.end <= end.min(local) { segment.size } else { ByteCount(1) },
-            largest_timestamp: segment.max_timestamp,
-            modified_ms: segment.max_timestamp.0,
-            next_base: end.min(local),
-        };
-        catalog.spans_from(start).take_while(|it| it.segment.base < local).map(info).collect()
+        let Some(catalog) = self.catalog() else { return Vec::new() };
+        let log_start = self.cursors.log_start;
+        let local_start = self.local_start();
+        if local_start <= log_start {
+            return Vec::new();
+        }
+
+        let mut segments = Vec::new();
+        for Span { segment, end } in catalog.spans_from(log_start) {
+            if local_start <= segment.base {
+                break;
+            }
+            let next_base = end.min(local_start);
+            // The size of a part of a segment is unknown. A part counts as one byte, so that no
+            // byte counts twice.
+            let is_whole = segment.end <= next_base;
+            segments.push(SegmentInfo {
+                base: segment.base,
+                size: if is_whole { segment.size } else { ByteCount(1) },
+                largest_timestamp: segment.max_timestamp,
+                modified_ms: segment.max_timestamp.0,
+                next_base,
+            });
+        }
+        segments
     }
 
     pub(super) fn retention_view<'a>(&self, segments: &'a [SegmentInfo]) -> RetentionView<'a> {
-        let high_watermark = self.cursors.high_watermark;
-        let log_start = self.cursors.log_start;
-        RetentionView { segments, high_watermark, log_start }
+        RetentionView {
+            segments,
+            high_watermark: self.cursors.high_watermark,
+            log_start: self.cursors.log_start,
+        }
     }
 
+    /// Returns the base offset of the first local segment.
     pub(super) fn first_base(&self) -> Offset {
         self.sealed.front().map_or(self.active.base, |segment| segment.base)
     }
 
-    /// Drops the segments that the log start has passed.
+    /// Drops the segments that the log start has passed from the catalog.
     pub(super) fn trim_catalog(&mut self) {
-        if self.catalog().is_some_and(|it| 0 < it.count_before(self.cursors.log_start)) {
+        let Some(catalog) = self.catalog() else { return };
+        if 0 < catalog.count_before(self.cursors.log_start) {
+            // Every change advances the catalog's log start, so an empty change is enough.
             self.change_catalog(Offset::MAX, |_| {});
         }
     }
 
-    /// The steps that replace or remove the catalog's file.
+    /// Returns the steps that replace or remove the catalog's file, and marks them as in flight.
     pub(super) fn catalog_steps(&mut self) -> Steps {
         self.remote.is_dirty = false;
         self.remote.lacks_room = false;
         self.remote.writing_end = Some(self.uploaded_end());
-        if let Some(bytes) = self.catalog().map(|it| it.encode()) {
+        if let Some(catalog) = self.catalog() {
+            let bytes = catalog.encode();
             return self.replace_steps(CATALOG_NAME, bytes);
         }
         let directory = self.directory.clone();
@@ -312,40 +374,45 @@ impl PartitionLog {
         Steps::from_iter([Step::Remove { place }, Step::SyncDirectory { directory }])
     }
 
-    /// Whether a follower needs the upload of a local segment. It restarts at the end of an
-    /// uploaded segment, and a truncation or a loss may have left none from the local start on.
+    /// Whether a follower needs the upload of a local segment. A follower restarts at the end of an
+    /// uploaded segment, and a truncation or a loss may have left no such end in the local log.
     fn lacks_restart_point(&self) -> bool {
-        let start = self.local_start();
+        let Some(catalog) = self.catalog() else { return false };
+        let local_start = self.local_start();
         let is_leader = self.is_replica() && self.leadership().is_some();
-        let is_point = |it: &RemoteSegment| (start..=self.uploaded_end()).contains(&it.end);
-        is_leader
-            && self.cursors.log_start < start
-            && start < self.cursors.high_watermark
-            && self.catalog().is_some_and(|it| !it.segments.iter().rev().any(is_point))
+        let has_remote_only_records = self.cursors.log_start < local_start;
+        let has_committed_local_records = local_start < self.cursors.high_watermark;
+        if !is_leader || !has_remote_only_records || !has_committed_local_records {
+            return false;
+        }
+        let usable_ends = local_start..=catalog.end;
+        !catalog.segments.iter().rev().any(|segment| usable_ends.contains(&segment.end))
     }
 
-    /// Applies a change that concerns no offset before `from`.
+    /// Applies `change` to the catalog, and advances the catalog's log start. The change must
+    /// affect no offset before `from`, because the file still counts as listing those offsets.
     fn change_catalog(&mut self, from: Offset, change: impl FnOnce(&mut Catalog)) {
         let Some(catalog) = self.remote.catalog.as_mut().map(Arc::make_mut) else { return };
         change(catalog);
         catalog.advance_log_start(self.cursors.log_start);
         let is_empty = catalog.segments.is_empty();
+
         self.remote.listed_end = self.remote.listed_end.min(from);
-        self.remote.writing_end = self.remote.writing_end.map(|it| it.min(from));
+        self.remote.writing_end = self.remote.writing_end.map(|end| end.min(from));
         self.remote.is_dirty = true;
         if is_empty {
             self.remote.catalog = None;
-            // The offsets in between, if there are any, are lost records.
+            // Any offsets between the log start and the first local segment are lost records.
             self.raise_log_start(self.first_base());
         }
     }
 
-    /// The offset before which the segments are flushed, and nothing is changing their files.
+    /// Returns the offset before which the segments are synced and nothing is changing their files.
     fn resting_end(&self) -> Offset {
         let is_changing = self.is_cleaning() || self.is_truncating();
         if is_changing || matches!(self.state, LogState::Offline(_)) {
             return Offset(0);
         }
-        self.unflushed().next().map_or(self.active.base, |it| it.base)
+        self.unflushed().next().map_or(self.active.base, |segment| segment.base)
     }
 }

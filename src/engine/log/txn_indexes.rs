@@ -1,8 +1,9 @@
-//! Which transaction indexes are confirmed.
+//! Tracks which transaction indexes are *confirmed*, that is, checked against their `.log`.
 //!
-//! A start reads those of the sealed segments on trust. They have no checksum, and a missing one
-//! looks like a segment without aborts. So each is confirmed against its `.log` before a reader of
-//! committed records or the cleaner depends on it. What this process writes needs no confirmation.
+//! A start reads the `.txnindex` files of the sealed segments without checking them. They have no
+//! checksum, and a missing file looks like a segment without aborts. So each file is confirmed
+//! before a reader of committed records or the cleaner depends on it. Only *inherited* segments,
+//! which were sealed when the log was opened, need that. The files that this process writes do not.
 
 use std::collections::BTreeMap;
 
@@ -16,99 +17,114 @@ use super::segment::SealedSegment;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{Offset, Position};
 
-/// What a log knows of them.
+/// The progress of confirming one log's transaction indexes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TxnIndexes {
-    /// The segments from here on need no confirmation.
-    own_from: Offset,
-    /// The confirmed segments before it, with the transactions that go on after each.
+    /// The end of the inherited segments. The segments from this offset on need no confirmation.
+    inherited_end: Offset,
+    /// The confirmed segments by base offset, with the transactions that are open at their ends.
     confirmed: BTreeMap<Offset, OpenTransactions>,
 }
 
 impl TxnIndexes {
-    /// For a log that was opened with this active segment.
-    pub fn new(active: Offset) -> TxnIndexes {
-        TxnIndexes { own_from: active, confirmed: BTreeMap::new() }
+    /// Returns the state of a log that was just opened with its active segment at `active_base`.
+    pub fn new(active_base: Offset) -> TxnIndexes {
+        TxnIndexes { inherited_end: active_base, confirmed: BTreeMap::new() }
     }
 }
 
 impl PartitionLog {
-    /// The next segment to confirm before committed records of `segment` are read: that one, and
-    /// those after it until all of its transactions have ended.
+    /// Returns the next segment to confirm before committed records of `segment` are read. Such a
+    /// read needs `segment` itself, and the later segments until all its transactions have ended.
     pub fn unconfirmed_for(&self, segment: Offset) -> Option<Offset> {
-        let end = self.inherited_from(segment).next()?.next_base;
-        for later in self.inherited_from(segment) {
-            let Some(open) = self.txn_indexes.confirmed.get(&later.base) else {
-                return Some(later.base);
+        let segment_end = self.inherited_from(segment).next()?.next_base;
+        for sealed in self.inherited_from(segment) {
+            let Some(still_open) = self.txn_indexes.confirmed.get(&sealed.base) else {
+                return Some(sealed.base);
             };
-            if open.first().is_none_or(|first| end <= first) {
+            let have_all_ended = still_open.first().is_none_or(|oldest| segment_end <= oldest);
+            if have_all_ended {
                 break;
             }
         }
         None
     }
 
-    /// The sealed segment after this one, if the log was opened with it.
+    /// Returns the sealed segment after `segment`, if the log was opened with that later segment.
     pub fn inherited_after(&self, segment: Offset) -> Option<Offset> {
-        self.inherited_from(segment + 1).next().map(|it| it.base)
+        self.inherited_from(segment + 1).next().map(|sealed| sealed.base)
     }
 
-    /// The first segment from `base` on that is not confirmed.
+    /// Returns the first segment from `base` on that is not confirmed.
     pub fn first_unconfirmed(&self, base: Offset) -> Option<Offset> {
-        let mut bases = self.inherited_from(base).map(|it| it.base);
-        bases.find(|it| !self.txn_indexes.confirmed.contains_key(it))
+        self.inherited_from(base)
+            .find(|sealed| !self.txn_indexes.confirmed.contains_key(&sealed.base))
+            .map(|sealed| sealed.base)
     }
 
-    /// [`PartitionLog::aborted`] for a range of one segment, without unconfirmed entries: they may
-    /// claim any first offset.
+    /// Returns [`PartitionLog::aborted`] for a range within one segment. Unconfirmed entries are
+    /// left out, because a damaged entry may claim any first offset.
     pub fn confirmed_aborted(&self, segment: Offset, from: Offset, to: Offset) -> Vec<Ended> {
         let mut aborted = self.aborted(from, to).peekable();
-        let unconfirmed = aborted.peek().and_then(|_| self.first_unconfirmed(segment));
+        if aborted.peek().is_none() {
+            return Vec::new();
+        }
+        let confirmed_end = self.first_unconfirmed(segment);
         aborted
-            .take_while(|it| unconfirmed.is_none_or(|end| it.last_offset < end))
+            .take_while(|entry| confirmed_end.is_none_or(|end| entry.last_offset < end))
             .copied()
             .collect()
     }
 
-    /// The work that confirms a segment whose file is at rest.
+    /// Returns the check that confirms a segment, or `None` unless the segment's file is at rest
+    /// (see [`PartitionLog::resting_segment`]).
     pub fn txn_index_check(&self, segment: Offset) -> Option<TxnIndexCheck> {
-        let info = self.resting_segment(segment).filter(|it| it.base == segment)?;
-        let end = Boundary { at: Position(info.size.0), offset: info.next_base };
-        let previous = self.sealed.partition_point(|it| it.base < segment).checked_sub(1);
-        let open = previous.and_then(|it| self.txn_indexes.confirmed.get(&self.sealed[it].base));
+        let info = self.resting_segment(segment)?;
+        if info.base != segment {
+            return None;
+        }
+        // If the previous segment is confirmed, the transactions at this one's start are known.
+        let earlier_count = self.sealed.partition_point(|sealed| sealed.base < segment);
+        let previous = earlier_count.checked_sub(1).map(|number| &self.sealed[number]);
+        let open = previous.and_then(|previous| self.txn_indexes.confirmed.get(&previous.base));
         Some(TxnIndexCheck {
             directory: self.directory.clone(),
             segment,
-            end,
+            end: Boundary { at: Position(info.size.0), offset: info.next_base },
             open: open.cloned(),
             is_compacted: self.is_or_was_compacted(),
         })
     }
 
-    /// Takes what the `.log` of a sealed segment says in place of what its index said.
-    pub fn confirm_txn_index(&mut self, segment: Offset, found: Confirmation) {
-        let Some(end) = self.inherited_from(segment).next().map(|it| it.next_base) else { return };
-        if self.txn_indexes.confirmed.insert(segment, found.open).is_some() {
+    /// Replaces the aborted transactions from a sealed segment's index with those from its `.log`.
+    pub fn confirm_txn_index(&mut self, segment: Offset, confirmation: Confirmation) {
+        let Some(sealed) = self.inherited_from(segment).next() else { return };
+        let segment_end = sealed.next_base;
+        let earlier_confirmation = self.txn_indexes.confirmed.insert(segment, confirmation.open);
+        if earlier_confirmation.is_some() {
             return;
         }
+
         let log_start = self.cursors.log_start;
-        let place = |offset| self.aborted.partition_point(|it| it.last_offset < offset);
-        let listed = place(segment)..place(end);
-        self.aborted
-            .splice(listed, found.aborted.into_iter().filter(|it| log_start <= it.last_offset));
+        let old_entries =
+            self.count_aborted_before(segment)..self.count_aborted_before(segment_end);
+        let new_entries =
+            confirmation.aborted.into_iter().filter(|entry| log_start <= entry.last_offset);
+        self.aborted.splice(old_entries, new_entries);
+
         if self.first_unconfirmed(Offset(0)).is_none() {
-            // The cleaner may give segments other bounds from now on.
+            // The state is dropped, because the cleaner may give segments other bounds from now on.
             self.txn_indexes = TxnIndexes::default();
         }
     }
 
-    /// Tells of a `.txnindex` that was wrong, and of the try to write it anew.
+    /// Reports a `.txnindex` that was wrong, with the result of the attempt to rewrite it.
     pub fn note_txn_index(&mut self, segment: Offset, rewritten: Result<(), OpenError>) {
         let outcome = match &rewritten {
             Ok(()) => "is rebuilt".to_owned(),
             Err(error) => format!("is not used; it can't be rebuilt: {error}"),
         };
-        if let Some(sealed) = self.sealed.iter_mut().find(|it| it.base == segment) {
+        if let Some(sealed) = self.sealed.iter_mut().find(|sealed| sealed.base == segment) {
             sealed.extras.txn_index |= rewritten.is_ok();
         }
         self.note_mismatch(Mismatch {
@@ -117,28 +133,37 @@ impl PartitionLog {
         });
     }
 
-    /// After a resume: keeps the confirmations if the sealed segments are the same. The entries
-    /// come along, because a full disk may have kept a wrong file from being rewritten.
-    pub(super) fn inherit_txn_indexes(&mut self, before: &PartitionLog) {
-        let bounds = |it: SegmentInfo| (it.base, it.next_base, it.size);
-        let count = self.sealed.len();
-        let active = self.active.base;
-        let new = self.segments().take(count);
-        let old = before.segments().take(count);
-        if !new.map(bounds).eq(old.map(bounds)) {
+    /// Takes over the confirmations of `old_log`, which this log replaces after a resume, if both
+    /// have the same sealed segments. The aborted transactions are taken over too, because a full
+    /// disk may have kept a wrong file from being rewritten.
+    pub(super) fn inherit_txn_indexes(&mut self, old_log: &PartitionLog) {
+        let bounds = |segment: SegmentInfo| (segment.base, segment.next_base, segment.size);
+        let sealed_count = self.sealed.len();
+        let new_bounds = self.segments().take(sealed_count).map(bounds);
+        let old_bounds = old_log.segments().take(sealed_count).map(bounds);
+        if !new_bounds.eq(old_bounds) {
             return;
         }
-        let sealed = self.aborted.partition_point(|it| it.last_offset < active);
-        let known = before.aborted.iter().copied().take_while(|it| it.last_offset < active);
-        self.aborted.splice(..sealed, known);
-        self.txn_indexes = before.txn_indexes.clone();
-        self.txn_indexes.own_from = self.txn_indexes.own_from.min(active);
-        self.txn_indexes.confirmed.retain(|base, _| *base < active);
+
+        let active_base = self.active.base;
+        let replaced_count = self.count_aborted_before(active_base);
+        let old_entries =
+            old_log.aborted.iter().copied().take_while(|entry| entry.last_offset < active_base);
+        self.aborted.splice(..replaced_count, old_entries);
+
+        self.txn_indexes = old_log.txn_indexes.clone();
+        self.txn_indexes.inherited_end = self.txn_indexes.inherited_end.min(active_base);
+        self.txn_indexes.confirmed.retain(|&base, _| base < active_base);
     }
 
-    /// The sealed segments from `base` on that the log was opened with.
+    /// Counts the aborted transactions whose markers lie before `offset`.
+    fn count_aborted_before(&self, offset: Offset) -> usize {
+        self.aborted.partition_point(|entry| entry.last_offset < offset)
+    }
+
+    /// Returns the sealed segments from `base` on that the log was opened with.
     fn inherited_from(&self, base: Offset) -> impl Iterator<Item = &SealedSegment> {
-        let later = self.sealed.range(self.sealed.partition_point(|it| it.base < base)..);
-        later.take_while(|it| it.base < self.txn_indexes.own_from)
+        let first = self.sealed.partition_point(|sealed| sealed.base < base);
+        self.sealed.range(first..).take_while(|sealed| sealed.base < self.txn_indexes.inherited_end)
     }
 }

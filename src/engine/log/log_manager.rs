@@ -1,13 +1,16 @@
 //! All logs of a shard, with the commit journal and the write cache that they share.
 //!
 //! The shard works in *turns*, the iterations of its event loop. Appends during a turn only stage
-//! their batches. [`Logs::end`] then makes one journal record for all small appends and one plan
-//! for each log that needs its own, and [`Logs::complete`] takes their results.
+//! their batches in memory. [`Logs::end`] then makes one journal record for all small appends, and
+//! one *plan* (a list of file operations) for each log that needs its own. [`Logs::complete`] takes
+//! their results.
+//!
+//! A log with staged batches waits in one of three lists:
 //!
 //! ```text
 //! append -> queue (small, a producer's) --end, if there is space--> record --> complete
 //!       \-> dirty (all others) --end--> plan or record ---------------------> complete
-//!             ^                    \--> later (a record is in flight)
+//!             ^                    \--> after_record (a record is in flight)
 //!             \-------------------------/ when that record completes
 //! ```
 //!
@@ -35,6 +38,7 @@ pub use self::completion::Moved;
 pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
 pub use self::sync_scheduler::SyncPolicy;
+use self::throttle::Admission;
 pub use self::usage::Usage;
 pub use self::write_behind::CacheStats;
 use super::journal::{Journal, PlanDecision};
@@ -44,24 +48,25 @@ use crate::disk::Plan;
 use crate::format::batch::RecordBatch;
 use crate::units::Timestamp;
 
-/// The logs of one shard by their numbers, and the commit journal that they share.
+/// The logs of one shard, and the commit journal that they share. A log is identified by its
+/// [number](PartitionLog::number).
 #[derive(Debug, Default)]
 pub struct Logs {
     entries: Entries,
     journal: Option<Journal>,
     /// Logs whose producers' batches wait for a journal record, in the order of their arrival.
     queue: VecDeque<u32>,
-    /// To be planned at the end of this turn.
+    /// Logs that are planned at the end of this turn.
     dirty: Vec<u32>,
-    /// To be planned when the journal record in flight has completed.
-    later: Vec<u32>,
+    /// Logs that are planned when the journal record in flight has completed.
+    after_record: Vec<u32>,
     /// Logs whose failed append is still in the journal, and needs an abort entry in the next
     /// record.
     aborts: Vec<u32>,
     /// Plans that no append waits for. They are submitted at the end of this turn.
     housekeeping_plans: Vec<Plan>,
-    /// Whether the end of this turn may have something to do.
-    is_begun: bool,
+    /// Whether [`Logs::end`] may have something to do.
+    is_end_due: bool,
     /// See [`Logs::stop_planning_appends`].
     has_stopped_appends: bool,
     scheduler: sync_scheduler::SyncScheduler,
@@ -69,18 +74,21 @@ pub struct Logs {
     throttle: throttle::Throttle,
     /// The sum of all [`Entry::usage`].
     usage: Usage,
+    /// The write cache, if the shard has one.
     write_behind: Option<write_behind::WriteBehind>,
-    /// Quiet logs that have work at a later time.
+    /// Logs that have work at a later time, ordered by that time.
     alarms: BTreeSet<(Timestamp, u32)>,
-    /// The logs that the cleaner has to look at, as of their last visit.
+    /// The logs whose cleanup policy was to compact when a timer last visited them.
     compacted: BTreeSet<u32>,
-    /// How many logs the last turn gave to the journal alone.
-    cached: u64,
+    /// See [`Logs::cached`].
+    cached_logs: u64,
+    /// See [`Logs::space_waits`].
     space_waits: u64,
 }
 
 impl Logs {
-    /// No logs yet. Without a journal every plan of the device mode syncs its own file.
+    /// Creates an empty set of logs. Without a journal, every plan of the device mode syncs its
+    /// own file.
     pub fn new(journal: Option<Journal>) -> Logs {
         Logs { journal, ..Logs::default() }
     }
@@ -100,38 +108,42 @@ impl Logs {
         self.stage_with(number, now, |log| log.append(batch, origin, now))
     }
 
-    /// Runs any other operation that may give a log something to write, such as a transaction
-    /// marker, a retention pass or new settings.
+    /// Runs an operation other than an append that may give a log something to write, such as a
+    /// transaction marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let log = self.log_mut(number);
         let outcome = change(log);
         if log.has_staged() {
-            self.list(number);
+            self.list_for_planning(number);
         }
         outcome
     }
 
-    /// Whether [`Logs::end`] is due.
+    /// Whether the caller has to call [`Logs::end`] in this turn.
     pub fn wants_end(&self) -> bool {
-        self.is_begun
+        self.is_end_due
     }
 
     /// Ends the turn and fills `plans` in the order of submission: first the journal record, which
     /// most acknowledgements wait for, then the appends, then background work.
     pub fn end(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         assert!(plans.is_empty(), "those of the turn before were submitted");
-        self.roll_back();
-        self.cached = 0;
+        self.add_abort_entries();
+
+        self.cached_logs = 0;
         if !self.has_stopped_appends {
             self.plan_dirty(now, plans);
             self.plan_queued(now, plans);
         }
-        if let Some(record) = self.journal.as_mut().and_then(Journal::seal) {
+        if let Some(journal) = &mut self.journal
+            && let Some(record) = journal.seal()
+        {
             plans.insert(0, record);
         }
+
         self.start_due_syncs(now);
         plans.append(&mut self.housekeeping_plans);
-        self.is_begun = false;
+        self.is_end_due = false;
     }
 
     /// Plans no further append. The logs cannot be closed afterwards, only recovered.
@@ -139,48 +151,57 @@ impl Logs {
         self.has_stopped_appends = true;
     }
 
-    fn list(&mut self, number: u32) {
-        let entry = self.entries.known(number);
+    /// Puts a log into the journal's queue or into `dirty`, so that [`Logs::end`] plans it.
+    fn list_for_planning(&mut self, number: u32) {
+        let entry = self.entries.expect_mut(number);
         // A log with a plan in flight is listed again when that plan completes.
         if entry.log.is_planned() || entry.listed == Listed::Dirty {
             return;
         }
+
         let may_wait = !entry.has_priority && !entry.log.active.has_staged_marker;
-        match self.journal.as_ref().filter(|it| may_wait && it.takes(&entry.log)) {
-            Some(_) if entry.listed == Listed::Queued => {}
-            Some(journal) => {
+        if may_wait
+            && let Some(journal) = &self.journal
+            && journal.takes(&entry.log)
+        {
+            if entry.listed != Listed::Queued {
                 entry.listed = Listed::Queued;
                 self.queue.push_back(number);
-                self.is_begun |= !journal.is_writing();
+                self.is_end_due |= !journal.is_writing();
             }
-            None => {
-                entry.listed = Listed::Dirty;
-                self.dirty.push(number);
-                self.is_begun = true;
-            }
+            return;
         }
+
+        entry.listed = Listed::Dirty;
+        self.dirty.push(number);
+        self.is_end_due = true;
     }
 
     fn plan_dirty(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         let mut dirty = take(&mut self.dirty);
         for number in dirty.drain(..) {
-            let due = self.entries.get(number).filter(|it| !self.throttle.holds(&it.log, now));
-            if due.is_some() && !self.plan(number, now, plans) {
-                self.later.push(number);
+            let Some(entry) = self.entries.get(number) else { continue };
+            if self.throttle.admit(&entry.log, now) == Admission::Held {
+                continue;
+            }
+            if !self.try_plan(number, now, plans) {
+                self.after_record.push(number);
             }
         }
+        // The next turn reuses the allocation.
         self.dirty = dirty;
     }
 
-    /// Gives a log's staged batches to the record or to a plan. Returns `false` if they have to
-    /// wait for the next record.
-    fn plan(&mut self, number: u32, now: Timestamp, plans: &mut Vec<Plan>) -> bool {
+    /// Puts a log's staged batches into the journal's next record or into a plan. Returns `false`
+    /// if the batches have to wait for a later record.
+    fn try_plan(&mut self, number: u32, now: Timestamp, plans: &mut Vec<Plan>) -> bool {
         if self.log(number).active.needs_steps() {
-            // Markers, and batches that found the cache full.
+            // Markers are not in the write cache yet, and neither are batches that found it full.
             self.cache_staged(number, now);
         }
-        let entry = self.entries.known(number);
-        let may_write_behind = self.write_behind.as_ref().is_some_and(|it| it.admits(entry));
+
+        let entry = self.entries.expect_mut(number);
+        let may_write_behind = self.write_behind.as_ref().is_some_and(|cache| cache.admits(entry));
         let decision = match &mut self.journal {
             Some(journal) => journal.plan(&mut entry.log, may_write_behind, now),
             None => entry.log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan),
@@ -189,8 +210,10 @@ impl Logs {
             PlanDecision::Plan(plan) => plans.push(plan),
             PlanDecision::Later => return false,
             PlanDecision::Cached => {
-                self.write_behind.iter_mut().for_each(|it| it.recount(entry));
-                self.cached += 1;
+                if let Some(cache) = &mut self.write_behind {
+                    cache.recount(entry);
+                }
+                self.cached_logs += 1;
             }
             PlanDecision::Nothing => {}
         }

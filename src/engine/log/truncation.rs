@@ -1,14 +1,14 @@
-//! Truncation of a replica: its end is cut off, or all of it (`UnifiedLog#truncateTo`,
-//! `#truncateFullyAndStartAt`).
+//! Truncation of a replica: its end is cut off, or all of it is (Kafka's `UnifiedLog#truncateTo`
+//! and `#truncateFullyAndStartAt`).
 //!
 //! The rest of the log relies on bytes that never change and on cursors that only grow. So no state
-//! is wound back here. The log comes to rest, its files are cut, and recovery makes a new log of
-//! them, with new file numbers, which takes the place of the old one.
+//! is wound back here. The log completes its I/O, its files are cut, and recovery makes a new log
+//! of them. The new log has new file numbers, and takes the place of the old log.
 //!
 //! | stage | ends when |
 //! |---|---|
 //! | syncing | the files have every batch on the device, and no plan is in flight |
-//! | aborting | a durable abort entry has cancelled all that the journal has of the log |
+//! | aborting | a durable abort entry has cancelled all of the log's data in the commit journal |
 //! | cutting | the caller has run the [`TruncationJob`], on any thread |
 //! | recording | the caller has rewritten the checkpoint files and voided the durable points |
 //!
@@ -25,18 +25,19 @@ use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::index;
 use crate::units::{Offset, Position};
 
-/// What is to be cut.
+/// The part of a log that a truncation removes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Truncation {
-    /// Every batch that has this offset or a later one. The log then ends after the last batch that
-    /// stays, which is before this offset if it lies inside a batch or a gap. A cut into the part
-    /// that the cleaner has been through empties the log.
+    /// Removes every batch that has this offset or a later one. The log then ends after the last
+    /// batch that stays. That end is before this offset if the offset lies inside a batch or a gap.
+    /// A cut into the part that the cleaner has compacted empties the log.
     To(Offset),
-    /// Everything. The log begins anew at this offset, above or below its old ones.
+    /// Removes everything. The log begins anew at this offset, which may be above or below its old
+    /// offsets.
     RestartAt(Offset),
 }
 
-/// How far a truncation has come.
+/// The stages of a truncation, which the module's comment describes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TruncationStage {
     Syncing,
@@ -51,26 +52,30 @@ impl PartitionLog {
         self.truncation.is_some()
     }
 
-    /// Whether it would change anything. An epoch that begins at the end of the log goes even if no
-    /// batch does, or follower and leader would name each other epochs for ever (KAFKA-10706).
+    /// Whether this truncation would change the log.
     pub fn is_changed_by(&self, truncation: Truncation) -> bool {
         let Truncation::To(offset) = truncation else { return true };
         let end = self.cursors.next;
-        let has_empty_epoch = self.epochs.latest().is_some_and(|it| end <= it.start);
-        offset < end || has_empty_epoch || self.first_damage().is_some_and(|it| offset <= it)
+        // An epoch that begins at the end of the log is removed even if no batch is. Otherwise
+        // follower and leader would exchange epochs for ever without agreeing (KAFKA-10706).
+        let has_empty_epoch = self.epochs.latest().is_some_and(|latest| latest.start >= end);
+        if offset < end || has_empty_epoch {
+            return true;
+        }
+        self.first_damage().is_some_and(|damage_start| offset <= damage_start)
     }
 
-    /// Where the first corrupt range begins that readers would meet. A truncation to this offset
-    /// removes it and all later ones.
+    /// The offset at which readers would meet the first corrupt range. A truncation to this offset
+    /// removes that range and all later ones.
     pub fn first_damage(&self) -> Option<Offset> {
         let log_start = self.cursors.log_start;
-        let first = self.corrupt_ranges.iter().find(|it| log_start < it.to.offset)?;
-        Some(first.from.offset.max(log_start))
+        let first_range = self.corrupt_ranges.iter().find(|range| log_start < range.to.offset)?;
+        Some(first_range.from.offset.max(log_start))
     }
 
     /// Whether a truncation keeps the log from starting work on its files.
     pub(super) fn is_paused(&self) -> bool {
-        self.truncation.is_some_and(|it| it != TruncationStage::Recording)
+        self.truncation.is_some_and(|stage| stage != TruncationStage::Recording)
     }
 
     /// Whether another thread may be changing the files.
@@ -85,17 +90,23 @@ impl PartitionLog {
         if self.is_truncating() {
             return Err(AppendError::Offline { reason: "a truncation was not ended".to_owned() });
         }
+
         self.truncation = Some(TruncationStage::Syncing);
         self.cleaning.abort();
         self.drop_noted_checkpoint();
         Ok(())
     }
 
-    /// Asks for what the files and the journal still lack; returns whether they lack nothing.
+    /// Requests the sync and then the abort entry that must precede the cut. Returns whether both
+    /// are complete. An error ends the truncation.
     pub(super) fn prepare_cut(&mut self) -> Result<bool, AppendError> {
-        self.check_serving().inspect_err(|_| self.truncation = None)?;
+        if let Err(error) = self.check_serving() {
+            self.truncation = None;
+            return Err(error);
+        }
         assert!(self.is_paused(), "a truncation has begun");
-        let is_loading = self.sealed.iter().any(|it| it.is_loading);
+
+        let is_loading = self.sealed.iter().any(|segment| segment.is_loading);
         if self.is_in_flight() || self.has_staged() || self.cleaning.is_swapping() || is_loading {
             return Ok(false);
         }
@@ -103,49 +114,72 @@ impl PartitionLog {
             self.sync_segments();
             return Ok(false);
         }
-        if self.truncation.replace(TruncationStage::Aborting) == Some(TruncationStage::Syncing) {
+
+        let previous_stage = self.truncation.replace(TruncationStage::Aborting);
+        if previous_stage == Some(TruncationStage::Syncing) {
             self.abort_all_entries();
         }
         Ok(!self.awaits_abort())
     }
 
-    /// From here on the log leaves its files alone.
+    /// Returns the job that cuts the files. From now on this log does not touch them.
     pub(super) fn truncation_job(&mut self, truncation: Truncation) -> TruncationJob {
         assert_eq!(self.truncation, Some(TruncationStage::Aborting), "the cut was prepared");
         self.truncation = Some(TruncationStage::Cutting);
-        let cleaned_to = self.first_dirty().unwrap_or_default().min(self.cursors.high_watermark);
-        let (log_start, kept) = match truncation {
-            // The cleaner has dropped records for later ones that now go, and markers of
-            // transactions that the older snapshots list as open.
-            Truncation::To(offset) if offset < cleaned_to => {
-                (offset.min(self.cursors.log_start), None)
-            }
-            // No local snapshot has the producers' state at an offset that only the bucket has.
-            Truncation::To(offset) if offset < self.local_start() => {
-                (offset.min(self.cursors.log_start), None)
-            }
-            Truncation::To(offset) if self.cursors.log_start < offset.min(self.cursors.next) => {
-                (self.cursors.log_start, Some(self.kept_part(offset.min(self.cursors.next))))
-            }
-            Truncation::To(offset) => (offset.min(self.cursors.next), None),
-            Truncation::RestartAt(offset) => (offset, None),
+
+        let old_start = self.cursors.log_start;
+        let offset = match truncation {
+            Truncation::To(offset) => offset,
+            Truncation::RestartAt(new_start) => return self.job_for_cut(new_start, None),
         };
+        if self.must_empty_for_cut_at(offset) {
+            return self.job_for_cut(offset.min(old_start), None);
+        }
+
+        let new_end = offset.min(self.cursors.next);
+        if new_end <= old_start {
+            return self.job_for_cut(new_end, None);
+        }
+        let kept_part = self.kept_part(new_end);
+        self.job_for_cut(old_start, Some(kept_part))
+    }
+
+    /// Whether the records before `offset` would not be a valid log without the later ones.
+    fn must_empty_for_cut_at(&self, offset: Offset) -> bool {
+        // The cleaner has dropped records in favour of later ones that the cut would remove. It has
+        // also dropped markers of transactions that the older snapshots list as open.
+        let cleaned_end = self.first_dirty().unwrap_or_default().min(self.cursors.high_watermark);
+        let is_in_cleaned_part = offset < cleaned_end;
+        // No local snapshot has the producers' state at an offset that only the bucket has.
+        let is_only_in_bucket = offset < self.local_start();
+        is_in_cleaned_part || is_only_in_bucket
+    }
+
+    /// Without a kept part, the job leaves an empty log that begins at `log_start`.
+    fn job_for_cut(&self, log_start: Offset, kept: Option<KeptPart>) -> TruncationJob {
         TruncationJob { spec: self.spec(), files: self.files, log_start, kept, remote: None }
     }
 
+    /// Describes the part of the log that stays after a cut at `offset`.
     fn kept_part(&self, offset: Offset) -> KeptPart {
-        // No header says where to cut inside of damage, so the cut goes before it.
+        // A corrupt range has no batch headers that tell where to cut. So if a range reaches beyond
+        // `offset`, the cut comes before that range.
         let mut ranges = self.corrupt_ranges.iter();
-        let damage = ranges.find(|it| offset < it.to.offset || offset <= it.from.offset);
-        let limit = damage.map_or(offset, |it| it.from.offset.min(offset));
-        let last = damage.map_or(limit, |it| it.segment.min(limit));
-        let segment = self.segments().take_while(|it| it.base <= last).last();
-        let segment = segment.expect("the log start lies in a segment");
+        let damage = ranges.find(|range| offset < range.to.offset || offset <= range.from.offset);
+        let mut limit = offset;
+        let mut base_max = offset;
+        if let Some(range) = damage {
+            limit = range.from.offset.min(offset);
+            base_max = range.segment.min(limit);
+        }
+
+        let kept_segments = self.segments().take_while(|segment| segment.base <= base_max);
+        let last_segment = kept_segments.last().expect("the log start lies in a segment");
         KeptPart {
             limit,
-            segment: segment.base,
-            size: segment.size,
-            search_from: self.indexed_before(segment.base, limit),
+            segment: last_segment.base,
+            size: last_segment.size,
+            search_from: self.indexed_before(last_segment.base, limit).unwrap_or(Position(0)),
             cursors: self.cursors,
             first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),
@@ -153,45 +187,55 @@ impl PartitionLog {
         }
     }
 
-    /// Where a batch begins that ends before `limit`, as far as the index in memory knows.
-    fn indexed_before(&self, segment: Offset, limit: Offset) -> Position {
-        let last = limit.0.checked_sub(1).filter(|_| segment == self.active.base);
-        let entry = last
-            .and_then(|last| relative(segment, Offset(last)))
-            .and_then(|distance| index::floor_by_offset(&self.active.index.offsets, distance));
-        entry.map_or(Position(0), |it| Position(it.position.into()))
+    /// Returns the position of the last indexed batch of a segment that ends before `limit`. Only
+    /// the index of the active segment is searched, which is always in memory.
+    fn indexed_before(&self, segment: Offset, limit: Offset) -> Option<Position> {
+        if segment != self.active.base {
+            return None;
+        }
+        let last_offset = Offset(limit.0.checked_sub(1)?);
+        let relative_offset = relative(segment, last_offset)?;
+        let entry = index::floor_by_offset(&self.active.index.offsets, relative_offset)?;
+        Some(Position(entry.position.into()))
     }
 
+    /// The log's durable points, newest first.
     fn checkpoints_for_cut(&self) -> Vec<Arc<RecoveryCheckpoint>> {
         self.checkpoints.last.iter().chain(&self.checkpoints.committed).cloned().collect()
     }
 
-    /// This log, which a [`TruncationJob`] has made, takes over what the files do not tell.
-    pub(super) fn succeed(&mut self, before: &PartitionLog, keeps_records: bool) {
-        assert!(before.is_being_cut(), "its job has made this log");
+    /// Gives this log, which a [`TruncationJob`] has made, the state of `old_log` that the files do
+    /// not hold. `keeps_records` is false if the truncation has emptied the log.
+    pub(super) fn take_over_from(&mut self, old_log: &PartitionLog, keeps_records: bool) {
+        assert!(old_log.is_being_cut(), "its job has made this log");
         self.truncation = Some(TruncationStage::Recording);
-        self.config = before.config.clone();
-        self.leader_epoch = before.leader_epoch;
-        self.cache.is_write_through = before.cache.is_write_through;
-        self.inherit_record(before);
-        self.inherit_mismatches(before);
-        self.set_remote_use(before.remote_use());
+        self.config = old_log.config.clone();
+        self.leader_epoch = old_log.leader_epoch;
+        self.cache.is_write_through = old_log.cache.is_write_through;
+        self.inherit_record(old_log);
+        self.inherit_mismatches(old_log);
+        self.set_remote_use(old_log.remote_use());
         self.drop_noted_checkpoint();
+
         if keeps_records {
-            self.inherit_corrupt_ranges(before);
-            self.inherit_index_trust(before);
-            self.inherit_txn_indexes(before);
-            // The cleaner never enters the active segment, which it may have cleaned before.
-            self.set_first_dirty(before.first_dirty().map(|it| it.min(self.active.base)));
+            self.inherit_corrupt_ranges(old_log);
+            self.inherit_index_trust(old_log);
+            self.inherit_txn_indexes(old_log);
+            // The cleaner's offset must not lie inside the active segment. After the cut, that may
+            // be a segment which the cleaner has cleaned.
+            let first_dirty = old_log.first_dirty().map(|offset| offset.min(self.active.base));
+            self.set_first_dirty(first_dirty);
         }
     }
 
-    /// The checkpoints say nothing of what was cut any more, so its offsets may be used again.
+    /// Ends the truncation. Call this once no checkpoint refers to the removed records any more,
+    /// because their offsets may now be used again.
     pub fn end_truncation(&mut self) {
         self.truncation = None;
     }
 
-    /// Takes the log out of service. Only recovery can tell what its files hold now.
+    /// Ends a failed truncation and takes the log out of service. Only recovery can tell what its
+    /// files hold now.
     pub fn fail_truncation(&mut self, cause: Cause) -> LogState {
         self.truncation = None;
         self.stop(LogState::Offline(cause))

@@ -1,6 +1,9 @@
-//! The file of all partitions' points: appended to, and written anew when most of it is outdated.
+//! The file `durable-points`, which holds the [durable points](super) of all partitions.
+//!
+//! New points are appended to the file. It is rewritten when most of its content is outdated.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,117 +15,146 @@ use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::files::Files;
 use crate::units::{PartitionId, Position, TopicId, u64_of};
 
-/// The file may grow to twice what it was written with, and so much more.
+/// The file may grow to twice the length that it was rewritten with, plus this many bytes.
 const SLACK_BYTES: u64 = 256 << 10;
-/// No more of it is read.
+/// At most this many bytes of the file are read.
 const BYTES_MAX: u64 = 1 << 28;
 
-/// A partition's newest point, which holds after a kill; and if its indexes were not synced, behind
-/// it the newest one that holds after a power cut.
+/// The points that are kept for a partition. The first is the newest point, which is valid after a
+/// kill. If its indexes were not synced, it is followed by the newest point that is valid after a
+/// power cut.
 pub type KeptCheckpoints = Vec<Arc<RecoveryCheckpoint>>;
 
-/// `durable-points`, and what it says.
+/// The file `durable-points`, and its points in memory.
 #[derive(Debug)]
 pub struct CheckpointFile {
     owner: u32,
     root: Arc<Path>,
     points: BTreeMap<PartitionName, KeptCheckpoints>,
-    /// From its end to where it may grow. Empty until this process has written it whole: nothing
-    /// is appended to an end that may be torn.
-    room: std::ops::Range<u64>,
+    /// The positions that may be appended to, from the end of the file to its maximum length. The
+    /// range is empty until this process has rewritten the file, because the end may be torn.
+    room: Range<u64>,
 }
 
 impl CheckpointFile {
-    /// Knows no point yet. `owner` is a number that no log of the disk has.
+    /// Starts without any point. `owner` is a number that no log of the disk has, and `root` is the
+    /// data directory.
     pub fn new(owner: u32, root: Arc<Path>) -> CheckpointFile {
         CheckpointFile { owner, root, points: BTreeMap::new(), room: 0..0 }
     }
 
-    /// Reads the file, if there is one. One of another version is put aside; returns its new name.
+    /// Reads the file, if there is one. A file of an unknown version is renamed instead, and its
+    /// new name is returned.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk operation failed.
     pub fn load(&mut self, disk: &mut dyn Disk) -> Result<Option<String>, OpenError> {
-        self.with_files(disk, |this, files| {
-            let listed = files.list()?;
-            let Some(entry) = listed.iter().find(|it| it.name == FILE_NAME) else {
-                return Ok(None);
-            };
-            let bytes = files.read_range(FILE_NAME, 0, entry.length.0.min(BYTES_MAX))?;
-            if let Some(frames) = durable_points::frames(&bytes) {
-                frames.for_each(|frame| this.take(frame));
-                return Ok(None);
-            }
-            let mut names = (1_u64..).map(|number| format!("{FILE_NAME}.unknown-{number}"));
-            let free = names.find(|name| listed.iter().all(|it| it.name != *name));
-            let free = free.expect("there are more numbers than files");
-            files.rename(FILE_NAME, &free).map(|()| Some(free))
-        })
+        self.with_files(disk, CheckpointFile::read_or_rename)
     }
 
-    /// All points.
+    fn read_or_rename(&mut self, files: &mut Files<'_>) -> Result<Option<String>, OpenError> {
+        let listing = files.list()?;
+        let Some(file_entry) = listing.iter().find(|entry| entry.name == FILE_NAME) else {
+            return Ok(None);
+        };
+        let bytes = files.read_range(FILE_NAME, 0, file_entry.length.0.min(BYTES_MAX))?;
+        if let Some(frames) = durable_points::frames(&bytes) {
+            for frame in frames {
+                self.apply(frame);
+            }
+            return Ok(None);
+        }
+
+        // The file is of an unknown version.
+        let mut names = (1_u64..).map(|number| format!("{FILE_NAME}.unknown-{number}"));
+        let is_unused = |name: &String| listing.iter().all(|entry| entry.name != *name);
+        let new_name = names.find(is_unused).expect("there are more numbers than files");
+        files.rename(FILE_NAME, &new_name)?;
+        Ok(Some(new_name))
+    }
+
+    /// The points of all partitions.
     pub fn points(&self) -> &BTreeMap<PartitionName, KeptCheckpoints> {
         &self.points
     }
 
-    /// Forgets other partitions; the file follows when it is next written anew.
-    pub fn retain(&mut self, stays: impl Fn(&PartitionName) -> bool) {
-        self.points.retain(|name, _| stays(name));
+    /// Forgets the partitions for which `is_kept` is false. The file keeps their points until it is
+    /// next rewritten.
+    pub fn retain(&mut self, is_kept: impl Fn(&PartitionName) -> bool) {
+        self.points.retain(|name, _| is_kept(name));
     }
 
-    /// Forgets the points of a topic's partitions, without looking at those of others.
+    /// Forgets the points of a topic's partitions, without visiting those of other topics.
     pub fn forget_topic(&mut self, topic: TopicId) {
-        let name = |number| PartitionName { topic, partition: PartitionId(number) };
-        self.points.extract_if(name(0)..=name(u32::MAX), |_, _| true).for_each(drop);
+        let first = PartitionName { topic, partition: PartitionId(0) };
+        let last = PartitionName { topic, partition: PartitionId(u32::MAX) };
+        // The iterator removes only the entries that it yields.
+        for removed in self.points.extract_if(first..=last, |_, _| true) {
+            drop(removed);
+        }
     }
 
-    /// Adds frames, durably where they are to hold after a power cut.
+    /// Adds frames to the file, and syncs it if any of them has to survive a power cut.
     ///
     /// # Errors
-    /// The disk's; the next write makes up for it.
+    /// A disk operation failed. The next call rewrites the file, including these frames.
     pub fn write(&mut self, disk: &mut dyn Disk, frames: Vec<Frame>) -> Result<(), OpenError> {
-        let is_lasting = frames.iter().any(|it| it.1.as_ref().is_none_or(|it| it.is_indexed));
+        let needs_sync = frames.iter().any(must_survive_power_cut);
         let mut bytes = Vec::new();
         for frame in frames {
-            durable_points::put(&mut bytes, frame.0, frame.1.as_deref());
-            self.take(frame);
+            let (name, point) = &frame;
+            durable_points::put(&mut bytes, *name, point.as_deref());
+            self.apply(frame);
         }
+
+        // `self.room` stays empty if this write fails, which may leave a torn end.
         let room = std::mem::take(&mut self.room);
-        let end = room.start + u64_of(bytes.len());
+        let new_end = room.start + u64_of(bytes.len());
         self.with_files(disk, |this, files| {
-            if room.end <= end {
-                return this.write_anew(files);
+            if new_end >= room.end {
+                return this.rewrite(files);
             }
             let file = files.open(FILE_NAME)?;
             files.write(file, Position(room.start), bytes.into())?;
-            if is_lasting {
+            if needs_sync {
                 files.step(Step::Sync { file })?;
             }
-            this.room = end..room.end;
+            this.room = new_end..room.end;
             Ok(())
         })
     }
 
-    fn write_anew(&mut self, files: &mut Files<'_>) -> Result<(), OpenError> {
+    fn rewrite(&mut self, files: &mut Files<'_>) -> Result<(), OpenError> {
         let mut bytes = HEAD.to_vec();
-        for (name, kept) in &self.points {
-            kept.iter().rev().for_each(|point| durable_points::put(&mut bytes, *name, Some(point)));
+        for (name, points) in &self.points {
+            // In the file, a partition's newest point comes last.
+            for point in points.iter().rev() {
+                durable_points::put(&mut bytes, *name, Some(point));
+            }
         }
         let length = u64_of(bytes.len());
-        // What a copy has left under that name may be read-only, or a link.
+
+        // A copy of the data directory may have left a temporary file that is read-only, or a link.
         files.remove(&format!("{FILE_NAME}{TEMPORARY_SUFFIX}"))?;
         files.replace(FILE_NAME, bytes)?;
         self.room = length..2 * length + SLACK_BYTES;
         Ok(())
     }
 
-    fn take(&mut self, (name, point): Frame) {
-        let Some(point) = point else { return drop(self.points.remove(&name)) };
-        let kept = self.points.entry(name).or_default();
-        kept.retain(|older| older.is_indexed && !point.is_indexed);
-        kept.insert(0, point);
+    /// Updates the points in memory. A frame without a point voids all points of its partition.
+    fn apply(&mut self, frame: Frame) {
+        let (name, point) = frame;
+        let Some(point) = point else {
+            self.points.remove(&name);
+            return;
+        };
+        let points = self.points.entry(name).or_default();
+        // An older point is still needed only if it survives a power cut and the new one does not.
+        points.retain(|older_point| older_point.is_indexed && !point.is_indexed);
+        points.insert(0, point);
     }
 
+    /// Runs `work` on the data directory, and afterwards closes the files that it has left open.
     fn with_files<T>(
         &mut self,
         disk: &mut dyn Disk,
@@ -133,4 +165,10 @@ impl CheckpointFile {
         files.abandon();
         outcome
     }
+}
+
+/// Whether a frame voids a partition's points, or has a point whose indexes are synced.
+fn must_survive_power_cut(frame: &Frame) -> bool {
+    let (_, point) = frame;
+    point.as_ref().is_none_or(|point| point.is_indexed)
 }

@@ -1,8 +1,11 @@
-//! Durable points of one log: places inside a segment that recovery may begin at.
+//! The durable points of one log. A *durable point*, or *checkpoint*, is a place inside a segment
+//! at which recovery may begin. It carries the state of the indexes and the producers there.
 //!
-//! Indexes and producers run ahead of the files. So a point is *noted* at the end of what is
-//! staged, where they describe it, and *reached* when the device has caught up with it. It speaks
-//! of bytes that never change: an old point is as true as the newest, and none has to be kept.
+//! That state exists in memory only for the end of the staged batches, ahead of the files. So a
+//! point is *noted* at that end, and *reached* when the device has caught up with it.
+//!
+//! A point describes bytes that never change. An old point is therefore as true as the newest, and
+//! no point has to be kept.
 
 mod file;
 
@@ -17,147 +20,186 @@ use crate::format::durable_points::{Frame, Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
-/// So many producers are saved with any point. For each further one the log must have grown by
-/// [`TAIL_BYTES_PER_PRODUCER`]: a short tail is read faster than a long table is written.
+/// Any point may save this many producers. For each further producer the log must have grown by
+/// [`TAIL_BYTES_PER_PRODUCER`], because a short tail is read faster than a long table is written.
 const PRODUCERS_FREE: usize = 256;
 const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
 
-/// What a log knows of its points.
+/// The durable points of a log.
 #[derive(Debug, Default)]
 pub(super) struct CheckpointState {
-    /// The newest one that was reached, or proven at the start.
+    /// The newest point that was reached, or that recovery has validated.
     pub last: Option<Arc<RecoveryCheckpoint>>,
-    /// In a replica: an older one below the high watermark, which a truncation seldom crosses.
+    /// In a replica, an older point below the high watermark. A truncation seldom cuts before it.
     pub committed: Option<Arc<RecoveryCheckpoint>>,
-    /// The log when it was last noted.
-    seen: Option<Seen>,
-    noted: Option<Box<Noted>>,
-    /// The segment whose indexes have durable names.
-    named: Option<Offset>,
+    /// The state of the log when a point was last noted. [`Lag`] is measured from here.
+    baseline: Option<Baseline>,
+    /// The point that is noted and not yet reached.
+    noted: Option<Box<NotedPoint>>,
+    /// The base offset of the segment for whose index files the directory was last synced.
+    directory_synced_for: Option<Offset>,
 }
 
+/// The state of a log at the moment when a point was noted.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    end: (Offset, Position),
-    /// Changes when retention or compaction has changed the sealed segments.
-    shape: (usize, Option<Offset>),
+struct Baseline {
+    end: LogPosition,
+    layout: SealedLayout,
+    /// Whether that point includes a sync of the indexes.
     is_indexed: bool,
 }
 
+/// A position in the `.log` of the segment with the base offset `segment`.
+#[derive(Clone, Copy, Debug)]
+struct LogPosition {
+    segment: Offset,
+    at: Position,
+}
+
+/// A fingerprint of the sealed segments, which changes when retention or compaction changes them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct SealedLayout {
+    segments: usize,
+    first_dirty: Option<Offset>,
+}
+
 #[derive(Debug)]
-struct Noted {
+struct NotedPoint {
     point: RecoveryCheckpoint,
-    /// Without, the files are synced and no point comes of it.
+    /// Whether the producers were saved. If not, the files are synced, but the point is discarded.
     has_producers: bool,
+    /// Whether the indexes have to be synced before the point is reached.
     wants_indexes: bool,
-    /// Whether index entries were held back for it.
+    /// Whether index entries had been held back, and are now written for this point.
     has_held_entries: bool,
 }
 
-/// How far a log is ahead of what was last noted.
+/// The files that are synced for a point.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SyncScope {
+    /// Only the `.log` is synced. The point is valid after a kill, but a power cut may void it.
+    Records,
+    /// The indexes are synced too, so that the point is valid after a power cut.
+    RecordsAndIndexes,
+}
+
+/// The distance between a log and the point that was last noted in it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lag {
+    /// The bytes that were appended after that point.
     pub bytes: ByteCount,
-    /// Whether a point would say more than that the indexes are synced.
+    /// Whether the log has grown or its sealed segments have changed. If not, a new point would
+    /// only add that the indexes are synced.
     pub has_changed: bool,
+    /// Whether the `.log` files have records that are not synced.
     pub needs_sync: bool,
 }
 
-/// How far a noted point has come.
+/// The progress of a noted point.
 pub(super) enum CheckpointProgress {
-    /// It waits for an append plan, or for the index files after a roll.
+    /// The point waits for an append plan, or for the index files after a roll.
     Writing,
-    /// It waits for the housekeeping lane.
+    /// The point waits for a housekeeping plan that syncs.
     Syncing,
-    /// It is reached, or given up.
+    /// The point is reached, with the frame that records it, or it was given up.
     Over(Option<Frame>),
 }
 
 impl PartitionLog {
-    /// The point at the end of a log that was closed in order.
+    /// Makes a point at the end of a log that was closed cleanly.
     pub fn closing_checkpoint(&mut self) -> Option<Frame> {
         if self.state != LogState::Offline(Cause::Closed) || self.is_in_flight() {
             return None;
         }
         let producers = self.producers.save();
-        self.reached(RecoveryCheckpoint {
-            is_indexed: true,
-            producers,
-            ..self.checkpoint_at_end()?
-        })
+        let point = self.checkpoint_at_end()?;
+        self.reach_checkpoint(RecoveryCheckpoint { is_indexed: true, producers, ..point })
     }
 
-    /// For a log that was just opened: whether it ends at its point, and the segments before that
-    /// are not those that it had then.
+    /// Whether a log that was just opened ends exactly at its newest point, but has other sealed
+    /// segments than it had when that point was made.
     pub fn has_other_segments_than_its_point(&self) -> bool {
-        self.checkpoints.last.as_ref().is_some_and(|it| {
-            (it.segment, it.next) == (self.active.base, self.cursors.log_end)
-                && it.sealed != self.sealed_crc(it.segment)
-        })
+        let Some(point) = &self.checkpoints.last else { return false };
+        let ends_at_point = point.segment == self.active.base && point.next == self.cursors.log_end;
+        ends_at_point && point.sealed != self.sealed_crc_before(point.segment)
     }
 
-    /// Recovery began at this point.
+    /// Records that recovery began at this point.
     pub(super) fn opened_at(&mut self, point: Arc<RecoveryCheckpoint>) {
-        let is_current = point.sealed == self.sealed_crc(point.segment);
-        let end = (point.segment, point.at);
-        let is_indexed = point.is_indexed;
-        self.checkpoints.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
+        let has_same_segments = point.sealed == self.sealed_crc_before(point.segment);
+        let baseline = Baseline {
+            end: LogPosition::of_point(&point),
+            layout: self.sealed_layout(),
+            is_indexed: point.is_indexed,
+        };
+        self.checkpoints.baseline = has_same_segments.then_some(baseline);
         self.checkpoints.last = Some(point);
     }
 
-    /// A truncation voids the log's points, so the next one is due even if nothing is appended.
+    /// Gives up the noted point, and makes the next one due even if nothing is appended. A
+    /// truncation needs this, because it voids the log's points.
     pub(super) fn drop_noted_checkpoint(&mut self) {
         self.checkpoints.noted = None;
-        self.checkpoints.seen = None;
+        self.checkpoints.baseline = None;
     }
 
-    /// Recovery has left what lies behind this place in the page cache, names included.
-    pub(super) fn has_only_synced(&mut self, place: Target) {
-        // Else the segment was repaired, which syncs.
-        if place.segment == self.active.base {
-            self.synced = place;
-            self.journaled.end = place;
-            self.cursors = self.cursors.durable_only_to(place.next);
+    /// Records that the log is synced only up to `synced_end`. Recovery has left the later bytes,
+    /// and the names of the files, in the page cache.
+    pub(super) fn has_only_synced(&mut self, synced_end: Target) {
+        // If that segment is no longer the active one, it was repaired, and a repair syncs.
+        if synced_end.segment == self.active.base {
+            self.synced = synced_end;
+            self.journaled.end = synced_end;
+            self.cursors = self.cursors.durable_only_to(synced_end.next);
         }
         self.has_unsynced_name = true;
     }
 
-    /// `None` while there is nothing to note.
+    /// Returns `None` if the log needs no new point, or cannot note one now.
     pub(super) fn lag(&self) -> Option<Lag> {
-        let is_free = self.state == LogState::Serving && self.checkpoints.noted.is_none();
-        if !is_free || self.is_truncating() || self.active.last_batch.is_none() {
+        let can_note = self.state == LogState::Serving
+            && self.checkpoints.noted.is_none()
+            && !self.is_truncating()
+            && self.active.last_batch.is_some();
+        if !can_note {
             return None;
         }
-        let seen = self.checkpoints.seen;
-        let bytes = self.bytes_behind(seen.map(|it| it.end));
-        let has_changed = 0 < bytes.0 || seen.is_none_or(|it| it.shape != self.shape());
+
         let needs_sync = self.on_file_end() < self.cursors.log_end;
-        (has_changed || seen.is_some_and(|it| !it.is_indexed)).then_some(Lag {
-            bytes,
-            has_changed,
-            needs_sync,
-        })
+        let Some(baseline) = self.checkpoints.baseline else {
+            return Some(Lag { bytes: self.active.size, has_changed: true, needs_sync });
+        };
+        let bytes = self.bytes_after_position(baseline.end);
+        let has_changed = bytes.0 > 0 || baseline.layout != self.sealed_layout();
+        if !has_changed && baseline.is_indexed {
+            return None;
+        }
+        Some(Lag { bytes, has_changed, needs_sync })
     }
 
-    /// About what a start would have to read.
+    /// The bytes after the newest point, which are about what recovery would have to read.
     pub(super) fn tail_bytes(&self) -> ByteCount {
-        self.bytes_behind(self.checkpoints.last.as_ref().map(|it| (it.segment, it.at)))
+        match &self.checkpoints.last {
+            Some(point) => self.bytes_after_position(LogPosition::of_point(point)),
+            None => self.active.size,
+        }
     }
 
-    /// What is written, and in the page cache only.
+    /// The bytes that are written, but only to the page cache.
     pub(super) fn unsynced_bytes(&self) -> ByteCount {
-        let Target { segment, at, .. } = self.file_target();
-        ByteCount(self.bytes_behind(Some((segment, at))).0.saturating_sub(self.staged_bytes().0))
+        let synced_end = LogPosition::of_target(self.file_target());
+        let unsynced_or_staged = self.bytes_after_position(synced_end);
+        ByteCount(unsynced_or_staged.0.saturating_sub(self.staged_bytes().0))
     }
 
-    /// What is appended, and not yet written.
+    /// The bytes that are appended, but not yet written.
     pub(super) fn staged_bytes(&self) -> ByteCount {
-        self.bytes_behind(Some((self.end.segment, self.end.at)))
+        self.bytes_after_position(LogPosition::of_target(self.end))
     }
 
     /// Whether a noted point waits for an append plan.
     pub(super) fn has_unwritten_checkpoint(&self) -> bool {
-        self.checkpoints.noted.as_ref().is_some_and(|it| !self.is_written(it))
+        self.checkpoints.noted.as_ref().is_some_and(|noted| !self.is_point_written(noted))
     }
 
     /// Whether a noted point waits for a sync of its records.
@@ -170,113 +212,159 @@ impl PartitionLog {
         self.checkpoints.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
     }
 
-    /// From now on index entries wait for the next point. Not behind the back of one that is noted:
-    /// it counts on those of the staged batches.
+    /// Holds new index entries back until the next point. This does nothing while a point is noted,
+    /// because that point relies on the entries of the staged batches being written.
     pub(super) fn hold_entries(&mut self) {
         if self.checkpoints.noted.is_none() {
             self.active.hold_entries();
         }
     }
 
-    /// Notes a point at the end of what is staged; [`PartitionLog::advance_checkpoint`] follows it
-    /// up.
-    pub(super) fn note_checkpoint(&mut self, wants_indexes: bool) {
-        let Some(mut point) = self.lag().and_then(|_| self.checkpoint_at_end()) else { return };
-        let costly = u64_of(self.producers.len().saturating_sub(PRODUCERS_FREE));
-        let has_producers = costly * TAIL_BYTES_PER_PRODUCER <= self.tail_bytes().0;
+    /// Notes a point at the end of the staged batches, unless [`PartitionLog::lag`] is `None`. The
+    /// caller then calls [`PartitionLog::advance_checkpoint`] until the point is reached.
+    pub(super) fn note_checkpoint(&mut self, scope: SyncScope) {
+        if self.lag().is_none() {
+            return;
+        }
+        let Some(mut point) = self.checkpoint_at_end() else { return };
+
+        let extra_producers = u64_of(self.producers.len().saturating_sub(PRODUCERS_FREE));
+        let has_producers = self.tail_bytes().0 >= extra_producers * TAIL_BYTES_PER_PRODUCER;
         if has_producers {
             point.producers = self.producers.save();
         }
-        let end = (point.segment, point.at);
-        self.checkpoints.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
-        // The write-out that the point needs takes the entries along, so no append waits for them.
+
+        let wants_indexes = scope == SyncScope::RecordsAndIndexes;
+        self.checkpoints.baseline = Some(Baseline {
+            end: LogPosition::of_point(&point),
+            layout: self.sealed_layout(),
+            is_indexed: wants_indexes,
+        });
+
+        // If the point needs a write-out of cached bytes, that plan also writes the held index
+        // entries, so that no append has to wait for them.
         if self.has_unplanned_cached() {
             self.active.stop_holding_entries();
         }
         let has_held_entries = self.active.release_entries();
-        let noted = Noted { point, has_producers, wants_indexes, has_held_entries };
+        let noted = NotedPoint { point, has_producers, wants_indexes, has_held_entries };
         self.checkpoints.noted = Some(Box::new(noted));
     }
 
-    /// Asks for what the noted point still lacks; from then on to be called whenever a plan of the
-    /// log is over.
+    /// Requests the sync that the noted point still needs, or completes the point. After the first
+    /// call, call this again whenever a plan of the log completes.
     pub(super) fn advance_checkpoint(&mut self) -> CheckpointProgress {
-        let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
-        // A segment that retention has taken is never synced, and a power cut may bring it back.
-        let is_serving = self.state == LogState::Serving;
-        self.checkpoints.noted.take_if(|it| !is_serving || it.point.segment < first);
         let Some(noted) = &self.checkpoints.noted else { return CheckpointProgress::Over(None) };
         let RecoveryCheckpoint { segment, next, .. } = noted.point;
-        // The sync writes what is only cached.
-        let is_cached = self.cache.written.next < next && next <= self.cursors.log_end;
-        let is_left_to_sync =
-            is_cached && self.sealing.is_empty() && !self.active.are_entries_due();
-        if !self.is_written(noted) && !is_left_to_sync {
+
+        // A segment that retention has deleted is never synced, and a power cut may bring it back.
+        let oldest_base = self.sealed.front().map_or(self.active.base, |oldest| oldest.base);
+        let is_segment_deleted = segment < oldest_base;
+        if self.state != LogState::Serving || is_segment_deleted {
+            self.checkpoints.noted = None;
+            return CheckpointProgress::Over(None);
+        }
+
+        // Bytes that are only in the write cache need no append plan: the sync writes them first.
+        let is_only_cached = self.cache.written.next < next && next <= self.cursors.log_end;
+        let is_written_by_sync =
+            is_only_cached && self.sealing.is_empty() && !self.active.are_entries_due();
+        if !self.is_point_written(noted) && !is_written_by_sync {
             return CheckpointProgress::Writing;
         }
+
         if self.on_file_end() < next {
             if !self.is_syncing_segments() {
                 self.sync_segments();
             }
             return CheckpointProgress::Syncing;
         }
-        if self.unflushed().any(|it| it.base < segment) || self.wants_index_sync() {
+        let awaits_earlier_flush = self.unflushed().any(|sealed| sealed.base < segment);
+        if awaits_earlier_flush || self.wants_index_sync() {
             return CheckpointProgress::Syncing;
         }
-        let noted = self.checkpoints.noted.take().filter(|it| it.has_producers);
-        CheckpointProgress::Over(noted.and_then(|it| self.reached(it.point)))
+
+        let frame = match self.checkpoints.noted.take() {
+            Some(noted) if noted.has_producers => self.reach_checkpoint(noted.point),
+            _ => None,
+        };
+        CheckpointProgress::Over(frame)
     }
 
-    /// Syncs the indexes of the noted point, if it waits for that; with its offset.
+    /// If the noted point waits for a sync of the indexes, returns the point's offset and the steps
+    /// of that sync.
     pub(super) fn index_sync(&mut self) -> Option<(Offset, Steps)> {
-        let noted = self.checkpoints.noted.as_ref().filter(|_| self.wants_index_sync())?;
-        let RecoveryCheckpoint { segment, next, indexes: [.., aborted], .. } = noted.point;
-        let files = [self.active.files.index, self.active.files.time_index];
-        let mut steps = Steps::from_iter(files.map(|file| Step::Sync { file }));
-        let has_aborted = 0 < aborted.length.0;
-        if has_aborted {
+        if !self.wants_index_sync() {
+            return None;
+        }
+        let noted = self.checkpoints.noted.as_ref()?;
+        let RecoveryCheckpoint { segment, next, indexes, .. } = noted.point;
+        let [_, _, txn_index] = indexes;
+
+        let mut steps = Steps::new();
+        steps.push(Step::Sync { file: self.active.files.index });
+        steps.push(Step::Sync { file: self.active.files.time_index });
+        let has_txn_index = txn_index.length.0 > 0;
+        if has_txn_index {
             steps.extend(self.sync_steps(SegmentFile::new(segment, FileKind::TxnIndex)));
         }
-        if self.checkpoints.named.replace(segment) != Some(segment) || has_aborted {
+
+        // The names of the files have to be durable too. A `.txnindex` may have been created since
+        // the last sync of the directory.
+        let is_new_segment = self.checkpoints.directory_synced_for != Some(segment);
+        self.checkpoints.directory_synced_for = Some(segment);
+        if is_new_segment || has_txn_index {
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         }
         Some((next, steps))
     }
 
+    /// Records that the indexes are synced for the point at the offset `next`.
     pub(super) fn indexes_synced(&mut self, next: Offset) {
-        // The point that asked may have been left behind by a roll.
-        if let Some(noted) = self.checkpoints.noted.as_mut().filter(|it| it.point.next == next) {
+        // After a roll, the point that asked for this sync may no longer be the noted one.
+        if let Some(noted) = &mut self.checkpoints.noted
+            && noted.point.next == next
+        {
             noted.point.is_indexed = true;
         }
     }
 
-    /// Those of a sealed segment are left to its flush.
+    /// Whether the noted point waits for a sync of the active segment's indexes. The indexes of a
+    /// sealed segment are left to the flush of that segment.
     fn wants_index_sync(&self) -> bool {
-        let Some(noted) = self.checkpoints.noted.as_deref() else { return false };
-        let Noted { point, wants_indexes, .. } = noted;
-        let is_written = self.state == LogState::Serving && self.is_written(noted);
-        *wants_indexes && !point.is_indexed && is_written && point.segment == self.active.base
+        let Some(noted) = &self.checkpoints.noted else { return false };
+        let is_written = self.state == LogState::Serving && self.is_point_written(noted);
+        let lacks_indexes = noted.wants_indexes && !noted.point.is_indexed;
+        lacks_indexes && is_written && noted.point.segment == self.active.base
     }
 
-    /// Whether the files have the batches before a point, and their index entries.
-    fn is_written(&self, Noted { point, has_held_entries, .. }: &Noted) -> bool {
-        let awaits_entries = if point.segment == self.active.base {
-            let awaits_held = self.active.awaits_entries(self.has_steps_in_flight());
-            self.active.awaits_index_files() || (*has_held_entries && awaits_held)
+    /// Whether the files have the batches before a point, and the index entries of those batches.
+    fn is_point_written(&self, noted: &NotedPoint) -> bool {
+        let point = &noted.point;
+        let awaits_indexes = if point.segment == self.active.base {
+            let awaits_held_entries =
+                noted.has_held_entries && self.active.awaits_entries(self.has_steps_in_flight());
+            self.active.awaits_index_files() || awaits_held_entries
         } else {
-            self.end.segment <= point.segment || self.is_unfinished_up_to(point.segment)
+            // The log has rolled since. The indexes are complete once the segment is finished.
+            let is_roll_unwritten = self.end.segment <= point.segment;
+            is_roll_unwritten || self.is_unfinished_up_to(point.segment)
         };
-        point.next <= self.cache.written.next && !awaits_entries
+        point.next <= self.cache.written.next && !awaits_indexes
     }
 
-    /// Without producers and sealed segments.
+    /// Describes the end of the staged batches, or returns `None` if the active segment is empty.
+    /// The producers and the checksum of the sealed segments are left for the caller to fill in.
     fn checkpoint_at_end(&self) -> Option<RecoveryCheckpoint> {
         let active = &self.active;
-        let last = self.checkpoints.last.as_ref().filter(|it| it.segment == active.base);
-        let [offsets, times, _] = last.map(|it| it.indexes).unwrap_or_default();
-        let grown = |known: Prefix, all: &[u8]| known.and(&all[usize_of(known.length.0)..]);
-        let offsets = grown(offsets, &active.index.offsets);
-        let times = grown(times, &active.index.times);
+        // The checksums of the indexes continue from the last point, if it is in this segment.
+        let [known_offsets, known_times, _] = match &self.checkpoints.last {
+            Some(last) if last.segment == active.base => last.indexes,
+            _ => [Prefix::default(); 3],
+        };
+        let offset_index = extend_prefix(known_offsets, &active.index.offsets);
+        let time_index = extend_prefix(known_times, &active.index.times);
+
         Some(RecoveryCheckpoint {
             segment: active.base,
             next: self.cursors.next,
@@ -284,47 +372,83 @@ impl PartitionLog {
             last_batch: active.last_batch?,
             first_timestamp: active.first_timestamp?,
             largest: (active.largest.timestamp, active.largest.offset),
-            indexes: [offsets, times, active.txn_index],
+            indexes: [offset_index, time_index, active.txn_index],
             is_indexed: false,
             sealed: 0,
             producers: Vec::new(),
         })
     }
 
-    fn reached(&mut self, point: RecoveryCheckpoint) -> Option<Frame> {
-        let sealed = self.sealed_crc(point.segment);
-        let shown = self.is_replica().then_some(self.cursors.high_watermark);
-        if let Some(last) = self.checkpoints.last.take_if(|it| Some(it.next) <= shown) {
-            self.checkpoints.committed = Some(last);
+    /// Makes `point` the log's newest point, and returns the frame that records it.
+    fn reach_checkpoint(&mut self, mut point: RecoveryCheckpoint) -> Option<Frame> {
+        point.sealed = self.sealed_crc_before(point.segment);
+        let previous_point = self.checkpoints.last.replace(Arc::new(point));
+        if self.is_replica()
+            && let Some(previous_point) = previous_point
+            && previous_point.next <= self.cursors.high_watermark
+        {
+            self.checkpoints.committed = Some(previous_point);
         }
-        self.checkpoints.last = Some(Arc::new(RecoveryCheckpoint { sealed, ..point }));
-        Some((self.journaled.name?, self.checkpoints.last.clone()))
+
+        let name = self.journaled.name?;
+        Some((name, self.checkpoints.last.clone()))
     }
 
-    fn sealed_crc(&self, before: Offset) -> u32 {
-        let sealed = self.sealed.iter().take_while(|it| it.base < before);
-        sealed_crc(
-            sealed.map(|it| {
-                [it.base.0, it.size.0, it.index_bytes.into(), it.time_index_bytes.into()]
-            }),
-        )
+    /// The [`sealed_crc`] of the segments before the one with this base offset.
+    fn sealed_crc_before(&self, base: Offset) -> u32 {
+        let earlier_segments = self.sealed.iter().take_while(|segment| segment.base < base);
+        let descriptions = earlier_segments.map(|segment| {
+            let index_bytes = u64::from(segment.index_bytes);
+            let time_index_bytes = u64::from(segment.time_index_bytes);
+            [segment.base.0, segment.size.0, index_bytes, time_index_bytes]
+        });
+        sealed_crc(descriptions)
     }
 
-    fn shape(&self) -> (usize, Option<Offset>) {
-        (self.sealed.len(), self.first_dirty())
+    fn sealed_layout(&self) -> SealedLayout {
+        SealedLayout { segments: self.sealed.len(), first_dirty: self.first_dirty() }
     }
 
-    fn bytes_behind(&self, place: Option<(Offset, Position)>) -> ByteCount {
-        let (segment, at) = place.unwrap_or((self.active.base, Position(0)));
-        let sealed = self.sealed.iter().rev().map(|it| (it.base, it.size));
-        let all = std::iter::once((self.active.base, self.active.size)).chain(sealed);
-        let behind = all.take_while(|(base, _)| segment <= *base);
-        let before = |base| if base == segment { at.0 } else { 0 };
-        ByteCount(behind.map(|(base, size)| size.0.saturating_sub(before(base))).sum())
+    /// The bytes from `start` to the end of the staged batches.
+    fn bytes_after_position(&self, start: LogPosition) -> ByteCount {
+        let sealed = self.sealed.iter().rev().map(|segment| (segment.base, segment.size));
+        let newest_first = std::iter::once((self.active.base, self.active.size)).chain(sealed);
+
+        let mut bytes = 0;
+        for (base, size) in newest_first {
+            if base < start.segment {
+                break;
+            }
+            let skipped_bytes = if base == start.segment { start.at.0 } else { 0 };
+            bytes += size.0.saturating_sub(skipped_bytes);
+        }
+        ByteCount(bytes)
     }
 }
 
-/// The CRC of segments' base offsets and the lengths of their `.log`, `.index` and `.timeindex`.
+impl LogPosition {
+    fn of_point(point: &RecoveryCheckpoint) -> LogPosition {
+        LogPosition { segment: point.segment, at: point.at }
+    }
+
+    fn of_target(target: Target) -> LogPosition {
+        LogPosition { segment: target.segment, at: target.at }
+    }
+}
+
+/// Extends the length and checksum of a prefix of `index` to all of `index`.
+fn extend_prefix(prefix: Prefix, index: &[u8]) -> Prefix {
+    let new_bytes = &index[usize_of(prefix.length.0)..];
+    prefix.and(new_bytes)
+}
+
+/// The checksum of a list of segments. Each is described by its base offset and the lengths of its
+/// `.log`, `.index` and `.timeindex`.
 pub(super) fn sealed_crc(segments: impl Iterator<Item = [u64; 4]>) -> u32 {
-    segments.fold(0, |crc, it| crc32c::crc32c_append(crc, it.map(u64::to_be_bytes).as_flattened()))
+    let mut crc = 0;
+    for description in segments {
+        let bytes = description.map(u64::to_be_bytes);
+        crc = crc32c::crc32c_append(crc, bytes.as_flattened());
+    }
+    crc
 }

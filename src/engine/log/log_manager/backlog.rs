@@ -1,52 +1,65 @@
-//! Sums over the logs of a shard of what is not synced yet, and since when.
+//! The backlog of a shard: how many bytes of its logs are not synced yet, and since when.
 //!
-//! Each log remembers what it has contributed. When it has changed, the difference is applied, so
-//! no query has to visit the logs that have not.
+//! Each log remembers what it has contributed to the sums. When a log has changed, only the
+//! difference is applied, so no query has to visit the unchanged logs.
+//!
+//! The *tail* of a log is what follows its newest [durable point](crate::log::checkpoints). All
+//! times are the caller's uptime.
 
 use std::collections::BTreeSet;
 
 use super::Logs;
-use super::entries::{Entry, Scope, Timer};
+use super::entries::{Activity, Entry, Scope, Timer};
 use super::sync_scheduler::{LARGE_BYTES, SyncPolicy};
 use crate::disk::writeback::WritebackPriority;
 use crate::log::{LogState, PartitionLog};
 use crate::units::ByteCount;
 
-/// Syncs hurry from here on, or from three eighths of the limit: before producers are slowed.
+/// Syncs speed up when the large tails have this many unsynced bytes, or three eighths of
+/// [`SyncPolicy::unsynced_max`] if that is less. Both come before producers are slowed.
 const LARGE_BYTES_MAX: u64 = 384 << 20;
-/// From here on `flush.messages` and `flush.ms` mean never.
+/// A `flush.messages` or `flush.ms` of at least this value means "never".
 const FLUSH_NEVER: u64 = (1 << 31) - 1;
 
-/// The sums of all [`Contribution`]s. Times are the caller's uptime.
+/// The sums of the [`Contribution`]s of all logs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub tail_bytes: u64,
     large_bytes: u64,
     pub throttled_bytes: u64,
+    /// The number of logs with [`Contribution::is_awaited`].
     awaited_logs: usize,
-    /// The logs with unsynced records, oldest first.
-    unsynced: BTreeSet<(u64, u32)>,
-    /// Those of them that have much to sync.
-    large_unsynced: BTreeSet<(u64, u32)>,
+    /// The logs that have unsynced records.
+    unsynced: LogsByAge,
+    /// The logs that have unsynced records and [`Contribution::large_bytes`].
+    large_unsynced: LogsByAge,
 }
 
-/// One log's part of the [`Backlog`], as of its last visit.
+/// One log's part of the [`Backlog`], as of the last time that the log was counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Contribution {
-    /// The bytes after its newest point.
+    /// The bytes after the log's newest durable point.
     pub tail_bytes: u64,
-    /// Its unsynced bytes, if they are so many that their sync is not rationed.
+    /// The log's unsynced bytes if it serves and they reach [`LARGE_BYTES`], and otherwise 0.
     large_bytes: u64,
-    /// These are the large bytes too, if the throttle applies to the log.
+    /// Equal to `large_bytes` if the throttle applies to the log, and otherwise 0.
     throttled_bytes: u64,
-    /// Whether it has large bytes, and a sync that the topic asks for would wait for theirs.
+    /// Whether the log has large bytes and its topic asks for syncs. Such a sync would have to wait
+    /// for the background sync of those bytes.
     is_awaited: bool,
-    /// No acknowledged record that the device lacks is older, but for one look.
+    /// The time of the oldest acknowledged record that the device lacks. That record may be older
+    /// by at most the interval between two passes of the sync scheduler.
     unsynced_since_ms: Option<u64>,
 }
 
+/// Log numbers, each with the time since which the log is unsynced, oldest first.
+#[derive(Debug, Default)]
+struct LogsByAge {
+    logs: BTreeSet<(u64, u32)>,
+}
+
 impl Logs {
-    /// Bytes behind the newest points.
+    /// The bytes after the newest durable points of all logs.
     pub fn tail_bytes(&self) -> ByteCount {
         let mut bytes = self.backlog.tail_bytes;
         for entry in self.entries.active(Timer::Syncs) {
@@ -55,28 +68,32 @@ impl Logs {
         ByteCount(bytes)
     }
 
-    /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
-    /// each [`Logs::schedule_syncs`].
+    /// Returns how long the oldest acknowledged record has been waiting for its sync. Call this
+    /// after each [`Logs::schedule_syncs`].
     pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
         self.entries.visit(Timer::Syncs, Scope::All, |entry| {
             self.backlog.recount(entry, uptime_ms);
-            true
+            Activity::Active
         });
-        self.backlog.unsynced.first().map_or(0, |(since_ms, _)| uptime_ms - since_ms)
+        self.backlog.unsynced.oldest_age_ms(uptime_ms).unwrap_or(0)
     }
 
-    /// How soon the syncs of large tails are needed; to be asked after [`Logs::unsynced_ms`] or
+    /// Returns how urgent the syncs of large tails are. Call this after [`Logs::unsynced_ms`] or
     /// [`Logs::schedule_syncs`].
     pub fn writeback_priority(&self, policy: SyncPolicy, uptime_ms: u64) -> WritebackPriority {
         let backlog = &self.backlog;
-        let late_ms = policy.interval_ms + policy.interval_ms / 2;
-        let oldest = backlog.large_unsynced.first();
-        let limit = policy.unsynced_max.map_or(u64::MAX, |bytes| bytes.0 / 8 * 3);
-        if oldest.is_some_and(|(since_ms, _)| late_ms <= uptime_ms - since_ms) {
+        let overdue_ms = policy.interval_ms + policy.interval_ms / 2;
+        let oldest_age_ms = backlog.large_unsynced.oldest_age_ms(uptime_ms);
+        let speed_up_bytes = match policy.unsynced_max {
+            Some(limit) => (limit.0 / 8 * 3).min(LARGE_BYTES_MAX),
+            None => LARGE_BYTES_MAX,
+        };
+
+        if oldest_age_ms.is_some_and(|age_ms| age_ms >= overdue_ms) {
             WritebackPriority::Full
-        } else if 0 < backlog.awaited_logs || backlog.large_bytes == 0 {
+        } else if backlog.awaited_logs > 0 || backlog.large_bytes == 0 {
             WritebackPriority::Awaited
-        } else if limit.min(LARGE_BYTES_MAX) <= backlog.large_bytes {
+        } else if backlog.large_bytes >= speed_up_bytes {
             WritebackPriority::Behind
         } else {
             WritebackPriority::None
@@ -113,19 +130,21 @@ impl Backlog {
         self.throttled_bytes = self.throttled_bytes - old.throttled_bytes + new.throttled_bytes;
         self.awaited_logs -= usize::from(old.is_awaited);
         self.awaited_logs += usize::from(new.is_awaited);
+
         let number = entry.log.number();
-        reorder(&mut self.unsynced, number, old.unsynced_since_ms, new.unsynced_since_ms);
-        reorder(&mut self.large_unsynced, number, old.large_since_ms(), new.large_since_ms());
+        self.unsynced.update(number, old.unsynced_since_ms, new.unsynced_since_ms);
+        self.large_unsynced.update(number, old.large_since_ms(), new.large_since_ms());
     }
 }
 
 impl Contribution {
-    /// `since_ms` is the age to give to unsynced records.
+    /// If the log has unsynced records, they count as unsynced since `since_ms`.
     fn of(log: &PartitionLog, since_ms: u64) -> Contribution {
         let unsynced_bytes = log.unsynced_bytes().0;
-        let is_large = LARGE_BYTES <= unsynced_bytes && log.state() == LogState::Serving;
+        let is_large = unsynced_bytes >= LARGE_BYTES && log.state() == LogState::Serving;
         let large_bytes = if is_large { unsynced_bytes } else { 0 };
-        let asks_for_syncs = log.config.flush_messages.min(log.config.flush_ms) < FLUSH_NEVER;
+        let asks_for_syncs =
+            log.config.flush_messages < FLUSH_NEVER || log.config.flush_ms < FLUSH_NEVER;
         let is_unsynced = log.cursors().durable_end < log.stored_end();
         Contribution {
             tail_bytes: log.tail_bytes().0,
@@ -141,14 +160,22 @@ impl Contribution {
     }
 }
 
-fn reorder(logs: &mut BTreeSet<(u64, u32)>, number: u32, old_ms: Option<u64>, new_ms: Option<u64>) {
-    if old_ms == new_ms {
-        return;
+impl LogsByAge {
+    fn oldest_age_ms(&self, uptime_ms: u64) -> Option<u64> {
+        let (since_ms, _) = self.logs.first()?;
+        Some(uptime_ms - since_ms)
     }
-    if let Some(since_ms) = old_ms {
-        logs.remove(&(since_ms, number));
-    }
-    if let Some(since_ms) = new_ms {
-        logs.insert((since_ms, number));
+
+    /// Changes the time of a log. A log whose time is `None` is not in the set.
+    fn update(&mut self, number: u32, old_ms: Option<u64>, new_ms: Option<u64>) {
+        if old_ms == new_ms {
+            return;
+        }
+        if let Some(since_ms) = old_ms {
+            self.logs.remove(&(since_ms, number));
+        }
+        if let Some(since_ms) = new_ms {
+            self.logs.insert((since_ms, number));
+        }
     }
 }

@@ -7,94 +7,118 @@ use crate::disk::Finished;
 use crate::log::{Completed, Journal, LogState, PartitionLog};
 use crate::units::{Offset, Timestamp};
 
-/// The logs that a completion concerned, with what changed in each.
+/// The numbers of the logs that a completion concerned, each with what has changed in that log.
 pub type Moved = SmallVec<[(u32, Completed); 1]>;
 
 impl Logs {
-    /// Takes the outcome of a plan: of a log, or of the journal.
+    /// Takes the outcome of a plan, which belongs either to a log or to the journal.
     pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Moved {
         let owner = finished.plan.tag.owner;
-        let mut moved = Moved::new();
+        let mut changes = Moved::new();
         if self.is_journal(owner) {
             self.complete_record(finished, now, |log, high_watermark| {
-                moved.push((log.number(), Completed { high_watermark, ..Completed::default() }));
+                let completed = Completed { high_watermark, ..Completed::default() };
+                changes.push((log.number(), completed));
             });
         } else if let Some(entry) = self.entries.get_mut(owner) {
-            moved.push((owner, entry.log.complete(finished, now)));
+            let completed = entry.log.complete(finished, now);
+            changes.push((owner, completed));
             self.follow_up(owner, now);
         }
-        moved
+        changes
     }
 
-    /// Takes the outcome of a plan of the journal. `moved` gets each log of the record, with its
-    /// high watermark if that has moved, while the processor still caches the log.
+    /// Takes the outcome of a plan of the journal.
+    ///
+    /// `on_log` is called for each log that has data in the record, with the log's high watermark
+    /// if that has moved. The call comes while the log is still in the processor's cache.
     pub fn complete_record(
         &mut self,
         finished: Finished,
         now: Timestamp,
-        mut moved: impl FnMut(&PartitionLog, Option<Offset>),
+        mut on_log: impl FnMut(&PartitionLog, Option<Offset>),
     ) {
-        let written = self.journal.as_mut().expect("the plan is its own").finish(finished);
-        for number in &written.aborts {
-            let Some(entry) = self.entries.get_mut(*number) else { continue };
-            entry.log.abort_completed(written.is_durable);
+        let journal = self.journal.as_mut().expect("the plan is its own");
+        let record = journal.finish(finished);
+        for &number in &record.aborts {
+            if let Some(entry) = self.entries.get_mut(number) {
+                entry.log.abort_completed(record.is_durable);
+            }
         }
-        self.dirty.append(&mut self.later);
-        self.is_begun |= !self.dirty.is_empty() || !self.aborts.is_empty();
-        for (at, number) in written.members.iter().copied().enumerate() {
-            written.members.get(at + 1).iter().for_each(|next| self.prefetch(**next));
+
+        self.dirty.append(&mut self.after_record);
+        self.is_end_due |= !self.dirty.is_empty() || !self.aborts.is_empty();
+
+        for (index, &number) in record.members.iter().enumerate() {
+            if let Some(&next_number) = record.members.get(index + 1) {
+                self.prefetch(next_number);
+            }
             let Some(entry) = self.entries.get_mut(number) else { continue };
-            let high_watermark = entry.log.record_over(written.is_durable);
-            moved(&entry.log, high_watermark);
-            // A record syncs no segment, so it leaves the journal's needs of a sound log as they
-            // are.
+            let high_watermark = entry.log.record_over(record.is_durable);
+            on_log(&entry.log, high_watermark);
             match entry.log.state() {
+                // A record syncs no segment, so the journal has nothing new to learn about a log
+                // that still serves.
                 LogState::Serving => self.continue_log(number, now),
                 LogState::ReadOnly(_) | LogState::Offline(_) => self.follow_up(number, now),
             }
         }
+
         let journal = self.journal.as_mut().expect("the plan was its own");
-        journal.recycle(written);
-        self.is_begun |= !self.queue.is_empty() || journal.wants_seal() || journal.wants_sync();
+        journal.recycle(record);
+        self.is_end_due |= !self.queue.is_empty() || journal.wants_seal() || journal.wants_sync();
     }
 
     /// Runs after a completion or a [`PartitionLog::resume`]. The log may have more to write, it
     /// may have freed space, or it may need an abort entry.
     pub fn follow_up(&mut self, number: u32, now: Timestamp) {
-        self.list_abort(number);
-        self.tell_journal(number);
+        self.list_for_abort(number);
+        self.report_synced_to_journal(number);
         self.continue_log(number, now);
         self.release_written(number, now);
-        let is_writing = self.journal.as_ref().is_some_and(Journal::is_writing);
-        self.is_begun |= !self.queue.is_empty() && !is_writing;
+
+        // The queued logs may have been waiting for the space that this log has freed.
+        let is_record_in_flight = self.journal.as_ref().is_some_and(Journal::is_writing);
+        self.is_end_due |= !self.queue.is_empty() && !is_record_in_flight;
     }
 
     /// Starts or lists whatever had to wait for the log's plan or record.
     fn continue_log(&mut self, number: u32, now: Timestamp) {
         if self.log(number).has_staged() {
-            self.list(number);
+            self.list_for_planning(number);
         }
         self.continue_scheduled_sync(number, now);
+
         let log = self.log(number);
-        let is_wanted = log.housekeeping.wants_segment_sync || log.housekeeping.wants_write_out;
-        if (is_wanted || log.has_roll_to_complete()) && !self.start_housekeeping(number, now) {
-            // Another plan may have synced everything meanwhile.
-            self.tell_journal(number);
+        let wants_housekeeping = log.housekeeping.wants_segment_sync
+            || log.housekeeping.wants_write_out
+            || log.has_roll_to_complete();
+        if wants_housekeeping {
+            let is_started = self.start_housekeeping(number, now);
+            if !is_started {
+                // Another plan may have synced everything meanwhile.
+                self.report_synced_to_journal(number);
+            }
         }
         self.count_unwritten(number, now);
     }
 
+    /// Queues the log's next housekeeping plan for the end of this turn. Returns whether the log
+    /// had one.
     pub(super) fn start_housekeeping(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(plan) = self.log_mut(number).housekeeping(now) else { return false };
         self.housekeeping_plans.push(plan);
-        self.is_begun = true;
+        self.is_end_due = true;
         true
     }
 
-    pub(super) fn tell_journal(&mut self, number: u32) {
+    /// Tells the journal how far the log's own files are synced, so that the journal can release
+    /// the records before that.
+    pub(super) fn report_synced_to_journal(&mut self, number: u32) {
         let Some(journal) = &mut self.journal else { return };
-        let log = &self.entries.known(number).log;
-        let is_over = journal.segments_synced(log);
-        self.is_begun |= (is_over && journal.wants_sync()) || journal.wants_seal();
+        let log = &self.entries.expect_mut(number).log;
+        let is_requested_sync_over = journal.segments_synced(log);
+        let may_start_next_sync = is_requested_sync_over && journal.wants_sync();
+        self.is_end_due |= may_start_next_sync || journal.wants_seal();
     }
 }

@@ -1,24 +1,25 @@
-//! The table of a shard's logs, which also knows the few that the timers have to visit.
+//! The table of a shard's logs, which also knows the few logs that the timers have to visit.
 //!
 //! A log can only get work through a mutable borrow. So each such borrow makes the log *active* for
-//! both timers, and each timer drops it from its own list when it has nothing to do before a later
-//! time. The borrow also drops the copy of the offsets that readers compare with, so that copy is
-//! never stale.
+//! both [`Timer`]s. A timer drops the log from its own list of active logs when the log has nothing
+//! to do before a later time. The log is then *quiet*.
+//!
+//! A mutable borrow also drops the log's cached [`Summary`], so a summary is never stale.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
-use std::mem::replace;
 
 use rustc_hash::FxHashMap;
 
 use super::backlog::Contribution;
-use super::sync_scheduler::Since;
+use super::sync_scheduler::SyncState;
 use super::usage::Usage;
-use super::write_behind::Account;
+use super::write_behind::CacheAccount;
 use crate::log::PartitionLog;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
-/// A visit of the surplus leaves so many logs active, and takes so many at most.
+/// A visit with [`Scope::Surplus`] skips this many of the newest active logs, and visits at most
+/// this many of the others.
 const SURPLUS_LOGS: usize = 32;
 
 /// A log and what the shard knows of it. The fields that an append uses come first.
@@ -26,16 +27,18 @@ const SURPLUS_LOGS: usize = 32;
 #[repr(C)]
 pub(super) struct Entry {
     pub listed: Listed,
-    /// Whether its appends never wait for space.
+    /// Whether the log's appends never wait for space.
     pub has_priority: bool,
-    is_active: [bool; 2],
-    pub account: Account,
+    /// For each timer, whether the log is in its list in [`Entries::active`].
+    is_active: [bool; Timer::COUNT],
+    pub account: CacheAccount,
     pub log: PartitionLog,
-    pub since: Since,
-    /// Its parts of the shard's sums, as of its last visit.
+    pub sync: SyncState,
+    /// The log's part of the shard's backlog, as of the last visit.
     pub contribution: Contribution,
+    /// The log's part of the shard's usage, as of the last visit.
     pub usage: Usage,
-    /// The time under which it stands in the shard's alarms.
+    /// The time of the log's alarm, which is its key in the shard's alarms.
     pub alarm: Option<Timestamp>,
 }
 
@@ -43,20 +46,21 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Listed {
     No,
-    /// It is in the queue for the journal.
+    /// The log is in the queue for the journal.
     Queued,
-    /// It is in `dirty`, in `later` or held by the throttle. A place in the queue no longer counts.
+    /// The log is in `dirty` or `after_record`, or the throttle holds it. If its number is still in
+    /// the queue for the journal, it is skipped there.
     Dirty,
 }
 
-/// A periodic task with a list of active logs.
+/// A periodic task with its own list of active logs.
 #[derive(Clone, Copy)]
 pub(super) enum Timer {
     Housekeeping,
     Syncs,
 }
 
-/// Which of a timer's active logs are visited.
+/// Selects the active logs that a timer visits.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
     All,
@@ -64,20 +68,30 @@ pub(super) enum Scope {
     Surplus,
 }
 
-/// The offsets that readers are told of a log that is readable and has no known damage.
+/// The state in which a timer's visit leaves a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// The timer visits the log again.
+    Active,
+    /// The timer skips the log until its next mutable borrow.
+    Quiet,
+}
+
+/// The offsets that a fetch reports for a log. Only a log that is readable and has no known damage
+/// has a summary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start: Offset,
-    /// Where readers of committed records stop.
+    /// The offset at which readers of committed records stop.
     pub last_stable: Offset,
-    /// Where the other consumers stop.
+    /// The offset at which the other consumers stop.
     pub high_watermark: Offset,
-    /// Where followers stop.
+    /// The offset at which followers stop.
     pub stored_end: Offset,
     /// The epoch in which the log leads or follows.
     pub leader_epoch: LeaderEpoch,
-    /// Whether the log leads. Otherwise only the broker can tell whether it may be read.
+    /// Whether the log leads. If it does not, only the broker can tell whether it may be read.
     pub is_leader: bool,
 }
 
@@ -90,42 +104,48 @@ pub struct DroppedSummary {
     pub summary: Summary,
 }
 
-/// The summaries lie in the table itself, so a fetch of a thousand quiet logs touches none of them.
+/// A row of the table. The summary is outside the box, so a fetch of a thousand quiet logs touches
+/// the memory of none of those logs.
 #[derive(Debug)]
 struct Row {
     entry: Box<Entry>,
+    /// The summary is computed on demand. The cell holds `None` for a log that has no summary.
     summary: OnceCell<Option<Summary>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     by_number: FxHashMap<u32, Row>,
-    /// The shard takes these after each change, to tell the readers of their logs.
+    /// The shard takes these after each change, to notify the readers of the changed logs.
     pub dropped_summaries: Vec<DroppedSummary>,
     /// The active logs of each timer, oldest first. Some may have been removed since.
-    active: [VecDeque<u32>; 2],
-    /// How many logs the timers have visited since the start.
+    active: [VecDeque<u32>; Timer::COUNT],
+    /// The number of visits that the timers have paid to logs since the start.
     pub visits: u64,
 }
 
 impl Entries {
+    /// Adds a log, which starts out active.
     pub fn insert(&mut self, log: PartitionLog) {
         let number = log.number();
         let entry = Entry {
             listed: Listed::No,
             has_priority: false,
-            is_active: [true; 2],
-            account: Account::default(),
+            is_active: [true; Timer::COUNT],
+            account: CacheAccount::default(),
             log,
-            since: Since::default(),
+            sync: SyncState::default(),
             contribution: Contribution::default(),
             usage: Usage::default(),
             alarm: None,
         };
-        let former =
-            self.by_number.insert(number, Row { entry: Box::new(entry), summary: OnceCell::new() });
-        assert!(former.is_none(), "a number is given once");
-        self.active.iter_mut().for_each(|list| list.push_back(number));
+        let row = Row { entry: Box::new(entry), summary: OnceCell::new() };
+        let replaced_row = self.by_number.insert(number, row);
+        assert!(replaced_row.is_none(), "a number is given once");
+
+        for list in &mut self.active {
+            list.push_back(number);
+        }
     }
 
     pub fn remove(&mut self, number: u32) -> Option<Box<Entry>> {
@@ -133,9 +153,13 @@ impl Entries {
         if let Some(Some(summary)) = summary.into_inner() {
             self.dropped_summaries.push(DroppedSummary { number, summary });
         }
-        // The list of a timer that is switched off would otherwise grow for ever.
-        for list in self.active.iter_mut().filter(|it| 2 * self.by_number.len() < it.len()) {
-            list.retain(|number| self.by_number.contains_key(number));
+
+        // A visit drops the numbers of removed logs. But a timer that is switched off makes no
+        // visits, so its list would grow for ever.
+        for list in &mut self.active {
+            if list.len() > 2 * self.by_number.len() {
+                list.retain(|listed_number| self.by_number.contains_key(listed_number));
+            }
         }
         Some(entry)
     }
@@ -145,7 +169,8 @@ impl Entries {
     }
 
     pub fn get(&self, number: u32) -> Option<&Entry> {
-        self.by_number.get(&number).map(|it| &*it.entry)
+        let row = self.by_number.get(&number)?;
+        Some(&row.entry)
     }
 
     #[inline]
@@ -154,22 +179,23 @@ impl Entries {
         *summary.get_or_init(|| Summary::of(&entry.log))
     }
 
-    /// Borrows a log and makes it active.
+    /// Borrows a log, drops its summary and makes it active.
     pub fn get_mut(&mut self, number: u32) -> Option<&mut Entry> {
         let Row { entry, summary } = self.by_number.get_mut(&number)?;
         if let Some(Some(summary)) = summary.take() {
             self.dropped_summaries.push(DroppedSummary { number, summary });
         }
         for (is_active, list) in entry.is_active.iter_mut().zip(&mut self.active) {
-            if !replace(is_active, true) {
+            if !*is_active {
+                *is_active = true;
                 list.push_back(number);
             }
         }
         Some(entry)
     }
 
-    /// Borrows a log that must exist, and makes it active.
-    pub fn known(&mut self, number: u32) -> &mut Entry {
+    /// Like [`Entries::get_mut`], for a log that must exist.
+    pub fn expect_mut(&mut self, number: u32) -> &mut Entry {
         self.get_mut(number).expect("the log was inserted")
     }
 
@@ -177,9 +203,15 @@ impl Entries {
         self.active[timer.index()].iter().filter_map(|number| self.get(*number))
     }
 
-    /// Visits a timer's active logs, and keeps those for which `stays` says so. It must not give a
-    /// log work for the other timer, or change its summary.
-    pub fn visit(&mut self, timer: Timer, scope: Scope, mut stays: impl FnMut(&mut Entry) -> bool) {
+    /// Calls `visitor` for a timer's active logs. Its result decides whether the log stays active.
+    ///
+    /// `visitor` must not give a log work for the other timer, or change the log's summary.
+    pub fn visit(
+        &mut self,
+        timer: Timer,
+        scope: Scope,
+        mut visitor: impl FnMut(&mut Entry) -> Activity,
+    ) {
         let list = &mut self.active[timer.index()];
         let count = match scope {
             Scope::All => list.len(),
@@ -189,8 +221,10 @@ impl Entries {
             let number = list.pop_front().expect("the logs were counted");
             let Some(Row { entry, .. }) = self.by_number.get_mut(&number) else { continue };
             self.visits += 1;
-            entry.is_active[timer.index()] = stays(entry);
-            if entry.is_active[timer.index()] {
+
+            let stays_active = visitor(entry) == Activity::Active;
+            entry.is_active[timer.index()] = stays_active;
+            if stays_active {
                 list.push_back(number);
             }
         }
@@ -199,8 +233,10 @@ impl Entries {
 
 impl Summary {
     fn of(log: &PartitionLog) -> Option<Summary> {
-        let is_sound = log.check_readable().is_ok() && !log.has_corrupt_ranges();
-        is_sound.then(|| Summary {
+        if log.check_readable().is_err() || log.has_corrupt_ranges() {
+            return None;
+        }
+        Some(Summary {
             log_start: log.cursors().log_start,
             last_stable: log.last_stable(),
             high_watermark: log.cursors().high_watermark,
@@ -212,6 +248,8 @@ impl Summary {
 }
 
 impl Timer {
+    const COUNT: usize = 2;
+
     fn index(self) -> usize {
         match self {
             Timer::Housekeeping => 0,

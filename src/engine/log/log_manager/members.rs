@@ -12,79 +12,92 @@ impl Logs {
         self.entries.insert(log);
     }
 
-    /// Removes a log that needs no journal record any more: it is deleted, or closed and synced.
+    /// Removes a log. The log must not depend on a journal record any more: it is either deleted,
+    /// or closed and synced.
     pub fn remove(&mut self, number: u32) -> Option<PartitionLog> {
         if let Some(journal) = &mut self.journal {
             journal.forget(number);
         }
         let mut entry = self.entries.remove(number)?;
-        if let Some(due) = entry.alarm {
-            self.alarms.remove(&(due, number));
+
+        if let Some(alarm) = entry.alarm {
+            self.alarms.remove(&(alarm, number));
         }
         self.scheduler.forget(&entry);
         self.compacted.remove(&number);
         self.backlog.forget(&mut entry);
-        self.usage.exchange(entry.usage, Usage::default());
-        self.write_behind.iter_mut().for_each(|it| it.forget(&mut entry));
-        // A replica may come back under the same name, and its old points must not vouch for that.
+        self.usage.replace_part(entry.usage, Usage::default());
+        if let Some(cache) = &mut self.write_behind {
+            cache.forget(&mut entry);
+        }
+
+        // A replica may be created again under the same name. The durable points of the old log
+        // must not be taken for points of the new one.
         if entry.log.is_replica() {
-            self.scheduler.drop_reached(entry.log.name());
+            self.scheduler.drop_reached_points(entry.log.name());
         }
         Some(entry.log)
     }
 
-    /// `None` if no log has this number.
+    /// Returns the log with this number, if there is one.
     pub fn get(&self, number: u32) -> Option<&PartitionLog> {
         self.entries.get(number).map(|entry| &entry.log)
     }
 
-    /// A log's offsets for its consumers; `None` if only the log itself can tell what they get.
+    /// Returns the offsets that a fetch reports for a log. If this is `None`, the caller has to ask
+    /// the log itself, which may be missing, unreadable or damaged.
     #[inline]
     pub fn summary(&self, number: u32) -> Option<Summary> {
         self.entries.summary(number)
     }
 
-    /// Takes one of the summaries that changes have dropped. A log has another one here only after
-    /// [`Logs::summary`] was asked for it again.
+    /// Takes one of the summaries that were dropped because their logs changed. The same log
+    /// appears here again only after another call of [`Logs::summary`] for it.
     #[inline]
     pub fn pop_dropped_summary(&mut self) -> Option<DroppedSummary> {
         self.entries.dropped_summaries.pop()
     }
 
-    /// Has the processor fetch the fields of a log that an append uses. Among a thousand busy logs
-    /// they are in no cache, and would otherwise be missed one after the other.
+    /// Prefetches the fields of a log that an append uses. Among a thousand busy logs these fields
+    /// are in none of the processor's caches, and the misses would otherwise come one by one.
     pub fn prefetch(&self, number: u32) {
         if let Some(entry) = self.entries.get(number) {
+            // The fields that an append uses are those before `housekeeping`.
             prefetch(entry, offset_of!(Entry, log.housekeeping));
         }
     }
 
-    /// Has the processor fetch the memory that a log's next batch is copied to.
+    /// Prefetches the memory of the write cache that a log's next batch is copied to.
     pub fn prefetch_tail(&self, number: u32, bytes: usize) {
-        self.get(number).iter().for_each(|log| log.cache.prefetch(bytes));
+        if let Some(log) = self.get(number) {
+            log.cache.prefetch(bytes);
+        }
     }
 
-    /// How many logs the last [`Logs::end`] put into the record without a plan.
+    /// The number of logs that the last [`Logs::end`] put into the journal record without a plan
+    /// of their own. Their batches wait in the write cache.
     pub fn cached(&self) -> u64 {
-        self.cached
+        self.cached_logs
     }
 
-    /// The log with this number, which must exist.
+    /// Returns the log with this number, which must exist.
     pub fn log(&self, number: u32) -> &PartitionLog {
         self.get(number).expect("the log was inserted")
     }
 
-    /// Returns a log for operations that stage nothing, such as reads. Others use [`Logs::change`].
+    /// Returns a log for an operation that stages nothing, such as a read. Any other operation has
+    /// to go through [`Logs::change`].
     pub fn log_mut(&mut self, number: u32) -> &mut PartitionLog {
-        &mut self.entries.known(number).log
+        &mut self.entries.expect_mut(number).log
     }
 
     /// Whether appends wait for the end of this turn.
     pub fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty() || (self.is_begun && !self.queue.is_empty())
+        let is_queue_due = self.is_end_due && !self.queue.is_empty();
+        !self.dirty.is_empty() || is_queue_due
     }
 
-    /// Whether plans with this owner are the journal's.
+    /// Whether the plans whose tag has this owner belong to the journal.
     pub fn is_journal(&self, owner: u32) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.owner() == owner)
     }
@@ -94,9 +107,9 @@ impl Logs {
         self.journal.as_ref()
     }
 
-    /// Returns the journal for a change, which the end of this turn acts on.
+    /// Returns the journal for a change. The end of this turn acts on that change.
     pub fn journal_mut(&mut self) -> Option<&mut Journal> {
-        self.is_begun = true;
+        self.is_end_due = true;
         self.journal.as_mut()
     }
 }

@@ -1,11 +1,12 @@
-//! The queue of producers' small appends for the journal, and their wait for space.
+//! The queue in which producers' small appends wait for the journal, and for space.
 //!
-//! Logs enter a record in the order of their arrival. When the journal or the write cache is short
-//! of space, the first log waits and all others wait behind it, so overload slows producers evenly.
+//! Logs enter a journal record in the order of their arrival. When the journal or the write cache
+//! is short of space, the first log waits and all others wait behind it, so overload slows
+//! producers evenly.
 //!
-//! A log waits only while a plan is in flight that leads to more space, and each completion makes
-//! it look again. So the wait cannot deadlock. Where there is no such plan, because the space
-//! belongs to a log that cannot be written or synced, the append goes to its own file instead.
+//! A log waits only while a plan is in flight that leads to more space, and the queue is checked
+//! again after each completion. So the wait cannot deadlock. If the space belongs to a log that
+//! cannot be written or synced, there is no such plan, and the append goes to its own file instead.
 
 use super::Logs;
 use super::entries::Listed;
@@ -14,29 +15,39 @@ use crate::log::{Journal, LogState};
 use crate::units::Timestamp;
 
 impl Logs {
-    /// Lets a log's appends pass the producers' queue, and never wait for space.
+    /// Lets a log's appends bypass the producers' queue, so that they never wait for space.
     pub fn prioritize(&mut self, number: u32) {
-        self.entries.known(number).has_priority = true;
+        self.entries.expect_mut(number).has_priority = true;
     }
 
-    /// How many turns have ended with appends that waited for space.
+    /// The number of turns that have ended with appends waiting for space.
     pub fn space_waits(&self) -> u64 {
         self.space_waits
     }
 
     /// Plans the queued logs, until the record is full or space runs short.
     pub(super) fn plan_queued(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
-        if self.journal.as_ref().is_none_or(Journal::is_writing) {
+        let Some(journal) = &self.journal else { return };
+        if journal.is_writing() {
             return;
         }
+
         while let Some(&number) = self.queue.front() {
-            self.queue.get(1).iter().for_each(|next| self.prefetch(**next));
-            if self.entries.get(number).is_some_and(|it| it.listed == Listed::Queued) {
-                if self.waits_for_journal(number, now) || self.waits_for_cache(number, now) {
+            if let Some(&next_number) = self.queue.get(1) {
+                self.prefetch(next_number);
+            }
+            // The log may have been removed, or moved to `dirty`, since it was queued.
+            let entry = self.entries.get(number);
+            let is_still_queued = entry.is_some_and(|entry| entry.listed == Listed::Queued);
+            if is_still_queued {
+                let must_wait =
+                    self.wait_for_journal(number, now) || self.wait_for_cache(number, now);
+                if must_wait {
                     self.space_waits += 1;
-                    return self.note_busy(now);
+                    self.note_busy(now);
+                    return;
                 }
-                if !self.plan(number, now, plans) {
+                if !self.try_plan(number, now, plans) {
                     return;
                 }
             }
@@ -44,50 +55,63 @@ impl Logs {
         }
     }
 
-    /// Whether the journal lacks space for the log, and a plan in flight leads to more.
-    fn waits_for_journal(&mut self, number: u32, now: Timestamp) -> bool {
+    /// If the journal lacks space for the log, starts the sync that frees some. Returns whether
+    /// the log has to wait, which it does only while a plan leads to more space.
+    fn wait_for_journal(&mut self, number: u32, now: Timestamp) -> bool {
         let journal = self.journal.as_mut().expect("only a journal has a queue");
-        if !journal.lacks_space(&self.entries.known(number).log) {
+        if !journal.lacks_space(&self.entries.expect_mut(number).log) {
             return false;
         }
+        // The record that the journal is about to write releases space.
         if journal.wants_seal() {
             return true;
         }
-        let Some(oldest) = journal.oldest_holder() else { return false };
-        if self.entries.known(oldest).log.state() != LogState::Serving {
+
+        // Otherwise space comes only from a sync of the log that needs the oldest record.
+        let Some(holder) = journal.oldest_holder() else { return false };
+        if self.entries.expect_mut(holder).log.state() != LogState::Serving {
             return false;
         }
-        if journal.begin_segment_sync(oldest) {
-            self.start_segment_sync(oldest, now);
+        if journal.begin_segment_sync(holder) {
+            self.start_segment_sync(holder, now);
         }
-        self.log(oldest).is_in_flight()
+        self.log(holder).is_in_flight()
     }
 
-    /// Whether the log's batches exceed the limit on unwritten bytes, and a plan in flight leads to
-    /// fewer of those. The logs of the open record can be written out once it has completed.
-    fn waits_for_cache(&mut self, number: u32, now: Timestamp) -> bool {
-        let entry = self.entries.known(number);
-        self.write_behind.as_ref().is_some_and(|it| it.lacks_space(entry))
-            && (self.write_out_oldest(now) || 0 < self.cached)
+    /// If the log's batches exceed the write cache's limit on unwritten bytes, starts write-outs.
+    /// Returns whether the log has to wait, which it does only while a plan leads to more space.
+    fn wait_for_cache(&mut self, number: u32, now: Timestamp) -> bool {
+        let entry = self.entries.expect_mut(number);
+        let Some(cache) = &self.write_behind else { return false };
+        if !cache.lacks_space(entry) {
+            return false;
+        }
+
+        let is_writing_out = self.write_out_oldest(now);
+        // The logs of this turn's record can be written out once that record has completed.
+        is_writing_out || self.cached_logs > 0
     }
 
-    /// Starts the syncs that the journal needs to keep up with its inflow.
+    /// Starts the syncs that the journal needs in order to free space as fast as it fills.
     pub(super) fn start_due_syncs(&mut self, now: Timestamp) {
         while let Some(number) = self.journal.as_mut().and_then(Journal::next_segment_sync) {
+            let is_syncing = self.start_segment_sync(number, now);
             // A log whose first record is still in flight has nothing to sync yet, and the journal
             // would choose it again. The next completion continues this loop.
-            if !self.start_segment_sync(number, now) {
+            if !is_syncing {
                 return;
             }
         }
     }
 
-    /// Returns whether the sync is in flight, or follows the log's present plan.
+    /// Syncs a log's segments for the journal. Returns whether the sync is in flight, or will
+    /// follow the log's current plan.
     fn start_segment_sync(&mut self, number: u32, now: Timestamp) -> bool {
         self.note_deferred_checkpoint(number);
         self.log_mut(number).sync_for_journal();
-        if !self.start_housekeeping(number, now) {
-            self.tell_journal(number);
+        let is_started = self.start_housekeeping(number, now);
+        if !is_started {
+            self.report_synced_to_journal(number);
         }
         self.log(number).is_syncing_segments()
     }

@@ -1,55 +1,66 @@
-//! Background syncs: which logs of a shard get a durable point next.
+//! Background syncs: decides which logs of a shard get a durable point next.
 //!
-//! A *look* visits the logs that were changed since the last one, and puts each into one of the
-//! [queues](super::sync_queues). A log is not visited again until it changes or is due.
+//! A [durable point](crate::log::checkpoints), or *checkpoint*, is a place where recovery may
+//! begin. It is *noted* at the end of a log, and *reached* when everything before it is synced. The
+//! *tail* of a log is what follows its newest point.
 //!
-//! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
-//! trip to the device for next to nothing, so those are rationed, the longest waiting first.
+//! The scheduler runs a *pass* a few times a second. A pass visits the logs that were changed since
+//! the last one, and puts each into one of the [queues](super::sync_queues). A log is not visited
+//! again until it changes or is due.
 //!
-//! A busy log of the device mode is synced anyway, by its plans or to free the journal's space.
-//! Its point waits for that sync: it is noted, and asks for no sync until the interval is over.
-//! The point of a log with little in the journal is *deferred*: it is noted when the journal syncs
-//! the log, and gets a sync of its own only after a longer interval.
+//! A large sync costs what the kernel's own writeback would. A small sync costs a round trip to the
+//! device for next to nothing, so small syncs have a rate limit, and the log that has waited
+//! longest goes first.
+//!
+//! A busy log of the device mode is synced anyway, by its own plans or to free the journal's space.
+//! Its point *piggybacks* on that sync: the point is noted, and asks for no sync until the interval
+//! is over. The point of a log with little in the journal is *deferred*: it is noted when the
+//! journal syncs the log, and gets a sync of its own only after a longer interval.
 //!
 //! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
-//! be index entries. There they wait for the log's next point, and the index files may stay closed.
+//! be index entries. In such a *crowded* shard the entries are held back until the log's next
+//! point, and the index files may stay closed.
 
 use std::mem::{replace, take};
 
-use super::entries::{Scope, Timer};
-use super::sync_queues::{Look, Queue, QueuePlace, SyncQueues};
+use super::entries::{Activity, Scope, Timer};
+use super::sync_queues::{Pass, Queue, QueuePlace, SyncQueues};
 use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
 use crate::log::LogState;
-use crate::log::checkpoints::CheckpointProgress;
+use crate::log::checkpoints::{CheckpointProgress, SyncScope};
 use crate::units::{ByteCount, Offset, Timestamp};
 
-/// Logs of a shard that are synced at a time; the journal's writes queue behind them.
+/// The most logs of a shard that are synced at a time. The journal's writes queue behind them.
 const IN_FLIGHT_MAX: usize = 4;
-/// From here on a sync is not rationed.
+/// A sync of at least this many bytes is *large*, and the rate limit does not apply to it.
 pub(super) const LARGE_BYTES: u64 = 256 << 10;
-/// Indexes wait so many intervals: only a power cut takes them.
+/// Indexes wait this many intervals for their sync, because only a power cut can lose them.
 const INDEX_INTERVALS: u64 = 15;
+/// A log's indexes take one sync for `.index` and one for `.timeindex`.
 const INDEX_SYNCS: u64 = 2;
-/// A shard that nobody has appended to for an interval syncs so many times faster.
+/// The rate limit is this many times higher while nobody has appended for an interval.
 const IDLE_FACTOR: u64 = 10;
 const MS_PER_SECOND: u64 = 1_000;
+/// The cost of one small sync. The budget is syncs per second times milliseconds, so its unit is a
+/// thousandth of a sync.
+const SYNC_COST: u64 = MS_PER_SECOND;
 
-/// How far the device may be behind a shard's logs.
+/// Limits on how far the device may lag behind a shard's logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SyncPolicy {
-    /// A log is synced so long after it grew.
+    /// A log is synced this long after it grew.
     pub interval_ms: u64,
-    /// In a busy shard, a small tail that is durable in the journal is synced only after so long.
+    /// Replaces `interval_ms` in a busy shard, for a small tail that is durable in the journal.
     pub journaled_interval_ms: u64,
-    /// A log is synced earlier when all together have grown by this much.
+    /// Logs are synced earlier when all of them together have grown by this much.
     pub bytes: ByteCount,
-    /// Producers of the page-cache mode wait while so much of large tails is not synced.
+    /// Producers of the page-cache mode wait while large tails have this many unsynced bytes.
     pub unsynced_max: Option<ByteCount>,
-    /// The ration of small syncs.
+    /// The rate limit on small syncs.
     pub syncs_per_second: u64,
-    /// In a shard with so many logs, index entries are written with the points only.
+    /// In a shard with at least this many logs, index entries are written only with durable points.
     pub crowded_from: usize,
 }
 
@@ -63,297 +74,335 @@ impl SyncPolicy {
         syncs_per_second: 200,
         crowded_from: SyncPolicy::CROWDED_FROM,
     };
-    /// With fewer logs the files show every entry at once, as Kafka's do, and it costs little.
+    /// The default of [`SyncPolicy::crowded_from`]. With fewer logs it costs little to write every
+    /// index entry at once, as Kafka does.
     pub const CROWDED_FROM: usize = 512;
-    /// This is shorter than the time for which a server leaves bytes unwritten, so that one chain
-    /// both writes and syncs them.
+    /// The default of [`SyncPolicy::journaled_interval_ms`]. It is shorter than the time for which
+    /// a server leaves bytes unwritten in its cache, so that one plan both writes and syncs them.
     pub const JOURNALED_INTERVAL_MS: u64 = 8_000;
 
-    /// How long indexes wait for their sync in a busy shard.
+    /// The time for which indexes wait for their sync in a busy shard.
     pub(super) fn index_interval_ms(&self) -> u64 {
         self.interval_ms * INDEX_INTERVALS
     }
 }
 
-/// Times are the caller's uptime: the wall clock may be set back.
+/// The scheduler of one shard. Its times are the caller's uptime, because the wall clock may be
+/// set back.
 #[derive(Debug, Default)]
 pub(super) struct SyncScheduler {
     queues: SyncQueues,
-    /// `None` while no sync may begin.
-    look: Option<Look>,
-    looked_ms: u64,
+    /// The latest pass. It is `None` while no sync may begin.
+    pass: Option<Pass>,
+    last_pass_ms: u64,
+    /// The logs whose points have left the queues and are not reached yet.
     in_flight: Vec<u32>,
-    reached: Vec<Frame>,
-    /// The small syncs that may begin before the next look, in thousandths.
-    ration: u64,
-    /// Those that have begun. The last may exceed the ration, and the next look carries that over.
+    /// The points that wait for [`Logs::take_checkpoints`].
+    reached_points: Vec<Frame>,
+    /// The budget for small syncs until the next pass. See [`SYNC_COST`] for its unit.
+    budget: u64,
+    /// The cost of the small syncs that have begun. The last of them may exceed the budget, and
+    /// the excess is then charged to the next pass.
     spent: u64,
-    /// When a log was last seen to have grown.
-    appended_ms: u64,
+    /// The last time that a pass found that a log had grown.
+    last_append_ms: u64,
 }
 
-/// Since when a log waits for a point, and for one with indexes.
+/// The scheduler's state for one log.
 #[derive(Debug, Default)]
-pub(super) struct Since {
-    point: Option<u64>,
-    indexes: Option<u64>,
-    /// When the point in flight was noted.
-    noted: u64,
-    /// Whether that point waits for a sync that comes anyway.
-    is_riding: bool,
+pub(super) struct SyncState {
+    /// The time since which the log has been waiting for a point.
+    point_since_ms: Option<u64>,
+    /// The time since which the log has been waiting for a point that syncs its indexes.
+    indexes_since_ms: Option<u64>,
+    /// The time at which the latest point was noted.
+    noted_ms: u64,
+    /// Whether the noted point waits for a sync that comes anyway.
+    is_piggybacking: bool,
     place: Option<QueuePlace>,
-    /// The log's next offset at its last visit.
-    next: Offset,
+    /// The log's next offset at the last visit.
+    next_offset: Offset,
 }
 
 impl Logs {
-    /// Begins the syncs that are due; to be called a few times a second.
+    /// Runs a pass, which begins the syncs that are due. Call this a few times a second.
     pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
-        self.look_at_changed(Scope::All, policy, uptime_ms);
-        let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended_ms;
-        let is_throttled = self.grant(policy.unsynced_max);
-        let is_over_limit = is_throttled || policy.bytes.0 <= self.backlog.tail_bytes;
-        self.scheduler.begin(Look { policy, uptime_ms, is_idle, is_over_limit });
+        self.requeue_changed_logs(Scope::All, policy, uptime_ms);
+
+        let is_idle = uptime_ms - self.scheduler.last_append_ms >= policy.interval_ms;
+        let is_throttled = self.renew_throttle(policy.unsynced_max);
+        let is_over_limit = is_throttled || self.backlog.tail_bytes >= policy.bytes.0;
+        self.scheduler.begin_pass(Pass { policy, uptime_ms, is_idle, is_over_limit });
         self.advance_checkpoints(now);
+
         if is_idle && self.scheduler.in_flight.is_empty() {
             self.release_journal();
         }
     }
 
-    /// Does a part of the next look's work, on the assumption that the shard's state is the same.
-    pub(super) fn continue_look(&mut self, uptime_ms: u64, now: Timestamp) {
-        let Some(look) = self.scheduler.look else { return };
-        // An idle shard's turns are those of its syncs, which have no appends to make way for.
-        if look.is_idle {
+    /// Does a part of the next pass's work, on the assumption that the shard's state is unchanged.
+    pub(super) fn run_partial_pass(&mut self, uptime_ms: u64, now: Timestamp) {
+        let Some(pass) = self.scheduler.pass else { return };
+        // The work is spread only so that appends do not wait for a whole pass. An idle shard has
+        // no appends: its turns come from its syncs.
+        if pass.is_idle {
             return;
         }
-        self.look_at_changed(Scope::Surplus, look.policy, uptime_ms);
-        if look.uptime_ms < uptime_ms {
-            self.scheduler.begin(Look { uptime_ms, ..look });
+
+        self.requeue_changed_logs(Scope::Surplus, pass.policy, uptime_ms);
+        if pass.uptime_ms < uptime_ms {
+            self.scheduler.begin_pass(Pass { uptime_ms, ..pass });
             self.advance_checkpoints(now);
         }
     }
 
     /// Begins no further sync, and holds no plan back, until the next [`Logs::schedule_syncs`].
     pub fn stop_scheduling_syncs(&mut self) {
-        self.scheduler.look = None;
-        self.grant(None);
+        self.scheduler.pass = None;
+        self.renew_throttle(None);
     }
 
-    /// The points that were reached since the last call.
+    /// Returns the points that were reached since the last call.
     pub fn take_checkpoints(&mut self) -> Vec<Frame> {
-        take(&mut self.scheduler.reached)
+        take(&mut self.scheduler.reached_points)
     }
 
-    /// A plan of this log is over.
+    /// Runs when a plan of this log has completed, which its point may have been waiting for.
     pub(super) fn continue_scheduled_sync(&mut self, number: u32, now: Timestamp) {
         if self.scheduler.in_flight.contains(&number) {
             self.advance_checkpoints(now);
         }
     }
 
-    /// The journal is about to sync the log, which a deferred point has waited for.
+    /// Runs when the journal is about to sync the log. A deferred point piggybacks on that sync.
     pub(super) fn note_deferred_checkpoint(&mut self, number: u32) {
-        let Some(look) = self.scheduler.look else { return };
-        let since = &self.entries.known(number).since;
-        let Some(place) = since.place else { return };
-        let needs_small_sync = matches!(place.queue, Queue::Small | Queue::Journaled);
-        if needs_small_sync && !since.is_riding && look.is_old(place.since_ms) {
-            self.note_rider(number);
+        let Some(pass) = self.scheduler.pass else { return };
+        let sync = &self.entries.expect_mut(number).sync;
+        let Some(place) = sync.place else { return };
+
+        let is_deferred = place.queue.needs_small_sync() && !sync.is_piggybacking;
+        if is_deferred && pass.is_interval_over(place.since_ms) {
+            self.note_piggybacking_checkpoint(number);
         }
     }
 
-    /// Notes a point that waits for a sync which comes anyway. The next look queues the log again.
-    fn note_rider(&mut self, number: u32) {
-        let Entry { log, since, .. } = self.entries.known(number);
-        self.scheduler.queues.relocate(number, since.place.take(), None);
-        log.note_checkpoint(false);
-        since.noted = self.scheduler.looked_ms;
-        since.is_riding = true;
+    /// Notes a point that waits for a sync which comes anyway. The next pass queues the log again.
+    fn note_piggybacking_checkpoint(&mut self, number: u32) {
+        let Entry { log, sync, .. } = self.entries.expect_mut(number);
+        let old_place = sync.place.take();
+        self.scheduler.queues.relocate(number, old_place, None);
+
+        log.note_checkpoint(SyncScope::Records);
+        sync.noted_ms = self.scheduler.last_pass_ms;
+        sync.is_piggybacking = true;
     }
 
-    /// Brings the sums and the queues up to date with the logs that were changed.
-    fn look_at_changed(&mut self, scope: Scope, policy: SyncPolicy, uptime_ms: u64) {
+    /// Brings the backlog and the queues up to date with the logs that were changed.
+    fn requeue_changed_logs(&mut self, scope: Scope, policy: SyncPolicy, uptime_ms: u64) {
         let scheduler = &mut self.scheduler;
-        let is_crowded = policy.crowded_from <= self.entries.len();
+        let is_crowded = self.entries.len() >= policy.crowded_from;
         self.entries.visit(Timer::Syncs, scope, |entry| {
             if is_crowded {
                 entry.log.hold_entries();
             }
             self.backlog.recount(entry, uptime_ms);
-            let next = entry.log.cursors().next;
-            if replace(&mut entry.since.next, next) != next {
-                scheduler.appended_ms = uptime_ms;
+
+            let next_offset = entry.log.cursors().next;
+            if entry.sync.next_offset != next_offset {
+                entry.sync.next_offset = next_offset;
+                scheduler.last_append_ms = uptime_ms;
             }
-            let place = entry.queue_place(policy, uptime_ms);
-            let former = replace(&mut entry.since.place, place);
-            scheduler.queues.relocate(entry.log.number(), former, place);
-            false
+
+            let new_place = entry.choose_place(policy, uptime_ms);
+            let old_place = replace(&mut entry.sync.place, new_place);
+            scheduler.queues.relocate(entry.log.number(), old_place, new_place);
+            Activity::Quiet
         });
     }
 
+    /// Advances the points in flight, and begins due ones as far as [`IN_FLIGHT_MAX`] allows.
     fn advance_checkpoints(&mut self, now: Timestamp) {
         let mut in_flight = take(&mut self.scheduler.in_flight);
-        in_flight.retain(|number| self.pursue(*number, now));
-        while in_flight.len() < IN_FLIGHT_MAX
-            && let Some(look) = self.scheduler.look
-            && let Some(number) = self.scheduler.first_due(&look)
-        {
+        in_flight.retain(|&number| self.advance_checkpoint_of(number, now));
+
+        while in_flight.len() < IN_FLIGHT_MAX {
+            let Some(pass) = self.scheduler.pass else { break };
+            let Some(number) = self.scheduler.first_due(&pass) else { break };
             self.entries.visits += 1;
-            if self.entries.known(number).may_ride(&look) {
-                self.note_rider(number);
+            if self.entries.expect_mut(number).may_piggyback(&pass) {
+                self.note_piggybacking_checkpoint(number);
                 continue;
             }
-            self.begin_checkpoint(number, &look);
-            if self.pursue(number, now) {
+
+            self.begin_checkpoint(number, &pass);
+            let is_in_flight = self.advance_checkpoint_of(number, now);
+            if is_in_flight {
                 in_flight.push(number);
             }
         }
         self.scheduler.in_flight = in_flight;
     }
 
-    /// Takes a due log out of its queue, notes its point, and charges its syncs to the ration.
-    fn begin_checkpoint(&mut self, number: u32, look: &Look) {
+    /// Takes a due log out of its queue, charges its syncs to the budget, and notes its point.
+    fn begin_checkpoint(&mut self, number: u32, pass: &Pass) {
         let scheduler = &mut self.scheduler;
-        let entry = self.entries.known(number);
-        let place = entry.since.place.take().expect("the log stood in a queue");
+        let entry = self.entries.expect_mut(number);
+        let place = entry.sync.place.take().expect("the log stood in a queue");
         scheduler.queues.relocate(number, Some(place), None);
+
         let wants_indexes = match place.queue {
             Queue::Indexes => true,
-            _ => scheduler.has_ration() && entry.are_indexes_due(look),
+            _ => scheduler.has_budget() && entry.are_indexes_due(pass),
         };
-        if matches!(place.queue, Queue::Small | Queue::Journaled) {
-            scheduler.spent += MS_PER_SECOND;
+        let sync = &mut entry.sync;
+        if place.queue.needs_small_sync() {
+            scheduler.spent += SYNC_COST;
         }
-        let Entry { log, since, .. } = entry;
         if wants_indexes {
-            scheduler.spent += INDEX_SYNCS * MS_PER_SECOND;
-            since.indexes = None;
+            scheduler.spent += INDEX_SYNCS * SYNC_COST;
+            sync.indexes_since_ms = None;
         }
-        if take(&mut since.is_riding) {
-            // The records that came after the point was noted have been waiting since then.
-            since.point = Some(since.noted);
+
+        if sync.is_piggybacking {
+            sync.is_piggybacking = false;
+            // This point is noted already. The records that came after it have been waiting for
+            // the next point since then.
+            sync.point_since_ms = Some(sync.noted_ms);
         } else {
-            since.point = None;
-            since.noted = look.uptime_ms;
+            sync.point_since_ms = None;
+            sync.noted_ms = pass.uptime_ms;
         }
-        log.note_checkpoint(wants_indexes);
+        let scope = if wants_indexes { SyncScope::RecordsAndIndexes } else { SyncScope::Records };
+        entry.log.note_checkpoint(scope);
     }
 
-    /// Whether the log's point is still in flight.
-    fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
+    /// Starts the write or sync that the log's noted point needs next. Returns whether the point
+    /// is still in flight.
+    fn advance_checkpoint_of(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(number) else { return false };
         match entry.log.advance_checkpoint() {
             CheckpointProgress::Writing => {
                 if entry.log.active.are_entries_due() {
-                    self.list(number);
+                    self.list_for_planning(number);
                 }
-                self.let_through(number);
+                self.release_from_throttle(number);
+                true
             }
-            CheckpointProgress::Syncing => drop(self.start_housekeeping(number, now)),
-            CheckpointProgress::Over(reached) => {
+            CheckpointProgress::Syncing => {
+                self.start_housekeeping(number, now);
+                true
+            }
+            CheckpointProgress::Over(reached_point) => {
                 if entry.log.state() == LogState::Serving {
-                    self.backlog.synced_until(entry, entry.since.noted);
+                    let noted_ms = entry.sync.noted_ms;
+                    self.backlog.synced_until(entry, noted_ms);
                 }
-                self.scheduler.reached.extend(reached);
-                return false;
+                self.scheduler.reached_points.extend(reached_point);
+                false
             }
         }
-        true
     }
 
-    /// Only a record says that those before it need no replay, and an idle shard writes none.
+    /// Asks the journal for an empty record. Only a new record can state that the earlier ones
+    /// need no replay, and an idle shard would write none.
     fn release_journal(&mut self) {
         if let Some(journal) = &mut self.journal {
             journal.pass_all();
-            self.is_begun |= journal.wants_seal();
+            self.is_end_due |= journal.wants_seal();
         }
     }
 }
 
 impl Entry {
-    /// Where the log waits for its next point; `None` if it needs none, or has one in flight.
-    fn queue_place(&mut self, policy: SyncPolicy, uptime_ms: u64) -> Option<QueuePlace> {
-        if self.since.is_riding {
-            let since_ms = self.since.point.expect("it was due");
-            return Some(QueuePlace { queue: self.queue_of_rider(), since_ms });
+    /// Chooses the place where the log waits for its next point, and records the time if the wait
+    /// begins now. Returns `None` if the log needs no point, or has one in flight.
+    fn choose_place(&mut self, policy: SyncPolicy, uptime_ms: u64) -> Option<QueuePlace> {
+        if self.sync.is_piggybacking {
+            let since_ms = self.sync.point_since_ms.expect("it was due");
+            return Some(QueuePlace { queue: self.queue_while_piggybacking(), since_ms });
         }
+
         let lag = self.log.lag()?;
-        let indexes_since_ms = *self.since.indexes.get_or_insert(uptime_ms);
+        let indexes_since_ms = *self.sync.indexes_since_ms.get_or_insert(uptime_ms);
         if !lag.has_changed {
             return Some(QueuePlace { queue: Queue::Indexes, since_ms: indexes_since_ms });
         }
-        // A point that the journal's sync brings has no indexes, so late ones can't wait for that.
-        let are_indexes_late = policy.index_interval_ms() <= uptime_ms - indexes_since_ms;
+
+        // A deferred point does not sync the indexes, so a log with late indexes is not deferred.
+        let are_indexes_late = uptime_ms - indexes_since_ms >= policy.index_interval_ms();
         let has_small_tail = self.contribution.tail_bytes < LARGE_BYTES;
-        let queue = if !lag.needs_sync || LARGE_BYTES <= lag.bytes.0 {
-            Queue::Unrationed
+        let queue = if !lag.needs_sync || lag.bytes.0 >= LARGE_BYTES {
+            Queue::Unlimited
         } else if self.log.is_device_mode() && has_small_tail && !are_indexes_late {
             Queue::Journaled
         } else {
             Queue::Small
         };
-        Some(QueuePlace { queue, since_ms: *self.since.point.get_or_insert(uptime_ms) })
+        let since_ms = *self.sync.point_since_ms.get_or_insert(uptime_ms);
+        Some(QueuePlace { queue, since_ms })
     }
 
-    /// A noted point waits until its records are synced. Outside the device mode no sync comes by
-    /// itself.
-    fn queue_of_rider(&self) -> Queue {
+    /// Chooses the queue of a log whose point is noted and waits for another sync.
+    fn queue_while_piggybacking(&self) -> Queue {
         if !self.log.has_unsynced_checkpoint() {
             return Queue::Ready;
         }
-        let has_large_tail = LARGE_BYTES <= self.contribution.tail_bytes;
-        match (self.log.is_device_mode(), has_large_tail) {
-            (true, true) => Queue::Riding,
-            (true, false) => Queue::Journaled,
-            (false, true) => Queue::Ready,
-            (false, false) => Queue::Small,
+
+        let has_large_tail = self.contribution.tail_bytes >= LARGE_BYTES;
+        if self.log.is_device_mode() {
+            if has_large_tail { Queue::Piggybacking } else { Queue::Journaled }
+        } else {
+            // Outside the device mode no other sync comes, so the point needs its own.
+            if has_large_tail { Queue::Ready } else { Queue::Small }
         }
     }
 
     /// Whether the log is due early, and so busy that a sync will come before its interval is over.
-    fn may_ride(&self, look: &Look) -> bool {
-        let Some(QueuePlace { queue: Queue::Unrationed, since_ms }) = self.since.place else {
+    fn may_piggyback(&self, pass: &Pass) -> bool {
+        let Some(QueuePlace { queue: Queue::Unlimited, since_ms }) = self.sync.place else {
             return false;
         };
         let is_busy = self.log.lag().is_some_and(|lag| lag.needs_sync);
-        let is_early = !look.is_old(since_ms) && !self.are_indexes_due(look);
+        let is_early = !pass.is_interval_over(since_ms) && !self.are_indexes_due(pass);
         is_busy && is_early && self.log.is_device_mode()
     }
 
-    /// Whether the log's next point is to sync its indexes too. A noted point can't any more, and
-    /// an idle shard syncs all records first.
-    fn are_indexes_due(&self, look: &Look) -> bool {
-        let is_late = self.since.indexes.is_some_and(|since_ms| look.are_indexes_late(since_ms));
-        is_late && !self.since.is_riding && !look.is_idle
+    /// Whether the log's next point should sync the indexes too. A point that is noted already
+    /// cannot be changed to do so, and an idle shard syncs all records first.
+    fn are_indexes_due(&self, pass: &Pass) -> bool {
+        let Some(since_ms) = self.sync.indexes_since_ms else { return false };
+        pass.are_indexes_late(since_ms) && !self.sync.is_piggybacking && !pass.is_idle
     }
 }
 
 impl SyncScheduler {
-    /// A log was removed.
+    /// Takes a removed log out of its queue.
     pub(super) fn forget(&mut self, entry: &Entry) {
-        self.queues.relocate(entry.log.number(), entry.since.place, None);
+        self.queues.relocate(entry.log.number(), entry.sync.place, None);
     }
 
-    /// Forgets the points of a log that nobody has taken yet.
-    pub(super) fn drop_reached(&mut self, name: Option<PartitionName>) {
-        self.reached.retain(|(other, _)| Some(*other) != name);
+    /// Drops the points of a partition that [`Logs::take_checkpoints`] has not returned yet.
+    pub(super) fn drop_reached_points(&mut self, name: Option<PartitionName>) {
+        let Some(name) = name else { return };
+        self.reached_points.retain(|(partition, _)| *partition != name);
     }
 
-    /// Takes the state of the shard, and grants the ration for the time since the last look.
-    fn begin(&mut self, look: Look) {
-        let passed_ms = look.uptime_ms - replace(&mut self.looked_ms, look.uptime_ms);
-        let factor = if look.is_idle { IDLE_FACTOR } else { 1 };
-        self.spent = self.spent.saturating_sub(self.ration);
-        self.ration = look.policy.syncs_per_second * factor * passed_ms.min(MS_PER_SECOND);
-        self.look = Some(look);
+    /// Records the state of the shard, and grants the budget for the time since the last pass.
+    fn begin_pass(&mut self, pass: Pass) {
+        let elapsed_ms = pass.uptime_ms - self.last_pass_ms;
+        self.last_pass_ms = pass.uptime_ms;
+
+        let factor = if pass.is_idle { IDLE_FACTOR } else { 1 };
+        self.spent = self.spent.saturating_sub(self.budget);
+        self.budget = pass.policy.syncs_per_second * factor * elapsed_ms.min(MS_PER_SECOND);
+        self.pass = Some(pass);
     }
 
-    fn has_ration(&self) -> bool {
-        self.spent < self.ration
+    fn has_budget(&self) -> bool {
+        self.spent < self.budget
     }
 
-    fn first_due(&self, look: &Look) -> Option<u32> {
-        self.queues.first_due(look, self.has_ration())
+    fn first_due(&self, pass: &Pass) -> Option<u32> {
+        self.queues.first_due(pass, self.has_budget())
     }
 }

@@ -1,5 +1,5 @@
-//! What a [truncation](crate::log::truncation) needs of the shard's journal, write cache and
-//! scheduler.
+//! The part of a [truncation](crate::log::truncation) that involves the shard's journal, write
+//! cache and sync scheduler. The caller uses these methods in the order in which they stand here.
 
 use super::Logs;
 use crate::disk::FileId;
@@ -8,24 +8,25 @@ use crate::log::{AppendError, Truncation};
 use crate::units::Timestamp;
 
 impl Logs {
-    /// The log takes no further batch, and begins no background work.
+    /// Begins a truncation. From now on the log takes no batch, and begins no background work.
     ///
     /// # Errors
-    /// It does not serve, or is being truncated.
+    /// The log does not serve, or is being truncated already.
     ///
     /// # Panics
-    /// When it is no replica, or leads.
+    /// If the log is not a replica, or is the leader.
     pub fn begin_truncation(&mut self, number: u32) -> Result<(), AppendError> {
         self.log_mut(number).begin_truncation()
     }
 
-    /// Starts the plans that the cut waits for. To be called until it returns `true`.
+    /// Starts the plans that must complete before the files are cut. Call this until it returns
+    /// `true`.
     ///
     /// # Errors
     /// The log has stopped serving. Nothing was cut, and the truncation is over.
     pub fn prepare_cut(&mut self, number: u32, now: Timestamp) -> Result<bool, AppendError> {
-        // The log has to know the journal's tail.
-        self.list_abort(number);
+        // This also tells the log the journal's tail, which decides whether it needs an abort.
+        self.list_for_abort(number);
         let is_ready = self.log_mut(number).prepare_cut()?;
         if !is_ready {
             self.follow_up(number, now);
@@ -33,23 +34,28 @@ impl Logs {
         Ok(is_ready)
     }
 
-    /// The work on the files, right after [`Logs::prepare_cut`] has returned `true`. The log counts
-    /// as in flight until [`Logs::replace_truncated`], or until it fails the truncation.
+    /// Returns the job that cuts the files. Call this right after [`Logs::prepare_cut`] has
+    /// returned `true`. The log counts as in flight until [`Logs::replace_truncated`] or
+    /// [`fail_truncation`](crate::log::PartitionLog::fail_truncation).
     pub fn start_cut(&mut self, number: u32, truncation: Truncation) -> TruncationJob {
-        self.tell_journal(number);
+        self.report_synced_to_journal(number);
         let name = self.log(number).name();
-        self.scheduler.drop_reached(name);
+        self.scheduler.drop_reached_points(name);
         self.log_mut(number).truncation_job(truncation)
     }
 
-    /// The new log takes the place of the old one. Returns the old one's open files, to be closed
-    /// when no reader needs them.
+    /// Puts the log that the job has made in the place of the old log. Returns the old log's open
+    /// files, which the caller closes when no reader needs them.
     pub fn replace_truncated(&mut self, truncated: TruncatedLog) -> Vec<FileId> {
-        let TruncatedLog { mut log, first_file, keeps_records } = truncated;
-        let entry = self.entries.known(log.number());
+        let TruncatedLog { log: mut new_log, first_file, keeps_records } = truncated;
+        let entry = self.entries.expect_mut(new_log.number());
         assert_eq!(entry.log.files, first_file, "the old log has opened nothing meanwhile");
-        self.write_behind.iter_mut().for_each(|it| it.forget(entry));
-        log.succeed(&entry.log, keeps_records);
-        std::mem::replace(&mut entry.log, log).open_files().collect()
+
+        if let Some(cache) = &mut self.write_behind {
+            cache.forget(entry);
+        }
+        new_log.take_over_from(&entry.log, keeps_records);
+        let old_log = std::mem::replace(&mut entry.log, new_log);
+        old_log.open_files().collect()
     }
 }

@@ -1,27 +1,28 @@
-//! Sums over the logs of a shard of the state that they keep in memory.
+//! The amount of state that the logs of a shard keep in memory, as running totals.
 
 use super::Logs;
 use super::entries::{Entry, Timer};
 use crate::log::PartitionLog;
 use crate::units::ByteCount;
 
-/// The state in memory of one log, or of all logs of a shard.
+/// The amount of state that one log, or all logs of a shard, keep in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
-    /// The producers that are remembered.
+    /// The number of producers that are remembered.
     pub producers: usize,
-    /// The local segments.
+    /// The number of local segments.
     pub segments: usize,
-    /// The indexes of active segments.
+    /// The size of the indexes of active segments.
     pub active_index_bytes: ByteCount,
 }
 
 impl Logs {
-    /// The usage of all logs. It visits only those that were changed since the last tick.
+    /// Returns the usage of all logs. Only the logs that were changed since the last tick are
+    /// counted anew.
     pub fn usage(&self) -> Usage {
         let mut total = self.usage;
         for entry in self.entries.active(Timer::Housekeeping) {
-            total.exchange(entry.usage, Usage::of(&entry.log));
+            total.replace_part(entry.usage, Usage::of(&entry.log));
         }
         total
     }
@@ -39,12 +40,12 @@ impl Usage {
     /// Brings this total up to date with a log that may have changed.
     pub(super) fn recount(&mut self, entry: &mut Entry) {
         let new = Usage::of(&entry.log);
-        self.exchange(entry.usage, new);
+        self.replace_part(entry.usage, new);
         entry.usage = new;
     }
 
     /// Replaces one log's part of this total.
-    pub(super) fn exchange(&mut self, old: Usage, new: Usage) {
+    pub(super) fn replace_part(&mut self, old: Usage, new: Usage) {
         self.producers = self.producers - old.producers + new.producers;
         self.segments = self.segments - old.segments + new.segments;
         self.active_index_bytes.0 -= old.active_index_bytes.0;

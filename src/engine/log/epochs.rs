@@ -1,14 +1,16 @@
-//! Which leader epoch begins at which offset (`LeaderEpochFileCache`), kept in the partition's
-//! `leader-epoch-checkpoint`.
+//! The offsets at which a partition's leader epochs begin (Kafka's `LeaderEpochFileCache`). They
+//! are kept in the partition's `leader-epoch-checkpoint`.
 //!
-//! A follower or a consumer that saw another leader finds with it where the two logs part.
+//! A follower or a consumer that has read from another leader uses them to find the offset at which
+//! the two logs diverge.
 
 use smallvec::SmallVec;
 
 use crate::format::checkpoint::{self, CheckpointError, EpochStart};
 use crate::units::{LeaderEpoch, Offset};
 
-/// The epochs of one partition; both numbers strictly increase from entry to entry.
+/// The epochs of one partition. Both the epoch and its start offset strictly increase from entry to
+/// entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeaderEpochs {
     entries: SmallVec<[EpochStart; 1]>,
@@ -19,7 +21,7 @@ impl LeaderEpochs {
     /// they had been assigned one after the other.
     ///
     /// # Errors
-    /// The first line that is wrong.
+    /// The text is malformed. The error is about the first wrong line.
     pub fn from_text(text: &[u8]) -> Result<LeaderEpochs, CheckpointError> {
         let mut epochs = LeaderEpochs::default();
         for entry in checkpoint::parse_epochs(text)? {
@@ -28,7 +30,7 @@ impl LeaderEpochs {
         Ok(epochs)
     }
 
-    /// The file's content.
+    /// Returns the content of a `leader-epoch-checkpoint` with these epochs.
     pub fn to_text(&self) -> String {
         checkpoint::print_epochs(&self.entries)
     }
@@ -45,69 +47,84 @@ impl LeaderEpochs {
 
     /// The epoch that `offset` belongs to.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let after = self.entries.partition_point(|entry| entry.start <= offset);
-        self.entries[..after].last().map(|entry| entry.epoch)
+        let begun_count = self.entries.partition_point(|entry| entry.start <= offset);
+        self.entries[..begun_count].last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` begins at `start`, and says whether that changed anything, so that the
-    /// file must be written. Entries that contradict the new one give way. A batch without an
-    /// epoch (-1) is no entry.
+    /// Records that `epoch` begins at `start`, and removes the entries that contradict this. A
+    /// negative epoch, which marks a batch without an epoch, is ignored.
+    ///
+    /// Returns whether the entries have changed, in which case the file must be written.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        let is_known = self.latest().is_some_and(|it| it.epoch == epoch && it.start <= start);
+        let is_known =
+            self.latest().is_some_and(|latest| latest.epoch == epoch && latest.start <= start);
         if is_known || epoch < LeaderEpoch(0) {
             return false;
         }
-        while self.latest().is_some_and(|it| it.epoch >= epoch || it.start >= start) {
+
+        while self.latest().is_some_and(|latest| latest.epoch >= epoch || latest.start >= start) {
             self.entries.pop();
         }
         self.entries.push(EpochStart { epoch, start });
         true
     }
 
-    /// Like [`LeaderEpochs::assign`] for a leader's batch, given the batch before it.
+    /// Like [`LeaderEpochs::assign`], for a batch that a follower has got from its leader. `batch`
+    /// and `previous` are the epoch and base offset of that batch and of the one before it.
     ///
-    /// No checksum covers a batch's epoch. The entries have to stay equal to the leader's, or the
-    /// logs would seem to diverge. So a single batch that is out of order gets no entry, as in
-    /// recovery. Two in a row replace the entries that contradict them, as in Kafka.
+    /// No checksum covers a batch's epoch, so it may be damaged. But the entries have to stay equal
+    /// to the leader's, or the logs would seem to diverge. So a single batch that is out of order
+    /// gets no entry, as in recovery. Two such batches in a row replace the entries that contradict
+    /// them, as in Kafka.
     pub(super) fn follow(&mut self, previous: Option<EpochStart>, batch: EpochStart) -> bool {
-        let falls = |it: &EpochStart| (LeaderEpoch(0)..it.epoch).contains(&batch.epoch);
-        let Some(latest) = self.latest().filter(falls) else {
+        let Some(latest) = self.latest() else { return self.assign(batch.epoch, batch.start) };
+        let goes_backwards = LeaderEpoch(0) <= batch.epoch && batch.epoch < latest.epoch;
+        if !goes_backwards {
             return self.assign(batch.epoch, batch.start);
-        };
-        let fits_earlier = self.entries.iter().nth_back(1).is_none_or(|it| it.epoch <= batch.epoch);
-        match previous {
-            Some(previous) if previous == latest && fits_earlier => {
-                self.entries.pop();
-            }
-            Some(previous) if previous.epoch < latest.epoch => {
-                self.assign(previous.epoch, previous.start);
-            }
-            Some(_) | None => return false,
+        }
+
+        let Some(previous) = previous else { return false };
+        let second_latest = self.entries.iter().nth_back(1);
+        let fits_without_latest = second_latest.is_none_or(|entry| entry.epoch <= batch.epoch);
+        if previous == latest && fits_without_latest {
+            // The previous batch alone made the latest entry, so that batch was out of order.
+            self.entries.pop();
+        } else if previous.epoch < latest.epoch {
+            // This is the second batch in a row that goes backwards.
+            self.assign(previous.epoch, previous.start);
+        } else {
+            // So far only this batch is out of order.
+            return false;
         }
         self.assign(batch.epoch, batch.start);
         true
     }
 
-    /// Drops the epochs that begin at `end` or after it; says whether that changed anything.
+    /// Drops the epochs that begin at or after `end`. Returns whether the entries have changed.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
-        let before = self.entries.len();
-        self.entries.truncate(self.entries.partition_point(|entry| entry.start < end));
-        self.entries.len() != before
+        let kept_count = self.entries.partition_point(|entry| entry.start < end);
+        let has_changed = kept_count < self.entries.len();
+        self.entries.truncate(kept_count);
+        has_changed
     }
 
-    /// Forgets what lies before `start`: the epoch that `start` belongs to now begins there. Says
-    /// whether that changed anything.
+    /// Drops the epochs that end at or before `start`, and lets the epoch that `start` belongs to
+    /// begin there. Returns whether the entries have changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
-        let dropped = self.entries.partition_point(|entry| entry.start <= start);
-        let Some(last) = dropped.checked_sub(1) else { return false };
-        let is_same = last == 0 && self.entries[0].start == start;
-        self.entries[last].start = start;
-        self.entries.drain(..last);
-        !is_same
+        let begun_count = self.entries.partition_point(|entry| entry.start <= start);
+        let Some(first_kept) = begun_count.checked_sub(1) else { return false };
+
+        let has_changed = first_kept > 0 || self.entries[0].start != start;
+        self.entries[first_kept].start = start;
+        self.entries.drain(..first_kept);
+        has_changed
     }
 
-    /// Where the log of `epoch` ended: the largest known epoch at or below it, and the first offset
-    /// of the one after; (-1, none) when nothing is known. `log_end` ends the newest epoch.
+    /// Finds where `epoch` ended. Returns the largest known epoch at or below it, and the offset at
+    /// which the next epoch begins. The newest epoch ends at `log_end`.
+    ///
+    /// An `epoch` below all known epochs is returned as it is. For an `epoch` that is negative or
+    /// above all known epochs, the result is [`LeaderEpoch::NONE`] and no offset.
     pub fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -116,15 +133,16 @@ impl LeaderEpochs {
         if epoch < LeaderEpoch(0) {
             return (LeaderEpoch::NONE, None);
         }
-        if self.latest().is_some_and(|it| it.epoch == epoch) {
+        if self.latest().is_some_and(|latest| latest.epoch == epoch) {
             return (epoch, Some(log_end));
         }
-        let after = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        match (self.entries[..after].last(), self.entries.get(after)) {
-            (_, None) => (LeaderEpoch::NONE, None),
-            (None, Some(higher)) => (epoch, Some(higher.start)),
-            (Some(floor), Some(higher)) => (floor.epoch, Some(higher.start)),
-        }
+
+        let first_higher = self.entries.partition_point(|entry| entry.epoch <= epoch);
+        let Some(next_entry) = self.entries.get(first_higher) else {
+            return (LeaderEpoch::NONE, None);
+        };
+        let floor_epoch = self.entries[..first_higher].last().map_or(epoch, |entry| entry.epoch);
+        (floor_epoch, Some(next_entry.start))
     }
 }
 
@@ -140,9 +158,9 @@ mod tests {
     }
 
     fn assigned(before: &[(i32, u64)], epoch: i32, start: u64) -> (LeaderEpochs, bool) {
-        let mut it = epochs(before);
-        let is_changed = it.assign(LeaderEpoch(epoch), Offset(start));
-        (it, is_changed)
+        let mut cache = epochs(before);
+        let is_changed = cache.assign(LeaderEpoch(epoch), Offset(start));
+        (cache, is_changed)
     }
 
     #[test]
@@ -168,9 +186,9 @@ mod tests {
     #[test]
     fn the_end_is_cut_at_an_offset() {
         let check = |end, expected: &[(i32, u64)], is_changed| {
-            let mut it = epochs(&[(0, 0), (1, 7), (2, 10)]);
-            assert_eq!(it.truncate_from_end(Offset(end)), is_changed, "end {end}");
-            assert_eq!(it, epochs(expected), "end {end}");
+            let mut cache = epochs(&[(0, 0), (1, 7), (2, 10)]);
+            assert_eq!(cache.truncate_from_end(Offset(end)), is_changed, "end {end}");
+            assert_eq!(cache, epochs(expected), "end {end}");
         };
         check(11, &[(0, 0), (1, 7), (2, 10)], false);
         check(10, &[(0, 0), (1, 7)], true);
@@ -181,9 +199,9 @@ mod tests {
     #[test]
     fn the_start_moves_with_the_log_start() {
         let check = |before: &[(i32, u64)], start, after: &[(i32, u64)], is_changed| {
-            let mut it = epochs(before);
-            assert_eq!(it.truncate_from_start(Offset(start)), is_changed, "start {start}");
-            assert_eq!(it, epochs(after), "start {start}");
+            let mut cache = epochs(before);
+            assert_eq!(cache.truncate_from_start(Offset(start)), is_changed, "start {start}");
+            assert_eq!(cache, epochs(after), "start {start}");
         };
         check(&[(0, 0), (1, 7), (2, 10)], 5, &[(0, 5), (1, 7), (2, 10)], true);
         check(&[(0, 0), (1, 5), (2, 10)], 5, &[(1, 5), (2, 10)], true);
@@ -213,9 +231,9 @@ mod tests {
 
     #[test]
     fn the_file_holds_the_entries() {
-        let it = epochs(&[(0, 0), (2, 9)]);
-        assert_eq!(it.to_text(), "0\n2\n0 0\n2 9\n");
-        assert_eq!(LeaderEpochs::from_text(it.to_text().as_bytes()), Ok(it));
+        let cache = epochs(&[(0, 0), (2, 9)]);
+        assert_eq!(cache.to_text(), "0\n2\n0 0\n2 9\n");
+        assert_eq!(LeaderEpochs::from_text(cache.to_text().as_bytes()), Ok(cache));
         assert_eq!(LeaderEpochs::from_text(b""), Ok(LeaderEpochs::default()));
         let crossed = LeaderEpochs::from_text(b"0\n3\n0 0\n4 9\n2 5\n").expect("readable");
         assert_eq!(crossed, epochs(&[(0, 0), (2, 5)]));
@@ -224,10 +242,10 @@ mod tests {
 
     #[test]
     fn offsets_belong_to_the_epoch_that_began_before_them() {
-        let it = epochs(&[(2, 6), (3, 10)]);
-        assert_eq!(it.epoch_of(Offset(5)), None);
-        assert_eq!(it.epoch_of(Offset(6)), Some(LeaderEpoch(2)));
-        assert_eq!(it.epoch_of(Offset(9)), Some(LeaderEpoch(2)));
-        assert_eq!(it.epoch_of(Offset(10)), Some(LeaderEpoch(3)));
+        let cache = epochs(&[(2, 6), (3, 10)]);
+        assert_eq!(cache.epoch_of(Offset(5)), None);
+        assert_eq!(cache.epoch_of(Offset(6)), Some(LeaderEpoch(2)));
+        assert_eq!(cache.epoch_of(Offset(9)), Some(LeaderEpoch(2)));
+        assert_eq!(cache.epoch_of(Offset(10)), Some(LeaderEpoch(3)));
     }
 }

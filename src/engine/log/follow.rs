@@ -1,8 +1,8 @@
-//! A follower's append: the leader's batches are staged as they are, with their offsets and epochs,
-//! and take the same way to the disk as a producer's (`UnifiedLog#appendAsFollower`).
+//! A follower's append (Kafka's `UnifiedLog#appendAsFollower`). The leader's batches are staged
+//! unchanged, with their offsets and epochs, and then go to the disk as a producer's batches do.
 //!
-//! The leader has judged the records, so no limit of the topic and no rule for producers applies.
-//! Only what would break the log's own order is refused.
+//! The leader has validated the records, so no limit of the topic and no rule for producers
+//! applies. A batch is refused only if the log could not hold it in the order of offsets.
 
 use super::error::AppendError;
 use super::log_manager::Logs;
@@ -14,36 +14,36 @@ use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::format::checkpoint::EpochStart;
 use crate::format::control;
 use crate::format::record::RecordsIter;
-use crate::units::{ByteCount, Offset, Timestamp};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 
-/// What the positions of an index can address.
+/// The largest batch that the 31-bit positions of an index can address.
 const BATCH_BYTES_MAX: ByteCount = ByteCount((1 << 31) - 1);
 
-/// Why a leader's batches were not appended. None of them was, and the log is as before.
+/// The reason why a leader's batches were refused. None was appended, so the log is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReplicateError {
-    /// A batch begins before the end of the log, or of the batch before it.
+    /// A batch begins before the end of the log, or before the end of the previous batch.
     #[error("a batch begins at offset {found}, and none before {expected} can follow")]
     OutOfOrder {
-        /// Its base offset.
+        /// The batch's base offset.
         found: Offset,
-        /// The least that would have been accepted.
+        /// The lowest base offset that would have been accepted.
         expected: Offset,
     },
     /// No log can have a batch with these offsets or of this size.
     #[error("no log can hold a batch of {size} bytes at offset {base_offset} with delta {delta}")]
     Impossible {
-        /// As its header has it.
+        /// The base offset in the batch's header.
         base_offset: i64,
-        /// Its last offset delta.
+        /// The last offset delta in the batch's header.
         delta: i32,
-        /// Its whole size.
+        /// The size of the whole batch.
         size: ByteCount,
     },
-    /// The log's end is about to change.
+    /// A truncation is about to change the log's end.
     #[error("the log is being truncated")]
     Truncating,
-    /// The log has been elected since the batches were asked for.
+    /// This broker has become the leader since it fetched the batches.
     #[error("this broker leads the partition")]
     Leading,
     /// The log is read-only, offline or closed.
@@ -52,7 +52,8 @@ pub enum ReplicateError {
 }
 
 impl Logs {
-    /// [`PartitionLog::append_replicated`], with the write cache and in this turn.
+    /// Like [`PartitionLog::append_replicated`], but also copies the batches to the write cache and
+    /// lists the log for planning at the end of this turn.
     ///
     /// # Errors
     /// [`ReplicateError`].
@@ -81,11 +82,13 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Offset, ReplicateError> {
         let end = self.check_replicated(&batches)?;
-        batches.into_iter().for_each(|batch| self.stage_replicated(batch, now));
+        for batch in batches {
+            self.stage_replicated(batch, now);
+        }
         Ok(end)
     }
 
-    /// Returns where the log would end with these batches.
+    /// Checks that the log can take these batches. Returns the offset at which it would then end.
     fn check_replicated(&self, batches: &[RecordBatch]) -> Result<Offset, ReplicateError> {
         assert!(self.is_replica(), "only a replica follows");
         if self.leadership().is_some() {
@@ -95,57 +98,87 @@ impl PartitionLog {
         if self.is_truncating() {
             return Err(ReplicateError::Truncating);
         }
-        let mut expected = self.cursors.next;
-        for header in batches.iter().map(RecordBatch::header) {
-            let (offset, last_offset) = offsets_of(header)?;
-            if offset < expected {
-                return Err(ReplicateError::OutOfOrder { found: offset, expected });
+
+        let mut end = self.cursors.next;
+        for batch in batches {
+            let BatchOffsets { base_offset, last_offset } = offsets_of(batch.header())?;
+            if base_offset < end {
+                return Err(ReplicateError::OutOfOrder { found: base_offset, expected: end });
             }
-            expected = last_offset + 1;
+            end = last_offset + 1;
         }
-        Ok(expected)
+        Ok(end)
     }
 
     fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
-        let (base_offset, last_offset) = offsets_of(batch.header()).expect("it was checked");
-        let epoch = batch.header().leader_epoch;
-        // A leadership without records leaves its epoch at the end. The one before it goes on.
-        if Some(epoch) < self.last_epoch() {
-            self.housekeeping.has_new_epochs |= self.epochs.truncate_from_end(self.cursors.next);
-        }
-        let stamp = EpochStart { epoch, start: base_offset };
-        let previous = self.replace_followed(FollowedBatch { stamp, next: last_offset + 1 });
-        self.housekeeping.has_new_epochs |= self.epochs.follow(previous, stamp);
-        // A new segment begins at the log's end even before a gap, because recovery takes offsets
-        // between two segments for lost. Only an index that cannot span the gap overrides that.
-        if relative(self.cursors.next, last_offset).is_some() {
+        let offsets = offsets_of(batch.header()).expect("it was checked");
+        self.follow_epoch_of_batch(batch.header().leader_epoch, offsets);
+
+        // A new segment begins at the log's end even if the batch follows a gap, because recovery
+        // takes offsets that are missing between two segments for lost. Only if the segment's index
+        // could not span the gap does the segment begin at the batch.
+        let can_index_span_gap = relative(self.cursors.next, offsets.last_offset).is_some();
+        if can_index_span_gap {
             self.make_room(&batch, now);
         } else {
-            self.cursors.set_next(base_offset);
+            self.cursors.set_next(offsets.base_offset);
             self.roll(now);
         }
+
         let marker = marker_of(&batch);
         self.stage(batch, Timestamp::NONE, marker.as_ref(), now);
     }
 
-    /// Notes a leader's batch. Returns the stamp of the batch before it, unless this log has led
-    /// and appended in between.
+    /// Updates the leader epochs for a leader's batch that is about to be staged.
+    fn follow_epoch_of_batch(&mut self, epoch: LeaderEpoch, offsets: BatchOffsets) {
+        // If this broker has led without appending a record, its epoch is left at the end of the
+        // log. That entry is dropped when the leader's batches continue an earlier epoch.
+        if self.last_epoch().is_some_and(|last_epoch| epoch < last_epoch) {
+            let has_changed = self.epochs.truncate_from_end(self.cursors.next);
+            self.housekeeping.has_new_epochs |= has_changed;
+        }
+
+        let stamp = EpochStart { epoch, start: offsets.base_offset };
+        let followed_batch = FollowedBatch { stamp, next: offsets.last_offset + 1 };
+        let previous_stamp = self.replace_followed(followed_batch);
+        let has_changed = self.epochs.follow(previous_stamp, stamp);
+        self.housekeeping.has_new_epochs |= has_changed;
+    }
+
+    /// Records the newest batch that came from a leader. Returns the epoch and base offset of the
+    /// previous such batch, unless this log has appended as a leader in between.
     fn replace_followed(&mut self, batch: FollowedBatch) -> Option<EpochStart> {
         let replication = self.replication.as_mut().expect("only a replica follows");
         let previous = replication.last_followed.replace(batch)?;
-        (previous.next == self.cursors.next).then_some(previous.stamp)
+        let is_at_log_end = previous.next == self.cursors.next;
+        is_at_log_end.then_some(previous.stamp)
     }
 }
 
-/// First and last offset of a batch that a log can hold.
-fn offsets_of(header: &BatchHeader) -> Result<(Offset, Offset), ReplicateError> {
-    let BatchHeader { base_offset, last_offset_delta: delta, size, .. } = *header;
-    let offsets = header.base().zip(header.last_offset());
-    let offsets = offsets.filter(|(_, last)| last.0 < Offset::MAX.0 - 1 && size <= BATCH_BYTES_MAX);
-    offsets.ok_or(ReplicateError::Impossible { base_offset, delta, size })
+#[derive(Clone, Copy)]
+struct BatchOffsets {
+    base_offset: Offset,
+    last_offset: Offset,
 }
 
-/// The marker in a control batch, as recovery would read it. Compaction may have removed it.
+/// Returns the offsets of a batch, or an error if no log can hold the batch.
+fn offsets_of(header: &BatchHeader) -> Result<BatchOffsets, ReplicateError> {
+    if let Some(base_offset) = header.base()
+        && let Some(last_offset) = header.last_offset()
+        && last_offset.0 < Offset::MAX.0 - 1
+        && header.size <= BATCH_BYTES_MAX
+    {
+        return Ok(BatchOffsets { base_offset, last_offset });
+    }
+    Err(ReplicateError::Impossible {
+        base_offset: header.base_offset,
+        delta: header.last_offset_delta,
+        size: header.size,
+    })
+}
+
+/// Returns the transaction marker in a control batch, as recovery would read it. A control batch
+/// may have none, because compaction can remove its record.
 fn marker_of(batch: &RecordBatch) -> Option<Marker> {
     let header = batch.header();
     if !header.is_control() || header.codec() != Ok(Codec::None) {

@@ -1,9 +1,15 @@
-//! Plans of the housekeeping lane: what no append touches. Sealed segments are finished and
-//! flushed, the leader epochs written, deleted segments renamed and, after a delay, unlinked.
+//! Housekeeping: the file operations of a log that no append waits for.
 //!
-//! Deletion never touches bytes: a reader that holds a segment open reads on.
+//! A log has at most one housekeeping plan in flight. These plans form the *housekeeping lane*,
+//! which runs beside the lane of append plans. The lane completes and syncs sealed segments, writes
+//! the leader epochs, and renames the files of deleted segments and, after a delay, unlinks them.
+//!
+//! Deletion never changes a file's bytes, so a reader that has a segment open can go on reading.
 
 use std::collections::VecDeque;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
@@ -15,7 +21,7 @@ use super::locate::opened;
 use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
 use super::remote::RemoteUse;
 use super::retention::{self, Expired, FutureTimestamp, RetentionView, SegmentInfo};
-use super::segment::{Extras, SealedSegment, SegmentFiles};
+use super::segment::{Extras, SealedSegment};
 use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step, StepFailure};
@@ -23,73 +29,80 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::stored;
-use crate::units::{Offset, Position, Timestamp};
+use crate::units::{ByteCount, Offset, Position, Timestamp};
 
-/// Suffix of a file that replaces another one once it is whole.
+/// The suffix of a file that replaces another one once it is completely written.
 pub(super) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// How long a plan that found no room waits before it is tried again.
+/// The pause after a failed plan, for example on a full disk, before the next attempt.
 const RETRY_MS: i64 = 1_000;
 
-/// What a retention pass did.
+/// A due time in the past, for work that should start at once.
+const AT_ONCE: Timestamp = Timestamp(0);
+
+/// A function that decides which segments retention deletes.
+type RetentionRule = fn(RetentionView<'_>, &LogConfig, Timestamp) -> Expired;
+
+/// The result of a retention pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
-    /// How many segments were deleted.
+    /// The number of local segments that were deleted.
     pub segments: usize,
-    /// By how many offsets the log start has advanced, also over segments in a bucket.
+    /// The number of offsets by which the log start has advanced, including offsets in a bucket.
     pub offsets: u64,
-    /// Whether the active segment had expired, too, and was sealed first: a plan is due.
+    /// Whether the active segment had expired too, and was sealed first. The log then needs a plan.
     pub rolled: bool,
-    /// Whether all records have expired, and stay because the log is read-only and cannot roll; see
+    /// Whether all records have expired, but stay because the log is read-only and cannot roll. See
     /// [`PartitionLog::delete_all`].
     pub is_held_up: bool,
-    /// A record from the future that holds up `retention.ms`.
+    /// A timestamp in the future that keeps `retention.ms` from deleting more.
     pub blocked_by: Option<FutureTimestamp>,
 }
 
-/// Why the log start can't be moved.
+/// The reason why the log start cannot be advanced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AdvanceError {
-    /// OFFSET_OUT_OF_RANGE (1).
+    /// Kafka reports this as OFFSET_OUT_OF_RANGE (1).
     #[error("the log start can't move to {to}, beyond the high watermark {high_watermark}")]
     BeyondHighWatermark {
-        /// Where it should go.
+        /// The requested log start.
         to: Offset,
-        /// The limit.
+        /// The highest log start that is allowed.
         high_watermark: Offset,
     },
 }
 
-/// What the housekeeping plan in flight does.
+/// The purpose of a housekeeping plan.
 #[derive(Debug)]
 enum Job {
-    /// Completes the indexes and the snapshot of the oldest unfinished segment.
+    /// Completes the indexes and the snapshot of the oldest segment that a roll left unfinished.
     Finish,
-    /// Syncs the sealed segment with this base, its indexes and the directory.
+    /// Syncs the sealed segment with this base offset, its indexes and the directory.
     Flush(Offset),
-    /// Writes and syncs the whole blocks of the cached bytes.
+    /// Writes and syncs those bytes in the write cache that fill whole blocks.
     SyncBlocks(BlockSync),
-    /// Syncs `.log` up to this end, for the commit journal or a durable point.
+    /// Syncs the `.log` files up to this end, for the commit journal or a durable point.
     SyncSegments(Target),
-    /// Writes the cached bytes up to this end, and perhaps syncs like [`Job::SyncSegments`].
+    /// Writes the bytes in the write cache up to `target`. With `is_synced` it also syncs them,
+    /// like [`Job::SyncSegments`].
     WriteOut { target: Target, is_synced: bool },
     /// Syncs the indexes of the active segment, for the durable point at this offset.
-    Indexes(Offset),
+    SyncIndexes(Offset),
     /// Writes `leader-epoch-checkpoint`.
     Epochs,
-    /// Writes or removes the catalog of the segments in the bucket.
+    /// Writes or removes the *catalog*, the file that lists the segments in the bucket.
     Catalog,
-    /// Renames the files of a deleted segment.
+    /// Renames the files of a deleted segment to `.deleted`.
     Rename(PendingDelete),
-    /// Unlinks them.
+    /// Unlinks the files of a deleted segment.
     Unlink(PendingDelete),
     /// Closes files that nobody needs.
     Close,
-    /// Reads the first header of the sealed segment with this base.
-    Peek(Offset),
-    /// A part of the check or the rebuilding of a segment's indexes.
+    /// Reads the first batch header of the sealed segment with this base offset.
+    ReadFirstHeader(Offset),
+    /// Runs a part of the check or the rebuilding of a segment's indexes.
     IndexCheck,
-    /// A slice of a cleaning round.
+    /// Runs a slice of a round of compaction.
     Clean(Slice),
 }
 
@@ -98,33 +111,41 @@ enum Job {
 struct PendingDelete {
     base: Offset,
     extras: Extras,
-    open: Vec<FileId>,
+    open_files: Vec<FileId>,
     unlink_at: Timestamp,
-    /// Whether its rename found no room, so that some files still have their own names.
-    has_own_names: bool,
+    /// Whether the rename failed for lack of space, so that some files still have their old names.
+    has_old_names: bool,
 }
 
-/// The state of the lane.
+/// The state of a log's housekeeping lane.
 #[derive(Debug, Default)]
 pub(super) struct Housekeeping {
+    /// The job of the plan in flight.
     job: Option<Job>,
+    /// Whether the leader epochs have changed since their file was written.
     pub has_new_epochs: bool,
-    /// Their file waits behind the deletions then, which make that room.
+    /// Whether the last write of the epochs found the disk full. The next attempt then comes after
+    /// the deletions, which free space.
     epochs_lack_room: bool,
-    /// Off the log, their files not yet renamed. Oldest first.
+    /// Segments that are no longer part of the log, and whose files are not yet renamed. The oldest
+    /// comes first.
     pub deleted: VecDeque<SealedSegment>,
-    renamed: VecDeque<PendingDelete>,
-    /// Whether those are unlinked without their delay, because the disk is full.
+    /// Deleted segments whose files wait to be unlinked.
+    to_unlink: VecDeque<PendingDelete>,
+    /// Whether files are unlinked without their delay, because the disk is full.
     skips_delay: bool,
     to_close: Vec<FileId>,
+    /// After a failure, no job starts before this time.
     not_before: Option<Timestamp>,
-    /// Whether segments keep their names for now, because a backup opens them.
+    /// Whether segments keep their names for now, because a backup is opening them.
     pub holds_names: bool,
-    /// Whether the journal wants its space back.
+    /// Whether the `.log` files have to be synced, for a durable point or so that the journal can
+    /// reuse its space.
     pub wants_segment_sync: bool,
-    /// Whether the cached bytes are to be written, with or without a sync.
+    /// Whether the bytes in the write cache have to be written, with or without a sync.
     pub wants_write_out: bool,
-    /// After a failed write-out. Other jobs go on, because deletions are what makes room.
+    /// After a failed write-out, no write-out starts before this time. Other jobs go on, because
+    /// deletions free space.
     pub write_out_not_before: Option<Timestamp>,
 }
 
@@ -133,6 +154,7 @@ impl Housekeeping {
         self.job.is_some()
     }
 
+    /// Whether a sync of the `.log` files is requested or in flight.
     pub fn is_syncing_segments(&self) -> bool {
         self.wants_segment_sync || self.is_segment_sync_in_flight()
     }
@@ -144,11 +166,12 @@ impl Housekeeping {
         )
     }
 
+    /// Whether the plan in flight is a *write-out*, which writes bytes from the write cache.
     pub fn is_writing_out(&self) -> bool {
         self.write_out_target().is_some()
     }
 
-    /// Where the write-out in flight ends.
+    /// The end of the bytes that the write-out in flight writes.
     pub fn write_out_target(&self) -> Option<Target> {
         match self.job {
             Some(Job::WriteOut { target, .. }) => Some(target),
@@ -157,63 +180,109 @@ impl Housekeeping {
         }
     }
 
-    /// Whether a start would still find segments that are off the log.
+    /// Whether deleted segments still have their old names, so that recovery would find them.
     pub fn is_renaming(&self) -> bool {
-        let is_in_flight = matches!(
-            self.job,
-            Some(Job::Rename(_) | Job::Unlink(PendingDelete { has_own_names: true, .. }))
-        );
-        !self.deleted.is_empty() || is_in_flight || self.has_failed_rename()
+        let is_removing_names = match &self.job {
+            Some(Job::Rename(_)) => true,
+            Some(Job::Unlink(pending_delete)) => pending_delete.has_old_names,
+            _ => false,
+        };
+        !self.deleted.is_empty() || is_removing_names || self.has_failed_rename()
     }
 
-    /// That segment is unlinked before a later one is renamed, or a crash would leave a gap.
+    /// Whether the files of a deleted segment could not be renamed. They must be unlinked before a
+    /// later segment is renamed, or a crash would leave a gap in the log.
     fn has_failed_rename(&self) -> bool {
-        self.renamed.front().is_some_and(|it| it.has_own_names)
+        self.to_unlink.front().is_some_and(|pending_delete| pending_delete.has_old_names)
     }
 
-    fn next_unlink(&self) -> Option<Timestamp> {
-        self.renamed.front().map(|it| if self.skips_delay { Timestamp(0) } else { it.unlink_at })
+    /// Whether there is a deleted segment to rename, and no append plan still writes to it.
+    fn has_segment_to_rename(&self) -> bool {
+        self.deleted.front().is_some_and(|segment| segment.is_seal_complete)
     }
 
-    /// Has the files of segments closed that are unlinked already. Unlike those of
-    /// [`Housekeeping::close_later`], they stay open for answers that are under way.
-    pub fn close_deleted(&mut self, base: Offset, open: Vec<FileId>) {
-        let extras = Extras::default();
-        let unlink_at = Timestamp(0);
-        let pending_delete = PendingDelete { base, extras, open, unlink_at, has_own_names: false };
-        self.renamed.push_back(pending_delete);
+    fn next_unlink_time(&self) -> Option<Timestamp> {
+        let oldest = self.to_unlink.front()?;
+        Some(if self.skips_delay { AT_ONCE } else { oldest.unlink_at })
     }
 
-    /// Files of deleted segments that are still open.
-    pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
-        let indexes = |files: SegmentFiles| [files.log, files.index, files.time_index];
-        let deleted = self.deleted.iter().flat_map(move |segment| {
-            let unflushed = segment.unflushed.map(indexes).into_iter().flatten();
-            unflushed.chain(segment.log.filter(|_| segment.unflushed.is_none()))
+    /// Queues the files of segments that are unlinked already, so that they get closed. Unlike the
+    /// files of [`Housekeeping::close_later`], they stay open for responses that are being sent.
+    pub fn close_deleted(&mut self, base: Offset, open_files: Vec<FileId>) {
+        self.to_unlink.push_back(PendingDelete {
+            base,
+            extras: Extras::default(),
+            open_files,
+            unlink_at: AT_ONCE,
+            has_old_names: false,
         });
-        let renamed =
-            self.renamed.iter().flat_map(|pending_delete| pending_delete.open.iter().copied());
-        deleted.chain(renamed).chain(self.to_close.iter().copied())
     }
 
-    /// Has files closed that a load opened in vain.
+    /// The open files that the lane has yet to close, such as those of deleted segments.
+    pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
+        let of_deleted = self.deleted.iter().flat_map(|segment| {
+            let files = match segment.unflushed {
+                Some(files) => [Some(files.log), Some(files.index), Some(files.time_index)],
+                None => [segment.log, None, None],
+            };
+            files.into_iter().flatten()
+        });
+        let of_renamed = self.to_unlink.iter().flat_map(|pending| &pending.open_files);
+        of_deleted.chain(of_renamed.copied()).chain(self.to_close.iter().copied())
+    }
+
+    /// Queues files that a failed or needless plan has left open, so that they get closed.
     pub fn close_later(&mut self, files: impl Iterator<Item = FileId>) {
         self.to_close.extend(files);
     }
+
+    /// Puts back a job that found the disk full. Returns `false` if the job cannot be repeated.
+    fn requeue(&mut self, job: Job) -> bool {
+        match job {
+            Job::Epochs => {
+                self.has_new_epochs = true;
+                self.epochs_lack_room = true;
+            }
+            // The state that called for these jobs is unchanged, so they are chosen again.
+            Job::Flush(_) | Job::SyncIndexes(_) | Job::Catalog => {}
+            Job::SyncSegments(_) => self.wants_segment_sync = true,
+            // A new name may need a block of the disk, but an unlink needs none.
+            Job::Rename(mut pending_delete) => {
+                pending_delete.unlink_at = AT_ONCE;
+                pending_delete.has_old_names = true;
+                self.to_unlink.push_front(pending_delete);
+            }
+            // The failed plan began by closing the files.
+            Job::Unlink(mut pending_delete) => {
+                pending_delete.open_files = Vec::new();
+                self.to_unlink.push_front(pending_delete);
+            }
+            Job::Finish
+            | Job::WriteOut { .. }
+            | Job::SyncBlocks(_)
+            | Job::Close
+            | Job::ReadFirstHeader(_)
+            | Job::IndexCheck
+            | Job::Clean(_) => return false,
+        }
+        true
+    }
 }
 
+// Retention and the log start.
 impl PartitionLog {
-    /// A retention pass: decides which of the oldest segments go and takes them off the log. Their
-    /// files follow with [`PartitionLog::housekeeping`]. Producers that were silent for too
-    /// long are forgotten, too.
+    /// Runs a retention pass, which removes the expired segments from the log.
+    /// [`PartitionLog::housekeeping`] deletes their files later. The pass also forgets producers
+    /// that have been silent for too long.
     ///
-    /// A segment whose age only its time index tells stays until the lane has confirmed that. The
-    /// pass is then repeated, and [`Completed::retained`] says what it did.
+    /// If a segment's age is known only from its time index, the segment stays until a housekeeping
+    /// plan has confirmed that age. The pass is then repeated, and [`Completed::retained`] has its
+    /// result.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
         self.renew_index_checks(now);
-        let before = self.cursors.log_start;
+        let old_log_start = self.cursors.log_start;
         let retained = self.retain_by(now, retention::expired);
-        Retained { offsets: self.cursors.log_start.0 - before.0, ..retained }
+        Retained { offsets: self.cursors.log_start.0 - old_log_start.0, ..retained }
     }
 
     /// Deletes only the segments before the log start offset, whatever the retention settings are.
@@ -221,55 +290,82 @@ impl PartitionLog {
         self.retain_by(now, |view, _, _| retention::unreadable(view))
     }
 
-    fn retain_by(
-        &mut self,
-        now: Timestamp,
-        rule: fn(RetentionView<'_>, &LogConfig, Timestamp) -> Expired,
-    ) -> Retained {
+    fn retain_by(&mut self, now: Timestamp, rule: RetentionRule) -> Retained {
         if matches!(self.state, LogState::Offline(_)) || self.is_paused() {
             return Retained::default();
         }
-        self.producers.expire(now, self.config.producer_expiration_ms);
-        // Its segments are the round's (`LogCleanerManager#deletableLogs`).
+        self.expire_producers(now);
+        // The segments belong to the round of compaction (`LogCleanerManager#deletableLogs`).
         if self.is_cleaning() {
             return Retained::default();
         }
-        let segments: Vec<SegmentInfo> =
-            self.segments().map(|it| self.without_refused(it)).collect();
-        let remote = self.remote_segments();
-        if !remote.is_empty() {
-            let all = [remote.as_slice(), &segments].concat();
-            let expired = rule(self.retention_view(&all), &self.config, now);
-            let kept = remote.get(expired.count());
-            if 0 < expired.count() {
-                self.raise_log_start(kept.map_or(self.first_base(), |it| it.base));
+
+        let local_segments: Vec<SegmentInfo> =
+            self.segments().map(|segment| self.without_refused(segment)).collect();
+        let remote_segments = self.remote_segments();
+        // The segments that only the bucket has are the oldest, so they expire first.
+        if !remote_segments.is_empty() {
+            let all_segments = [remote_segments.as_slice(), &local_segments].concat();
+            let expired = rule(self.retention_view(&all_segments), &self.config, now);
+            let first_kept_remote = remote_segments.get(expired.count());
+            if expired.count() > 0 {
+                let new_start = first_kept_remote.map_or(self.first_base(), |segment| segment.base);
+                self.raise_log_start(new_start);
             }
-            if kept.is_some() {
+            if first_kept_remote.is_some() {
                 return Retained { blocked_by: expired.blocked_by, ..Retained::default() };
             }
         }
-        let expired = self.only_confirmed(rule(self.retention_view(&segments), &self.config, now));
+
+        let unconfirmed = rule(self.retention_view(&local_segments), &self.config, now);
+        let expired = self.only_confirmed(unconfirmed);
+        self.remove_expired_segments(&local_segments, expired, now)
+    }
+
+    /// Removes the expired segments from the log. `segments` are all of its local segments.
+    fn remove_expired_segments(
+        &mut self,
+        segments: &[SegmentInfo],
+        expired: Expired,
+        now: Timestamp,
+    ) -> Retained {
         let is_serving = self.state == LogState::Serving;
-        let asks_active = self.config.cleanup_policy.delete && self.config.retention_ms.is_some();
-        if is_serving && asks_active && expired.count() + 1 >= segments.len() {
+        // Kafka creates the active segment's time index when retention asks for that segment's age.
+        let expires_by_time =
+            self.config.cleanup_policy.delete && self.config.retention_ms.is_some();
+        let reaches_active_segment = expired.count() + 1 >= segments.len();
+        if is_serving && expires_by_time && reaches_active_segment {
             self.active.touch_time_index();
         }
-        let rolled = is_serving && expired.count() == segments.len();
-        if rolled {
+
+        let must_roll = is_serving && expired.count() == segments.len();
+        if must_roll {
             self.roll(now);
         }
-        // A read-only log keeps what its failed plan may have touched.
-        let complete =
-            self.sealed.iter().take_while(|it| is_serving || it.is_seal_complete).count();
-        let count = expired.count().min(complete);
-        self.housekeeping.deleted.extend(self.sealed.drain(..count));
-        if count > 0 {
+
+        // A read-only log keeps the segments that its failed plan may have touched.
+        let removable_count = if is_serving {
+            self.sealed.len()
+        } else {
+            self.sealed.iter().take_while(|segment| segment.is_seal_complete).count()
+        };
+        let removed_count = expired.count().min(removable_count);
+        let removed_segments = self.sealed.drain(..removed_count);
+        self.housekeeping.deleted.extend(removed_segments);
+        if removed_count > 0 {
             self.raise_log_start(self.first_base());
         }
-        let is_held_up = segments[count..expired.count()]
-            .iter()
-            .any(|it| 0 < it.size.0 && it.next_base == self.end.next);
-        Retained { segments: count, offsets: 0, rolled, is_held_up, blocked_by: expired.blocked_by }
+
+        let expired_but_kept = &segments[removed_count..expired.count()];
+        let has_newest_records =
+            |segment: &SegmentInfo| segment.size.0 > 0 && segment.next_base == self.end.next;
+        Retained {
+            segments: removed_count,
+            offsets: 0,
+            rolled: must_roll,
+            is_held_up: expired_but_kept.iter().any(has_newest_records),
+            blocked_by: expired.blocked_by,
+        }
     }
 
     /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.
@@ -277,29 +373,32 @@ impl PartitionLog {
         self.producers.expire(now, self.config.producer_expiration_ms);
     }
 
-    /// Forgets the producers whose last record is that old, for a shard that needs their room.
+    /// Forgets the producers whose last record is at least `producer.id.expiration.ms` old. A shard
+    /// calls this when it needs room for other producers.
     pub fn forget_outdated_producers(&mut self, now: Timestamp) {
         self.producers.forget_outdated(now, self.config.producer_expiration_ms);
     }
 
-    /// Whether the files of deleted segments are unlinked without `file.delete.delay.ms`. Readers
-    /// that have one open read on either way.
+    /// Sets whether the files of deleted segments are unlinked without waiting for
+    /// `file.delete.delay.ms`. Either way, a reader that has such a file open can go on reading.
     pub fn skip_delete_delay(&mut self, skips: bool) {
         self.housekeeping.skips_delay = skips;
     }
 
-    /// The clock was set back: no delay lasts longer than if it began now.
+    /// Handles a clock that was set back, so that no delay lasts longer than if it began now.
     pub fn clock_set_back(&mut self, now: Timestamp) {
-        let latest = self.unlink_at(now);
-        self.housekeeping.renamed.iter_mut().for_each(|it| it.unlink_at = it.unlink_at.min(latest));
+        let latest_unlink = self.unlink_at(now);
+        for pending_delete in &mut self.housekeeping.to_unlink {
+            pending_delete.unlink_at = pending_delete.unlink_at.min(latest_unlink);
+        }
         self.housekeeping.not_before = None;
         self.housekeeping.write_out_not_before = None;
         self.last_sync = self.last_sync.min(now);
         self.cleaning.end_pause();
     }
 
-    /// Moves the log start up to `to` (DeleteRecords); a lower value is ignored. Whole segments
-    /// below it go with the next retention pass.
+    /// Advances the log start to `to`, as DeleteRecords does. An offset below the current log start
+    /// is ignored. The next retention pass deletes the segments that lie wholly before the start.
     ///
     /// # Errors
     /// [`AdvanceError::BeyondHighWatermark`].
@@ -312,13 +411,15 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Advances the log start without a check, and drops the state about earlier offsets.
     pub(super) fn raise_log_start(&mut self, to: Offset) {
         if to <= self.cursors.log_start {
             return;
         }
         self.cursors.set_log_start(to);
-        let gone = self.aborted.partition_point(|it| it.last_offset < to);
-        self.aborted.drain(..gone);
+
+        let outdated_count = self.aborted.partition_point(|aborted| aborted.last_offset < to);
+        self.aborted.drain(..outdated_count);
         if self.cursors.recovery_point < to {
             self.cursors.set_recovery_point(to);
         }
@@ -327,16 +428,20 @@ impl PartitionLog {
         }
         self.trim_catalog();
     }
+}
 
-    /// The next plan of the lane; `None` while one is in flight and while nothing is due.
+// The choice of the next job.
+impl PartitionLog {
+    /// Returns the next housekeeping plan, or `None` if one is in flight or nothing is due.
     pub fn housekeeping(&mut self, now: Timestamp) -> Option<Plan> {
         if self.housekeeping.is_in_flight() || self.is_being_cut() {
             return None;
         }
+        let is_backing_off = self.housekeeping.not_before.is_some_and(|retry_at| now < retry_at);
         let (job, steps) = match self.state {
             LogState::Offline(_) if self.can_sync_segments() => self.segment_job(now)?,
             LogState::Offline(_) => return None,
-            _ if self.housekeeping.not_before.is_some_and(|it| now < it) => return None,
+            LogState::Serving | LogState::ReadOnly(_) if is_backing_off => return None,
             LogState::Serving | LogState::ReadOnly(_) => self.next_job(now)?,
         };
         Some(self.start_job(job, steps))
@@ -348,7 +453,8 @@ impl PartitionLog {
         self.is_swap_interrupted() && !is_offline && !self.housekeeping.is_in_flight()
     }
 
-    /// The rest of an interrupted swap, ahead of all other housekeeping.
+    /// Returns the plan for the rest of an interrupted *swap*, in which compaction replaces
+    /// segments by their cleaned copy. The plan goes ahead of all other housekeeping.
     ///
     /// # Panics
     /// Unless [`PartitionLog::can_continue_swap`].
@@ -358,34 +464,39 @@ impl PartitionLog {
         self.start_job(Job::Clean(Slice::Swap), steps)
     }
 
-    /// Whether the catalog has found no space, and [`PartitionLog::retry_catalog`] may be called.
+    /// Whether the write of the catalog has found the disk full, and
+    /// [`PartitionLog::retry_catalog`] may be called.
     pub fn catalog_lacks_room(&self) -> bool {
-        let is_busy = self.housekeeping.is_in_flight() || self.is_paused();
-        let is_offline = matches!(self.state, LogState::Offline(_));
-        self.remote.lacks_room && self.is_catalog_due() && !is_busy && !is_offline
+        self.remote.lacks_room && self.is_catalog_due() && self.can_retry_housekeeping()
     }
 
-    /// Another write of the catalog, ahead of all other housekeeping.
+    /// Returns a plan that writes the catalog again, ahead of all other housekeeping.
     pub fn retry_catalog(&mut self) -> Plan {
         let steps = self.catalog_steps();
         self.start_job(Job::Catalog, steps)
     }
 
-    /// A backup needs the catalog that belongs to the segments whose names it holds.
-    /// Whether a tiered log has epochs to write, and [`PartitionLog::retry_epochs`] may be called.
+    /// Whether a tiered log has leader epochs to write, and [`PartitionLog::retry_epochs`] may be
+    /// called. The epochs of such a log also record how far its log start has advanced.
     pub fn has_unwritten_log_start(&self) -> bool {
-        let is_busy = self.housekeeping.is_in_flight() || self.is_paused();
-        let is_offline = matches!(self.state, LogState::Offline(_));
         let is_tiered = self.remote_use() != RemoteUse::Off;
-        is_tiered && self.housekeeping.has_new_epochs && !is_busy && !is_offline
+        is_tiered && self.housekeeping.has_new_epochs && self.can_retry_housekeeping()
     }
 
-    /// Another write of the leader epochs, ahead of all other housekeeping.
+    /// Returns a plan that writes the leader epochs again, ahead of all other housekeeping.
     pub fn retry_epochs(&mut self) -> Plan {
         let (job, steps) = self.epochs_job();
         self.start_job(job, steps)
     }
 
+    fn can_retry_housekeeping(&self) -> bool {
+        let is_busy = self.housekeeping.is_in_flight() || self.is_paused();
+        let is_offline = matches!(self.state, LogState::Offline(_));
+        !is_busy && !is_offline
+    }
+
+    /// Whether the catalog has changed and may be written now. It is not written while a backup
+    /// holds the names of the segments, because the backup needs the catalog that matches them.
     fn is_catalog_due(&self) -> bool {
         self.remote.is_dirty && !self.housekeeping.holds_names && !self.awaits_epochs_for_removal()
     }
@@ -397,15 +508,16 @@ impl PartitionLog {
         Plan { tag: self.tag(lane, 0), steps }
     }
 
-    /// When [`PartitionLog::housekeeping`], or [`PartitionLog::plan`] for a sync, wants to be
-    /// called again; a time in the past means now.
+    /// Returns the time at which [`PartitionLog::housekeeping`] has work, or at which
+    /// [`PartitionLog::plan`] has to sync for `flush.ms`. A time in the past means now.
     pub fn next_due(&self) -> Option<Timestamp> {
         let housekeeping = &self.housekeeping;
         if matches!(self.state, LogState::Offline(_)) {
-            return (housekeeping.wants_segment_sync && self.can_sync_segments())
-                .then_some(Timestamp(0));
+            let is_sync_due = housekeeping.wants_segment_sync && self.can_sync_segments();
+            return is_sync_due.then_some(AT_ONCE);
         }
-        let has_work = housekeeping.has_new_epochs
+
+        let has_waiting_job = housekeeping.has_new_epochs
             || self.remote.is_dirty
             || housekeeping.wants_segment_sync
             || housekeeping.wants_write_out
@@ -413,156 +525,116 @@ impl PartitionLog {
             || self.index_checks.is_due()
             || self.has_roll_to_complete()
             || self.next_to_flush().is_some()
-            || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
-        let at_once = has_work.then_some(housekeeping.not_before.unwrap_or(Timestamp(0)));
-        let unlink = housekeeping.next_unlink();
-        let is_unsynced = self.cursors.next > self.secured();
-        let flush_ms = i64::try_from(self.config.flush_ms).ok().filter(|_| is_unsynced);
-        let sync = flush_ms.and_then(|ms| self.last_sync.0.checked_add(ms)).map(Timestamp);
-        let peek = self.unknown_first().map(|_| Timestamp(0));
-        let roll = self.idle_roll_due();
-        [at_once, unlink, sync, peek, roll, self.cleaning.due()].into_iter().flatten().min()
+            || housekeeping.has_segment_to_rename();
+        let earliest_start = housekeeping.not_before.unwrap_or(AT_ONCE);
+        let has_header_to_read = self.unknown_first().is_some();
+        let due_times = [
+            has_waiting_job.then_some(earliest_start),
+            housekeeping.next_unlink_time(),
+            self.flush_ms_due_at(),
+            has_header_to_read.then_some(AT_ONCE),
+            self.idle_roll_due(),
+            self.cleaning.due(),
+        ];
+        due_times.into_iter().flatten().min()
+    }
+
+    /// The time at which `flush.ms` calls for a sync, if the log has records that are not durable.
+    fn flush_ms_due_at(&self) -> Option<Timestamp> {
+        if self.cursors.next <= self.secured() {
+            return None;
+        }
+        let flush_ms = i64::try_from(self.config.flush_ms).ok()?;
+        self.last_sync.0.checked_add(flush_ms).map(Timestamp)
     }
 
     /// The oldest segment whose files are complete and wait for their sync.
     fn next_to_flush(&self) -> Option<&SealedSegment> {
         let oldest = self.unflushed().find(|segment| segment.wants_flush())?;
-        (!self.is_unfinished_up_to(oldest.base)).then_some(oldest)
+        if self.is_unfinished_up_to(oldest.base) {
+            return None;
+        }
+        Some(oldest)
     }
 
+    /// Chooses the next job. The checks stand in the order of the jobs' priority.
     fn next_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
-        // This comes before the rename of a deleted segment too, whose producers only the snapshot
-        // at its end remembers.
-        if let Some(steps) = self.finishing_steps() {
-            return Some((Job::Finish, steps));
-        }
-        if self.are_new_indexes_due() && !self.is_write_out_blocked(now) {
-            let job = Job::WriteOut { target: self.end, is_synced: false };
-            return Some((job, self.write_out_steps(false)));
-        }
-        let unflushed = self.next_to_flush();
-        if let Some((files, base, next_base, has_txn_index)) = unflushed.map(|segment| {
-            let files = segment.unflushed.expect("it waits for its flush");
-            (files, segment.base, segment.next_base, segment.extras.txn_index)
-        }) {
-            let steps = self.flush_steps(base, next_base, files, has_txn_index);
-            return Some((Job::Flush(base), steps));
+        if let Some(job) = self.job_after_roll(now) {
+            return Some(job);
         }
         if let Some(job) = self.segment_job(now) {
             return Some(job);
         }
+        // Beyond the jobs above, a truncation allows only the rest of a swap that has begun.
         if self.is_paused() {
-            return self.cleaning.take_swap_rest().map(|steps| (Job::Clean(Slice::Swap), steps));
+            let steps = self.cleaning.take_swap_rest()?;
+            return Some((Job::Clean(Slice::Swap), steps));
         }
+
         if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());
         }
         if self.is_catalog_due() && !self.remote.lacks_room {
             return Some((Job::Catalog, self.catalog_steps()));
         }
-        if let Some((next, steps)) = self.index_sync() {
-            return Some((Job::Indexes(next), steps));
+        if let Some((point_offset, steps)) = self.index_sync() {
+            return Some((Job::SyncIndexes(point_offset), steps));
         }
-        if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete)
-            && !self.housekeeping.has_failed_rename()
-            && !self.housekeeping.holds_names
-            && !self.awaits_log_start()
-        {
-            let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
-            let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
-            let steps = self.rename_steps(&pending_delete);
-            return Some((Job::Rename(pending_delete), steps));
-        }
-        if self.housekeeping.next_unlink().is_some_and(|due| due <= now) {
-            let pending_delete = self.housekeeping.renamed.pop_front().expect("it was just seen");
-            let steps = self.unlink_steps(&pending_delete);
-            return Some((Job::Unlink(pending_delete), steps));
+
+        if let Some(job) = self.deletion_job(now) {
+            return Some(job);
         }
         if !self.housekeeping.to_close.is_empty() {
             let files = std::mem::take(&mut self.housekeeping.to_close);
-            return Some((
-                Job::Close,
-                files.into_iter().map(|file| Step::Close { file }).collect(),
-            ));
+            let steps = files.into_iter().map(|file| Step::Close { file }).collect();
+            return Some((Job::Close, steps));
         }
         if let Some(steps) = self.index_check_steps() {
             return Some((Job::IndexCheck, steps));
         }
-        // On a full disk the epochs would fail again and again, and hold up an interrupted swap.
+
+        // Writes that found the disk full are repeated here, after the deletions. The epochs also
+        // wait for an interrupted swap, which they would hold up by failing again and again.
         if self.housekeeping.has_new_epochs && !self.is_swap_interrupted() {
             return Some(self.epochs_job());
         }
         if self.is_catalog_due() {
             return Some((Job::Catalog, self.catalog_steps()));
         }
-        if let Some(base) = self.unknown_first().map(|segment| segment.base) {
-            return Some((Job::Peek(base), self.peek_steps(base)));
+
+        if let Some(segment) = self.unknown_first() {
+            let base = segment.base;
+            return Some((Job::ReadFirstHeader(base), self.first_header_steps(base)));
         }
-        self.cleaning_job(now).map(|(slice, steps)| (Job::Clean(slice), steps))
+        let (slice, steps) = self.cleaning_job(now)?;
+        Some((Job::Clean(slice), steps))
     }
 
-    fn epochs_job(&mut self) -> (Job, Steps) {
-        self.housekeeping.has_new_epochs = false;
-        self.housekeeping.epochs_lack_room = false;
-        (Job::Epochs, self.epochs_steps())
-    }
-
-    fn peek_steps(&mut self, base: Offset) -> Steps {
-        let file = self.new_file();
-        let place = self.place_of(SegmentFile::new(base, FileKind::Log));
-        let bytes = BytesMut::zeroed(HEADER_BYTES);
-        let read = Step::Read { file, at: Position(0), bytes };
-        Steps::from_iter([Step::Open { file, place }, read, Step::Close { file }])
-    }
-
-    /// Takes in the header that was read. One that can't be read says nothing: the segment's age
-    /// hurries no round.
-    fn peeked(&mut self, base: Offset, plan: Plan, result: Result<(), StepFailure>) {
-        let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
-        self.housekeeping.close_later(opened(&plan.steps[..done]));
-        let header = plan.steps.into_iter().find_map(|step| match step {
-            Step::Read { bytes, .. } => stored::header(&bytes).ok(),
-            _ => None,
-        });
-        let first = header.filter(|_| result.is_ok()).map(|header| header.max_timestamp);
-        if let Ok(number) = self.sealed.binary_search_by_key(&base, |segment| segment.base) {
-            self.sealed[number].first_timestamp = Some(first.unwrap_or(Timestamp::NONE));
+    /// The next of the three jobs that follow a roll: finishing the old segment, creating the new
+    /// segment's indexes, and flushing the old segment.
+    fn job_after_roll(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
+        // Even a deleted segment is finished before it is renamed, because only the snapshot at its
+        // end remembers its producers.
+        if let Some(steps) = self.finishing_steps() {
+            return Some((Job::Finish, steps));
         }
-    }
-
-    /// Has the files of a segment, renamed already, unlinked after the delay.
-    pub(super) fn unlink_later(&mut self, segment: SealedSegment, now: Timestamp) {
-        let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
-        self.housekeeping.renamed.push_back(pending_delete);
-    }
-
-    /// Renames what a deleted segment has.
-    pub(super) fn deleted_steps(&self, base: Offset, extras: Extras) -> Steps {
-        let renames = files_of(base, extras).map(|file| Step::Rename {
-            from: self.place_of(file),
-            to: self.place_of(file.with(Suffix::Deleted)),
-        });
-        renames.collect()
-    }
-
-    fn unlink_at(&self, now: Timestamp) -> Timestamp {
-        // A tiered log may take in more during the delay than its disk holds.
-        if self.catalog().is_some() {
-            return now;
+        if self.are_new_indexes_due() && !self.is_write_out_blocked(now) {
+            let is_synced = false;
+            let job = Job::WriteOut { target: self.end, is_synced };
+            return Some((job, self.write_out_steps(is_synced)));
         }
-        let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
-        Timestamp(now.0.saturating_add(delay_ms))
+        self.flush_job()
     }
 
-    /// Kafka's `flush-log` after a roll. The index files are closed: they are read on demand.
-    fn flush_steps(
-        &mut self,
-        base: Offset,
-        next_base: Offset,
-        files: SegmentFiles,
-        has_txn_index: bool,
-    ) -> Steps {
-        let directory = self.directory.clone();
+    /// Syncs the oldest unflushed segment, as Kafka's `flush-log` task does after a roll. The index
+    /// files are then closed, because they are read on demand.
+    fn flush_job(&mut self) -> Option<(Job, Steps)> {
+        let segment = self.next_to_flush()?;
+        let files = segment.unflushed.expect("it waits for its flush");
+        let base = segment.base;
+        let next_base = segment.next_base;
+        let has_txn_index = segment.extras.txn_index;
+
         let mut steps = Steps::from_iter([
             Step::Sync { file: files.log },
             Step::Sync { file: files.index },
@@ -575,65 +647,198 @@ impl PartitionLog {
             steps.extend(self.sync_steps(SegmentFile::new(base, FileKind::TxnIndex)));
         }
         steps.extend([
-            Step::SyncDirectory { directory },
+            Step::SyncDirectory { directory: self.directory.clone() },
             Step::Close { file: files.index },
             Step::Close { file: files.time_index },
         ]);
-        steps
+        Some((Job::Flush(base), steps))
     }
 
-    /// Makes a file durable that is there and not kept open.
+    /// A write-out or a sync of the `.log` files, if one is requested and may start.
+    fn segment_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
+        let has_unwritten = self.has_unwritten();
+        if !has_unwritten || self.state != LogState::Serving {
+            self.housekeeping.wants_write_out = false;
+        }
+        if !has_unwritten {
+            return self.segment_sync_job();
+        }
+
+        // The cached bytes have to be written before they can be synced, so both requests lead to
+        // a write-out.
+        let is_synced = self.housekeeping.wants_segment_sync;
+        let is_requested = is_synced || self.housekeeping.wants_write_out;
+        if !is_requested || self.is_write_out_blocked(now) {
+            return None;
+        }
+
+        // `block_sync` reads the requests, so they are cleared only afterwards.
+        let block_sync = self.block_sync();
+        self.housekeeping.wants_segment_sync = false;
+        self.housekeeping.wants_write_out = false;
+        self.block_syncs.needs_remainder = false;
+        if let Some(sync) = block_sync {
+            return Some((Job::SyncBlocks(sync), self.block_sync_steps(sync)));
+        }
+        let job = Job::WriteOut { target: self.end, is_synced };
+        Some((job, self.write_out_steps(is_synced)))
+    }
+
+    /// A sync of the `.log` files, for a log without unwritten bytes in the write cache.
+    fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
+        // This sync waits for an append plan that syncs. That plan makes more records durable, and
+        // the kernel reports an error to only one of two concurrent syncs of a file.
+        let is_append_syncing = self.in_flight.is_some_and(|append| append.is_synced);
+        if !self.housekeeping.wants_segment_sync || is_append_syncing {
+            return None;
+        }
+
+        self.housekeeping.wants_segment_sync = false;
+        self.block_syncs.needs_remainder = false;
+        if self.end.next <= self.on_file_end() {
+            return None;
+        }
+        let (target, steps) = self.segment_sync_steps();
+        if steps.is_empty() {
+            return None;
+        }
+        Some((Job::SyncSegments(target), steps))
+    }
+
+    /// The rename of the oldest deleted segment, or else an unlink that is due.
+    fn deletion_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
+        let may_rename = self.housekeeping.has_segment_to_rename()
+            && !self.housekeeping.has_failed_rename()
+            && !self.housekeeping.holds_names
+            && !self.awaits_log_start();
+        if may_rename {
+            let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
+            let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
+            let steps = self.rename_steps(&pending_delete);
+            return Some((Job::Rename(pending_delete), steps));
+        }
+
+        if self.housekeeping.next_unlink_time().is_some_and(|unlink_at| unlink_at <= now) {
+            let pending_delete = self.housekeeping.to_unlink.pop_front().expect("it was just seen");
+            let steps = self.unlink_steps(&pending_delete);
+            return Some((Job::Unlink(pending_delete), steps));
+        }
+        None
+    }
+
+    fn epochs_job(&mut self) -> (Job, Steps) {
+        self.housekeeping.has_new_epochs = false;
+        self.housekeeping.epochs_lack_room = false;
+        (Job::Epochs, self.epochs_steps())
+    }
+
+    /// Queues a segment whose files are renamed already, so that they are unlinked after the delay.
+    pub(super) fn unlink_later(&mut self, segment: SealedSegment, now: Timestamp) {
+        let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
+        self.housekeeping.to_unlink.push_back(pending_delete);
+    }
+
+    /// The time at which to unlink the files of a segment that is deleted now.
+    fn unlink_at(&self, now: Timestamp) -> Timestamp {
+        // A tiered log has no delay, because during one it may take in more than its disk holds.
+        if self.catalog().is_some() {
+            return now;
+        }
+        let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
+        Timestamp(now.0.saturating_add(delay_ms))
+    }
+}
+
+// The steps of the jobs.
+impl PartitionLog {
+    fn first_header_steps(&mut self, base: Offset) -> Steps {
+        let file = self.new_file();
+        let place = self.place_of(SegmentFile::new(base, FileKind::Log));
+        Steps::from_iter([
+            Step::Open { file, place },
+            Step::Read { file, at: Position(0), bytes: BytesMut::zeroed(HEADER_BYTES) },
+            Step::Close { file },
+        ])
+    }
+
+    /// The steps that sync an existing file which the log does not keep open.
     pub(super) fn sync_steps(&mut self, name: SegmentFile) -> [Step; 3] {
         let file = self.new_file();
         let place = self.place_of(name);
         [Step::Open { file, place }, Step::Sync { file }, Step::Close { file }]
     }
 
-    /// The steps that replace `leader-epoch-checkpoint` in one go.
+    /// The steps that replace `leader-epoch-checkpoint` atomically.
     pub(super) fn epochs_steps(&mut self) -> Steps {
         let text = self.epochs.to_text();
         self.replace_steps(EPOCHS_NAME, text.into_bytes())
     }
 
-    /// Writes a small file under a temporary name, syncs it, renames it, syncs the directory.
+    /// The [steps that replace](replace_steps) a small file in the log's directory atomically.
     pub(super) fn replace_steps(&mut self, name: &str, text: Vec<u8>) -> Steps {
         let file = self.new_file();
         replace_steps(file, &self.directory, name, text)
     }
 
-    fn rename_steps(&self, pending_delete: &PendingDelete) -> Steps {
-        let mut renames = self.deleted_steps(pending_delete.base, pending_delete.extras);
-        // An evicted `.log` that a power cut brings back is served again. It must then have its
-        // snapshot and its successors, so its own rename is durable first.
-        if self.catalog().is_some() {
-            renames.insert(1, Step::SyncDirectory { directory: self.directory.clone() });
-        }
-        self.name_sync().into_iter().chain(renames).collect()
+    /// The steps that rename all files of a segment to `.deleted`, the `.log` first.
+    pub(super) fn deleted_steps(&self, base: Offset, extras: Extras) -> Steps {
+        let renames = files_of(base, extras).map(|file| Step::Rename {
+            from: self.place_of(file),
+            to: self.place_of(file.with(Suffix::Deleted)),
+        });
+        renames.collect()
     }
 
-    /// The name of the segment that stays comes before those that go: a power cut between them
-    /// would otherwise leave no segment, and nothing that says where the log goes on.
-    fn name_sync(&self) -> Option<Step> {
+    fn rename_steps(&self, pending_delete: &PendingDelete) -> Steps {
+        let mut steps = self.deleted_steps(pending_delete.base, pending_delete.extras);
+        // If a power cut brings back the `.log` of a segment that was evicted to the bucket, that
+        // segment is served again, and needs its snapshot and its successors. So the rename of the
+        // `.log`, which is the first step, is made durable before the other renames.
+        if self.catalog().is_some() {
+            steps.insert(1, Step::SyncDirectory { directory: self.directory.clone() });
+        }
+        if let Some(sync) = self.sync_of_new_name() {
+            steps.insert(0, sync);
+        }
+        steps
+    }
+
+    /// A sync of the directory, if the name of a new segment is not durable yet. It must precede
+    /// the removal of old names. Otherwise a power cut could leave no segment at all, and nothing
+    /// that tells at which offset the log continues.
+    fn sync_of_new_name(&self) -> Option<Step> {
         self.has_unsynced_name.then(|| Step::SyncDirectory { directory: self.directory.clone() })
     }
 
     fn unlink_steps(&self, pending_delete: &PendingDelete) -> Steps {
-        let close = pending_delete.open.iter().map(|file| Step::Close { file: *file });
-        let remove = |file| Step::Remove { place: self.place_of(file) };
-        let mut steps: Steps = close.collect();
-        if pending_delete.has_own_names {
-            steps.extend(self.name_sync());
-            steps.extend(pending_delete.files().map(remove));
+        let mut steps = Steps::new();
+        for &file in &pending_delete.open_files {
+            steps.push(Step::Close { file });
         }
-        steps.extend(pending_delete.files().map(|file| remove(file.with(Suffix::Deleted))));
+
+        // After a failed rename, each file may have either of its two names.
+        if pending_delete.has_old_names {
+            steps.extend(self.sync_of_new_name());
+            for file in pending_delete.files() {
+                steps.push(Step::Remove { place: self.place_of(file) });
+            }
+        }
+        for file in pending_delete.files() {
+            steps.push(Step::Remove { place: self.place_of(file.with(Suffix::Deleted)) });
+        }
         steps
     }
 
+    /// The directory and name of one of the log's segment files.
     pub(super) fn place_of(&self, file: SegmentFile) -> Place {
         let name = file.to_string().into_boxed_str();
         Place { directory: self.directory.clone(), name }
     }
+}
 
+// The completion of a job.
+impl PartitionLog {
+    /// Takes the outcome of the housekeeping plan in flight.
     pub(super) fn complete_housekeeping(
         &mut self,
         finished: Finished,
@@ -641,24 +846,60 @@ impl PartitionLog {
     ) -> Completed {
         let job = self.housekeeping.job.take().expect("one housekeeping plan is under way");
         let Finished { plan, result } = finished;
+        let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
+        if result.is_err() && matches!(job, Job::Catalog) {
+            self.remote.is_dirty = true;
+        }
+
         let mut completed = Completed::default();
-        self.remote.is_dirty |= result.is_err() && matches!(job, Job::Catalog);
         match (job, result) {
+            // These jobs handle both success and failure themselves.
             (Job::Clean(slice), result) => {
                 completed = self.complete_slice(slice, plan, result, now);
-                let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 if self.is_swap_interrupted() {
                     self.housekeeping.not_before = Some(retry_at);
                 }
             }
-            (Job::IndexCheck, result) => return self.complete_index_check(plan, result, now),
-            (Job::Peek(base), result) => self.peeked(base, plan, result),
+            (Job::IndexCheck, result) => completed = self.complete_index_check(plan, result, now),
+            (Job::ReadFirstHeader(base), result) => self.complete_first_header(base, plan, result),
+
+            // The failures of the other jobs.
             (Job::WriteOut { .. } | Job::SyncBlocks(_), Err(failure)) => {
-                let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 self.housekeeping.write_out_not_before = Some(retry_at);
                 self.note_not_created(&plan.steps[failure.step..]);
-                return self.write_out_failed(&plan.steps[failure.step], failure);
+                completed = self.write_out_failed(&plan.steps[failure.step], failure);
             }
+            (Job::Finish, Err(failure)) => {
+                // The segment stays unfinished, so it is never flushed, and recovery completes it.
+                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+                let state = self.state_after(&plan.steps[failure.step], failure);
+                completed.stopped = Some(self.stop(state));
+            }
+            (job, Err(failure)) if failure.error == DiskError::NoSpace => {
+                completed.stopped = self.job_found_disk_full(job, &plan, failure, retry_at);
+            }
+            (_, Err(failure)) => {
+                // Without a pause, a read-only log would retry and report the failure in a loop.
+                self.housekeeping.not_before = Some(retry_at);
+                let state = self.state_after(&plan.steps[failure.step], failure);
+                completed.stopped = Some(self.stop(state));
+            }
+
+            // The successes of the other jobs.
+            (Job::Flush(_) | Job::SyncSegments(_), Ok(())) if !self.can_sync_segments() => {
+                // A sync of the append lane has failed, so the success of a later sync proves
+                // nothing. Only the closing of the files counts.
+                for step in &plan.steps {
+                    if let Step::Close { file } = step {
+                        self.not_open.push(*file);
+                    }
+                }
+            }
+            (Job::Flush(base), Ok(())) => {
+                self.mark_segment_flushed(base);
+                completed.sealed.push(base);
+            }
+            (Job::SyncSegments(target), Ok(())) => self.segments_synced(target),
             (Job::SyncBlocks(sync), Ok(())) => self.block_sync_completed(sync),
             (Job::WriteOut { target, is_synced }, Ok(())) => {
                 self.cache.advance_written(target);
@@ -667,42 +908,19 @@ impl PartitionLog {
                     self.segments_synced(target);
                 }
             }
-            // The segment stays unfinished, so it is never flushed, and recovery completes it.
-            (Job::Finish, Err(failure)) => {
-                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
-                let state = self.state_after(&plan.steps[failure.step], failure);
-                completed.stopped = Some(self.stop(state));
+            (Job::Finish, Ok(())) => {
+                self.unfinished.pop_front();
             }
-            (Job::Finish, Ok(())) => _ = self.unfinished.pop_front(),
-            (job, Err(failure)) if failure.error == DiskError::NoSpace => {
-                completed.stopped = self.found_no_room(job, &plan, failure, now);
-            }
-            (_, Err(failure)) => {
-                // A read-only log would try again, and say so, without a pause.
-                self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
-                let state = self.state_after(&plan.steps[failure.step], failure);
-                completed.stopped = Some(self.stop(state));
-            }
-            // A sync of the other lane has failed: what one behind it says means nothing.
-            (Job::Flush(_) | Job::SyncSegments(_), Ok(())) if !self.can_sync_segments() => {
-                self.not_open.extend(plan.steps.iter().filter_map(|step| match step {
-                    Step::Close { file } => Some(*file),
-                    _ => None,
-                }));
-            }
-            (Job::Flush(base), Ok(())) => {
-                self.flushed(base);
-                completed.sealed.push(base);
-            }
-            (Job::SyncSegments(target), Ok(())) => self.segments_synced(target),
-            (Job::Indexes(next), Ok(())) => self.indexes_synced(next),
+            (Job::SyncIndexes(point_offset), Ok(())) => self.indexes_synced(point_offset),
             (Job::Rename(pending_delete), Ok(())) => {
-                self.housekeeping.renamed.push_back(pending_delete)
+                self.housekeeping.to_unlink.push_back(pending_delete);
             }
             (Job::Unlink(_), Ok(())) => completed.has_freed = true,
-            (Job::Epochs, Ok(())) if !self.housekeeping.has_new_epochs => {
-                self.remote.failed_writes = 0;
-                self.stop_awaiting_epochs();
+            (Job::Epochs, Ok(())) => {
+                if !self.housekeeping.has_new_epochs {
+                    self.remote.failed_writes = 0;
+                    self.stop_awaiting_epochs();
+                }
             }
             (Job::Catalog, Ok(())) => {
                 if !self.housekeeping.has_new_epochs {
@@ -710,123 +928,88 @@ impl PartitionLog {
                 }
                 self.remote.listed_end = self.remote.writing_end.take().unwrap_or_default();
             }
-            (Job::Epochs | Job::Close, Ok(())) => {}
+            (Job::Close, Ok(())) => {}
         }
         completed
     }
 
-    /// Has the job repeated, or done in a way that needs no space. Returns the log's new state if
-    /// neither is possible.
-    fn found_no_room(
+    /// Records the timestamp of a segment's first batch. If the header cannot be read, the segment
+    /// gets no timestamp, so its age never makes a round of compaction due.
+    fn complete_first_header(&mut self, base: Offset, plan: Plan, result: Result<(), StepFailure>) {
+        let completed_steps = match result {
+            Ok(()) => plan.steps.len(),
+            Err(failure) => failure.step,
+        };
+        self.housekeeping.close_later(opened(&plan.steps[..completed_steps]));
+
+        let header = plan.steps.into_iter().find_map(|step| match step {
+            Step::Read { bytes, .. } => stored::header(&bytes).ok(),
+            _ => None,
+        });
+        let first_timestamp = match header {
+            Some(header) if result.is_ok() => header.max_timestamp,
+            _ => Timestamp::NONE,
+        };
+        if let Ok(index) = self.sealed.binary_search_by_key(&base, |segment| segment.base) {
+            self.sealed[index].first_timestamp = Some(first_timestamp);
+        }
+    }
+
+    /// Handles a job that failed for lack of space. The job is repeated later, or replaced by one
+    /// that needs no space. If neither is possible, the log stops and its new state is returned.
+    fn job_found_disk_full(
         &mut self,
         job: Job,
         plan: &Plan,
         failure: StepFailure,
-        now: Timestamp,
+        retry_at: Timestamp,
     ) -> Option<LogState> {
+        // A failed rename is replaced by an unlink, which frees space and so needs no pause.
         if !matches!(job, Job::Rename(_)) {
-            self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
+            self.housekeeping.not_before = Some(retry_at);
         }
         self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+
         let file = FileName::Other;
         let error = failure.error;
-        if matches!(job, Job::Catalog | Job::Epochs) {
-            self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
+        match job {
+            Job::Catalog => {
+                self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
+                self.remote.lacks_room = true;
+                return None;
+            }
+            // The file of the epochs is rewritten as a whole, so even a failed sync is repeatable.
+            Job::Epochs => {
+                self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
+                self.stop_awaiting_epochs();
+            }
+            _ if is_failed_sync(&plan.steps[failure.step], error) => {
+                return Some(self.stop(LogState::Offline(Cause::Sync { file, error })));
+            }
+            _ => {}
         }
-        if matches!(job, Job::Catalog) {
-            self.remote.lacks_room = true;
+
+        let is_requeued = self.housekeeping.requeue(job);
+        if is_requeued {
             return None;
         }
-        // The epochs are written anew as a whole, so their failed sync hides nothing.
-        if is_failed_sync(&plan.steps[failure.step], error) && !matches!(job, Job::Epochs) {
-            return Some(self.stop(LogState::Offline(Cause::Sync { file, error })));
-        }
-        if matches!(job, Job::Epochs) {
-            self.stop_awaiting_epochs();
-        }
-        let is_repeated = self.housekeeping.again(job);
-        (!is_repeated).then(|| self.stop(LogState::ReadOnly(Cause::Write { file, error })))
+        Some(self.stop(LogState::ReadOnly(Cause::Write { file, error })))
     }
 
-    /// A write-out or a sync of the `.log` files, if one is wanted and may start.
-    fn segment_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
-        self.housekeeping.wants_write_out &=
-            self.has_unwritten() && self.state == LogState::Serving;
-        if !self.has_unwritten() {
-            return self.segment_sync_job();
-        }
-        let is_synced = self.housekeeping.wants_segment_sync;
-        if !(is_synced || self.housekeeping.wants_write_out) || self.is_write_out_blocked(now) {
-            return None;
-        }
-        let block_sync = self.block_sync();
-        self.housekeeping.wants_segment_sync = false;
-        self.housekeeping.wants_write_out = false;
-        self.block_syncs.needs_remainder = false;
-        if let Some(sync) = block_sync {
-            return Some((Job::SyncBlocks(sync), self.block_sync_steps(sync)));
-        }
-        Some((Job::WriteOut { target: self.end, is_synced }, self.write_out_steps(is_synced)))
-    }
-
-    fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
-        // A plan that syncs by itself makes more durable, and the kernel reports an error to only
-        // one of two concurrent syncs of a file.
-        let is_syncing = self.in_flight.is_some_and(|it| it.is_synced);
-        if !self.housekeeping.wants_segment_sync || is_syncing {
-            return None;
-        }
-        self.housekeeping.wants_segment_sync = false;
-        self.block_syncs.needs_remainder = false;
-        if self.end.next <= self.on_file_end() {
-            return None;
-        }
-        let (target, steps) = self.segment_sync_steps();
-        (!steps.is_empty()).then_some((Job::SyncSegments(target), steps))
-    }
-
-    fn flushed(&mut self, base: Offset) {
+    fn mark_segment_flushed(&mut self, base: Offset) {
         self.housekeeping.not_before = None;
-        let number = self.sealed.binary_search_by_key(&base, |segment| segment.base);
-        // Retention may have taken it meanwhile; its rename follows.
-        if let Ok(number) = number {
-            let segment = &mut self.sealed[number];
+        if let Ok(index) = self.sealed.binary_search_by_key(&base, |segment| segment.base) {
+            let segment = &mut self.sealed[index];
             segment.unflushed = None;
             segment.is_log_durable = true;
-        } else if let Some(it) = self.housekeeping.deleted.iter_mut().find(|it| it.base == base) {
-            it.unflushed = None;
+        } else {
+            // Retention has deleted the segment during the flush. Its rename comes later.
+            let mut deleted_segments = self.housekeeping.deleted.iter_mut();
+            if let Some(segment) = deleted_segments.find(|segment| segment.base == base) {
+                segment.unflushed = None;
+            }
         }
         self.advance_ends();
-    }
-}
-
-impl Housekeeping {
-    /// Puts a job back that found no room; `false` when it can't be repeated.
-    fn again(&mut self, job: Job) -> bool {
-        match job {
-            Job::Epochs => {
-                self.has_new_epochs = true;
-                self.epochs_lack_room = true;
-            }
-            Job::Flush(_) | Job::Indexes(_) | Job::Catalog => {}
-            Job::SyncSegments(_) => self.wants_segment_sync = true,
-            // A new name may need a block, and an unlink needs none.
-            Job::Rename(it) => {
-                let unlink_at = Timestamp(0);
-                let has_own_names = true;
-                self.renamed.push_front(PendingDelete { unlink_at, has_own_names, ..it });
-            }
-            // Its files were closed first.
-            Job::Unlink(it) => self.renamed.push_front(PendingDelete { open: Vec::new(), ..it }),
-            Job::Finish
-            | Job::WriteOut { .. }
-            | Job::SyncBlocks(_)
-            | Job::Close
-            | Job::Peek(_)
-            | Job::IndexCheck
-            | Job::Clean(_) => return false,
-        }
-        true
     }
 }
 
@@ -838,14 +1021,19 @@ impl SealedSegment {
 
 impl PendingDelete {
     fn new(segment: SealedSegment, unlink_at: Timestamp) -> PendingDelete {
-        let unflushed = segment.unflushed.map(|files| [files.index, files.time_index]);
-        let open = segment.log.into_iter().chain(unflushed.into_iter().flatten());
+        let mut open_files = Vec::new();
+        if let Some(log_file) = segment.log {
+            open_files.push(log_file);
+        }
+        if let Some(files) = segment.unflushed {
+            open_files.extend([files.index, files.time_index]);
+        }
         PendingDelete {
             base: segment.base,
             extras: segment.extras,
-            open: open.collect(),
+            open_files,
             unlink_at,
-            has_own_names: false,
+            has_old_names: false,
         }
     }
 
@@ -854,47 +1042,47 @@ impl PendingDelete {
     }
 }
 
-/// The files of a sealed segment.
+/// The files of a sealed segment, the `.log` first.
 fn files_of(base: Offset, extras: Extras) -> impl Iterator<Item = SegmentFile> {
-    let Extras { snapshot, txn_index } = extras;
     let kinds = [
-        (FileKind::Log, true),
-        (FileKind::Index, true),
-        (FileKind::TimeIndex, true),
-        (FileKind::TxnIndex, txn_index),
-        (FileKind::Snapshot, snapshot),
+        Some(FileKind::Log),
+        Some(FileKind::Index),
+        Some(FileKind::TimeIndex),
+        extras.txn_index.then_some(FileKind::TxnIndex),
+        extras.snapshot.then_some(FileKind::Snapshot),
     ];
-    let present = kinds.into_iter().filter(|(_, is_present)| *is_present);
-    present.map(move |(kind, _)| SegmentFile::new(base, kind))
+    kinds.into_iter().flatten().map(move |kind| SegmentFile::new(base, kind))
 }
 
-/// Writes a small file under a temporary name, syncs it, renames it, syncs the directory.
+/// The steps that replace a small file atomically. They write `text` under a temporary name, sync
+/// that file, rename it to `name`, and sync the directory.
 pub(super) fn replace_steps(
     file: FileId,
-    directory: &std::sync::Arc<std::path::Path>,
+    directory: &Arc<Path>,
     name: &str,
     text: Vec<u8>,
 ) -> Steps {
-    let at = |name: String| Place { directory: directory.clone(), name: name.into_boxed_str() };
-    let temporary = || at(format!("{name}{TEMPORARY_SUFFIX}"));
+    let temporary_name = format!("{name}{TEMPORARY_SUFFIX}");
+    let temporary_place = Place { directory: directory.clone(), name: temporary_name.into() };
+    let final_place = Place { directory: directory.clone(), name: name.into() };
+
     let mut steps = Steps::new();
-    steps.push(Step::Create { file, place: temporary() });
-    // A crash may have left a longer one.
-    steps.push(Step::Truncate { file, length: crate::units::ByteCount(0) });
+    steps.push(Step::Create { file, place: temporary_place.clone() });
+    // A crash may have left a longer temporary file.
+    steps.push(Step::Truncate { file, length: ByteCount(0) });
     if !text.is_empty() {
         steps.push(Step::Write { file, at: Position(0), parts: Parts::from_iter([text.into()]) });
     }
     steps.push(Step::Sync { file });
-    steps.push(Step::Rename { from: temporary(), to: at(name.to_owned()) });
+    steps.push(Step::Rename { from: temporary_place, to: final_place });
     steps.push(Step::SyncDirectory { directory: directory.clone() });
     steps.push(Step::Close { file });
     steps
 }
 
-/// A place beside the partition's own directory.
-pub(super) fn place_of_directory(directory: &std::path::Path) -> Place {
+/// The place of a partition's directory itself: its parent directory and its name.
+pub(super) fn place_of_directory(directory: &Path) -> Place {
     let parent = directory.parent().expect("a partition lies in a log directory");
-    let name = directory.file_name().and_then(std::ffi::OsStr::to_str);
-    let name = name.expect("topic names are ASCII");
+    let name = directory.file_name().and_then(OsStr::to_str).expect("topic names are ASCII");
     Place { directory: parent.into(), name: name.into() }
 }

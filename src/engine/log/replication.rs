@@ -1,13 +1,15 @@
-//! A replicated log: its high watermark follows what the cluster has committed, and so stands
-//! anywhere between the log start and what is stored.
+//! The high watermark of a replicated log. It follows what the cluster has committed, and so lies
+//! anywhere between the log start and the end of the *stored* batches, which are those that are as
+//! durable as the log's mode promises.
 //!
 //! ```text
 //! high_watermark = min(committed, stored)
 //! ```
 //!
-//! Reads end at a file position, and a plan knows only the one where it ends. So the log remembers
-//! where each batch ends until it is committed. A follower hears from its leader what is committed,
-//! and a leader takes it from its ISR.
+//! A read has to stop at the file position of the high watermark, but a plan knows only the
+//! position at which the whole plan ends. So the log remembers where each batch ends, until that
+//! batch is committed. A follower learns from its leader what is committed, and a leader derives it
+//! from its in-sync replicas (ISR).
 
 use std::collections::VecDeque;
 
@@ -17,116 +19,140 @@ use crate::disk::{FileId, Plan};
 use crate::format::checkpoint::EpochStart;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
-/// So many ends of uncommitted batches are remembered, in 160 KiB. Of a longer tail only every
-/// second or fourth end is, and the high watermark is rounded down to one of them.
+/// A log remembers at most this many ends of uncommitted batches, which take 160 KiB. With more
+/// batches it remembers only every second end, then every fourth, and so on. The high watermark is
+/// then rounded down to a remembered end.
 pub const UNCOMMITTED_ENDS_MAX: usize = 4096;
 
-/// The list keeps memory for so many ends when it runs empty.
+/// When all batches are committed, the list of their ends keeps this much capacity.
 const IDLE_ENDS_MAX: usize = 64;
 
-/// What a replicated log has beyond a standalone one.
+/// The state that a replicated log has in addition to that of a standalone log.
 #[derive(Debug)]
 pub(super) struct Replication {
-    /// The end of what is as durable as the mode promises.
+    /// The end of the batches that are as durable as the mode promises.
     stored: Target,
-    /// The end of what is known to be committed. It may be staged only.
+    /// The end of the batches that are known to be committed. Here they may still be only staged.
     committed: Target,
-    /// Ends of the batches after `committed`, oldest first. The newest batch always has one.
+    /// The ends of the batches after `committed`, oldest first. The end of the newest batch is
+    /// always among them.
     ends: VecDeque<Target>,
-    /// How many batches share an entry of `ends`, and how many the last entry has.
-    stride: u64,
-    in_last: u64,
-    /// `None` while the log follows.
+    /// The number of consecutive batches that share one entry of `ends`.
+    batches_per_end: u64,
+    /// The number of batches that the last entry of `ends` covers so far.
+    batches_in_last_end: u64,
+    /// The leader's state. It is `None` while the log follows.
     pub leading: Option<Leading>,
     /// The newest batch that came from a leader.
     pub last_followed: Option<FollowedBatch>,
 }
 
-/// A leader's batch, against whose epoch the next one's is judged.
+/// A batch that came from a leader. The epoch of the next batch is checked against it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FollowedBatch {
+    /// The batch's leader epoch and base offset.
     pub stamp: EpochStart,
-    /// The offset after it.
+    /// The offset after the batch.
     pub next: Offset,
 }
 
 impl Replication {
-    /// For a log that has nothing staged, and no batch ends yet after `committed`.
+    /// Creates the state for a log that has nothing staged. It does not yet know the end of any
+    /// batch after `committed`.
     pub fn new(committed: Target, stored: Target) -> Box<Replication> {
-        let ends = VecDeque::new();
         Box::new(Replication {
             stored,
             committed,
-            ends,
-            stride: 1,
-            in_last: 0,
+            ends: VecDeque::new(),
+            batches_per_end: 1,
+            batches_in_last_end: 0,
             leading: None,
             last_followed: None,
         })
     }
 
-    /// One more batch ends here.
+    /// Records the end of a new uncommitted batch.
     pub fn push(&mut self, end: Target) {
-        if let Some(last) = self.ends.back_mut().filter(|_| self.in_last < self.stride) {
-            *last = end;
-            self.in_last = self.in_last + 1;
+        if self.batches_in_last_end < self.batches_per_end
+            && let Some(last_end) = self.ends.back_mut()
+        {
+            *last_end = end;
+            self.batches_in_last_end += 1;
             return;
         }
+
         if self.ends.len() == UNCOMMITTED_ENDS_MAX {
-            let mut is_kept = true;
-            self.ends.retain(|_| {
-                is_kept = !is_kept;
-                is_kept
-            });
-            self.stride = self.stride.saturating_mul(2);
+            self.merge_pairs_of_ends();
         }
         self.ends.push_back(end);
-        self.in_last = 1;
+        self.batches_in_last_end = 1;
     }
 
-    /// An offset beyond the newest batch is not kept for later: another leader may give it to
-    /// records that are not committed.
+    /// Halves the list of ends by keeping the second end of each pair.
+    fn merge_pairs_of_ends(&mut self) {
+        let mut index = 0;
+        self.ends.retain(|_| {
+            let is_second_of_pair = index % 2 == 1;
+            index += 1;
+            is_second_of_pair
+        });
+        self.batches_per_end = self.batches_per_end.saturating_mul(2);
+    }
+
+    /// Marks the batches that end at or before `offset` as committed.
+    ///
+    /// An offset beyond the newest batch is not kept for later, because another leader may assign
+    /// it to records that are not committed.
     fn commit(&mut self, offset: Offset) {
         let count = self.ends.partition_point(|end| end.next <= offset);
-        let Some(last) = self.ends.drain(..count).next_back() else { return };
-        self.committed = last;
+        if count == 0 {
+            return;
+        }
+        self.committed = self.ends[count - 1];
+        self.ends.drain(..count);
+
         if self.ends.len() < UNCOMMITTED_ENDS_MAX / 4 {
-            self.stride = 1;
+            self.batches_per_end = 1;
         }
         if self.ends.is_empty() {
             self.ends.shrink_to(IDLE_ENDS_MAX);
         }
     }
 
-    /// Takes a new end of what is stored; returns how far readers may go.
+    /// Takes a new end of the stored batches. Returns the end up to which consumers may read.
     fn store(&mut self, end: Target) -> Target {
-        let held_at = self.leading.and_then(|it| it.unrecorded_from).unwrap_or(Offset::MAX);
-        // A change to the device mode takes back nothing.
-        if (self.stored.next..=held_at).contains(&end.next) {
+        // A leader's batches do not count as stored until their epoch is in the epochs' file.
+        let unrecorded_from = self.leading.and_then(|leading| leading.unrecorded_from);
+        let is_epoch_recorded = end.next <= unrecorded_from.unwrap_or(Offset::MAX);
+        // After a change to the device mode `end` may be lower, but what is stored stays stored.
+        if end.next >= self.stored.next && is_epoch_recorded {
             self.stored = end;
         }
         self.commit_to_limit()
     }
 
-    /// A leader commits what is stored as far as its limit allows. Returns how far readers may go.
+    /// In a leader, commits the stored batches up to [`Leading::limit`]. Returns the end up to
+    /// which consumers may read.
     pub fn commit_to_limit(&mut self) -> Target {
         if let Some(Leading { limit, .. }) = self.leading {
             self.commit(limit.min(self.stored.next));
-            // That end is known exactly, even where `ends` has lost it.
-            if (self.committed.next..=limit).contains(&self.stored.next) {
+            // The stored end is known exactly, even if it has been dropped from `ends`.
+            if self.committed.next <= self.stored.next && self.stored.next <= limit {
                 self.committed = self.stored;
             }
         }
-        self.visible()
+        self.visible_end()
     }
 
-    fn visible(&self) -> Target {
+    /// The end of the batches that are both stored and committed.
+    fn visible_end(&self) -> Target {
         if self.stored.next <= self.committed.next { self.stored } else { self.committed }
     }
 }
 
 impl PartitionLog {
-    /// [`PartitionLog::create`] for a replica. Its epochs are those of its batches, so it has none.
+    /// Like [`PartitionLog::create`], for a replica. A replica takes its leader epochs from its
+    /// batches, so its list of epochs starts empty.
     pub fn create_replica(spec: LogSpec, now: Timestamp) -> (PartitionLog, Plan) {
         let epoch = spec.leader_epoch;
         let spec = LogSpec { leader_epoch: LeaderEpoch::NONE, ..spec };
@@ -136,57 +162,66 @@ impl PartitionLog {
         (log, plan)
     }
 
-    /// Whether it was created or opened as a replica.
+    /// Whether the log was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.replication.is_some()
     }
 
-    /// First offset that is not as durable as the mode promises. A standalone log shows all that
-    /// it has stored, so there it is the high watermark.
+    /// The first offset that is not as durable as the mode promises. In a standalone log this is
+    /// the high watermark, because consumers may read all that is stored there.
     pub fn stored_end(&self) -> Offset {
-        self.replication.as_ref().map_or(self.cursors.high_watermark, |it| it.stored.next)
+        match &self.replication {
+            Some(replication) => replication.stored.next,
+            None => self.cursors.high_watermark,
+        }
     }
 
-    /// The batches before `offset` are committed, as far as the log has them now. Returns the high
-    /// watermark if it has moved; it follows later for batches that are not stored yet. A log that
-    /// leads takes no notice.
+    /// Takes the leader's high watermark: the batches before `offset` are committed, as far as the
+    /// log has them now. A log that leads ignores the call.
+    ///
+    /// Returns the log's high watermark if it has moved. It passes committed batches that are not
+    /// stored yet once they are.
     ///
     /// # Panics
-    /// When the log is no replica.
+    /// If the log is not a replica.
     pub fn follow_high_watermark(&mut self, offset: Offset) -> Option<Offset> {
         let replication = self.replication.as_mut().expect("only a replica follows");
         if replication.leading.is_some() || matches!(self.state, LogState::Offline(_)) {
             return None;
         }
         replication.commit(offset);
-        let visible = replication.visible();
-        let before = self.cursors.high_watermark;
-        self.show(visible);
-        Some(self.cursors.high_watermark).filter(|after| before < *after)
+        let visible_end = replication.visible_end();
+
+        let old_high_watermark = self.cursors.high_watermark;
+        self.show(visible_end);
+        let new_high_watermark = self.cursors.high_watermark;
+        (new_high_watermark > old_high_watermark).then_some(new_high_watermark)
     }
 
-    /// The leader's log starts at `offset`. This one follows up to its own high watermark.
+    /// Advances the log start to the leader's, `offset`, but not beyond this log's high watermark.
     pub fn follow_log_start(&mut self, offset: Offset) {
         self.raise_log_start(offset.min(self.cursors.high_watermark));
     }
 
-    /// Another broker leads the partition in `epoch`, which enters the cache with its first batch.
+    /// Records that another broker leads the partition in `epoch`. The epoch enters the log's list
+    /// of epochs only with its first batch.
     pub fn become_follower(&mut self, epoch: LeaderEpoch) {
         self.resign();
         self.leader_epoch = epoch;
     }
 
-    /// The newest entry of the epoch cache.
+    /// The newest epoch in the log's list of leader epochs.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest().map(|it| it.epoch)
+        self.epochs.latest().map(|latest| latest.epoch)
     }
 
-    /// The newest record of the commit journal that may have batches of the log.
+    /// The number of the newest record of the commit journal that may have batches of the log.
     pub fn last_record(&self) -> Option<u64> {
         self.journaled.last()
     }
 
-    /// Ends the log without touching its folder. Returns the files that are left to be closed.
+    /// Takes the log out of service for good, without touching its folder. Returns the open files,
+    /// which the caller has to close.
     ///
     /// # Panics
     /// While a plan of the log is in flight.
@@ -196,28 +231,37 @@ impl PartitionLog {
         self.open_files().collect()
     }
 
-    /// Where [`PartitionLog::stored_end`] stands.
+    /// [`PartitionLog::stored_end`] with its segment and file position.
     pub(super) fn stored_target(&self) -> Target {
-        // The cleaner moves the positions before the high watermark, and corrects only `readable`.
-        let stored = self.replication.as_ref().map(|it| it.stored);
-        stored.filter(|it| self.readable.next < it.next).unwrap_or(self.readable)
-    }
-
-    /// Takes a new end of what is stored; returns how far consumers may go.
-    pub(super) fn store(&mut self, end: Target) -> Target {
-        let Target { next, segment, at, .. } = self.stored_target();
-        let Some(replication) = &mut self.replication else { return end };
-        let visible = replication.store(end);
-        // Followers that keep up ask for this offset next.
-        let is_asked_for = replication.leading.is_some() && next < replication.stored.next;
-        if is_asked_for && let Some(file) = self.open_log(segment) {
-            self.note(next, file, at);
+        // The cleaner moves the batches before the high watermark, and corrects the position only
+        // in `readable`. So `readable` is preferred where both have the same offset.
+        match &self.replication {
+            Some(replication) if replication.stored.next > self.readable.next => replication.stored,
+            _ => self.readable,
         }
-        visible
     }
 
-    /// A batch was just staged.
+    /// Takes a new end of the stored batches. Returns the end up to which consumers may read.
+    pub(super) fn store(&mut self, end: Target) -> Target {
+        let old_end = self.stored_target();
+        let Some(replication) = &mut self.replication else { return end };
+        let visible_end = replication.store(end);
+
+        // Followers that keep up fetch from the old end next, so a leader remembers its position.
+        let is_leader = replication.leading.is_some();
+        let has_advanced = replication.stored.next > old_end.next;
+        if is_leader
+            && has_advanced
+            && let Some(file) = self.open_log(old_end.segment)
+        {
+            self.note(old_end.next, file, old_end.at);
+        }
+        visible_end
+    }
+
+    /// In a replica, records the end of the batch that was just staged.
     pub(super) fn note_batch_end(&mut self) {
+        // The state is taken out for a moment, because `active_target` borrows the whole log.
         if let Some(mut replication) = self.replication.take() {
             replication.push(self.active_target());
             self.replication = Some(replication);

@@ -1,8 +1,9 @@
-//! Which segments have had their time: a pure decision over a list of segments.
+//! Decides which segments retention deletes. This is a pure function of a list of segments.
 //!
-//! Kafka's order is kept (`UnifiedLog#deleteOldSegments`): what lies before the log start, then
-//! what is over `retention.bytes`, then what is older than `retention.ms`. Each rule looks at the
-//! oldest segment that is left and stops at the first that stays, so that only a prefix ever goes.
+//! Three rules apply in Kafka's order (`UnifiedLog#deleteOldSegments`). They delete the segments
+//! before the log start, then those beyond `retention.bytes`, then those older than `retention.ms`.
+//! Each rule begins at the oldest remaining segment and stops at the first one that stays, so only
+//! a prefix of the log is ever deleted.
 
 use std::fmt;
 use std::ops::Range;
@@ -10,18 +11,18 @@ use std::ops::Range;
 use super::config::LogConfig;
 use crate::units::{ByteCount, Offset, Timestamp};
 
-/// What a decision needs to know of a segment.
+/// The facts about a segment that retention needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentInfo {
-    /// Base offset.
+    /// The base offset.
     pub base: Offset,
-    /// Bytes of its `.log`; indexes don't count, as in Kafka.
+    /// The size of the `.log`. As in Kafka, the indexes do not count.
     pub size: ByteCount,
-    /// Largest timestamp of its records, -1 for none, or [`SegmentInfo::UNREAD`].
+    /// The largest timestamp of the records, -1 if they have none, or [`SegmentInfo::UNREAD`].
     pub largest_timestamp: Timestamp,
-    /// When its `.log` was last written; stands in when no record has a timestamp.
+    /// The time at which the `.log` was last written. It is used if no record has a timestamp.
     pub modified_ms: i64,
-    /// Base of the segment after it; the log end for the active one.
+    /// The base offset of the next segment. For the active segment it is the end of the log.
     pub next_base: Offset,
 }
 
@@ -32,10 +33,11 @@ impl SegmentInfo {
 
     /// Whether this describes the same segment as `earlier`, whose timestamp may have been unread.
     pub fn is_still(self, earlier: SegmentInfo) -> bool {
-        [self, SegmentInfo { largest_timestamp: Self::UNREAD, ..self }].contains(&earlier)
+        let while_unread = SegmentInfo { largest_timestamp: Self::UNREAD, ..self };
+        earlier == self || earlier == while_unread
     }
 
-    /// The timestamp that retention goes by.
+    /// The timestamp from which retention measures the segment's age.
     pub fn retention_timestamp(&self) -> Timestamp {
         if self.largest_timestamp < Timestamp(0) {
             Timestamp(self.modified_ms)
@@ -43,27 +45,31 @@ impl SegmentInfo {
             self.largest_timestamp
         }
     }
+
+    fn has_no_bytes(&self) -> bool {
+        self.size == ByteCount(0)
+    }
 }
 
 /// A log as retention sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionView<'a> {
-    /// All segments, oldest first; the last one is active.
+    /// All segments, oldest first. The last one is the active segment.
     pub segments: &'a [SegmentInfo],
-    /// Nothing at or above it goes.
+    /// No record at or above this offset is deleted.
     pub high_watermark: Offset,
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start: Offset,
 }
 
-/// Why a segment goes.
+/// The reason why a segment is deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
-    /// All of it lies before the log start offset.
+    /// The whole segment lies before the log start offset.
     LogStart,
-    /// The log keeps `retention.bytes` without it.
+    /// The log has at least `retention.bytes` without the segment.
     Size,
-    /// Its newest record is older than `retention.ms`.
+    /// The segment's newest record is older than `retention.ms`.
     Time,
 }
 
@@ -77,37 +83,39 @@ impl fmt::Display for Reason {
     }
 }
 
-/// A record from the future keeps its segment and all later ones: usually a producer that sends
-/// microseconds or a wrong clock.
+/// A timestamp in the future, which keeps its segment and all later ones from expiring. The usual
+/// cause is a producer that sends microseconds or has a wrong clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FutureTimestamp {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Its largest timestamp, beyond the time of the decision.
+    /// The segment's largest timestamp, which is later than the time of the decision.
     pub timestamp: Timestamp,
 }
 
-/// What goes: a prefix of the segments, first those before the log start, then those by size, then
-/// those by time.
+/// The segments to delete, as a count for each rule. They are a prefix of the log: first come the
+/// segments before the log start, then those deleted by size, then those deleted by time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Expired {
     by_log_start: usize,
     by_size: usize,
     by_time: usize,
-    /// How many segments the rule of `retention.ms` has looked at, the first that stays included.
-    judged: usize,
-    /// What stopped the rule of `retention.ms`, to be warned of at every pass.
+    /// The number of segments that the rule of `retention.ms` has examined, including the one at
+    /// which it stopped.
+    examined_by_time: usize,
+    /// The future timestamp that stopped the rule of `retention.ms`. Every pass warns of it.
     pub blocked_by: Option<FutureTimestamp>,
 }
 
 impl Expired {
-    /// How many of the oldest segments go. When it is all of them, the active one is sealed and a
-    /// new one opened at the log end first.
+    /// The number of oldest segments to delete. If that is all of them, the caller first seals the
+    /// active segment and opens a new one at the log end.
     pub fn count(&self) -> usize {
         self.by_log_start + self.by_size + self.by_time
     }
 
-    /// Why segment number `index`, counted from the oldest, goes; `None` when it stays.
+    /// Returns why the segment at `index` is deleted, or `None` if it stays. The oldest segment has
+    /// index 0.
     pub fn reason(&self, index: usize) -> Option<Reason> {
         if index < self.by_log_start {
             Some(Reason::LogStart)
@@ -120,124 +128,133 @@ impl Expired {
         }
     }
 
-    /// The numbers of the segments whose timestamps have decided it.
+    /// The indexes of the segments whose timestamps this decision depends on.
     pub(super) fn judged_by_time(&self) -> Range<usize> {
         let first = self.by_log_start + self.by_size;
-        first..first + self.judged
+        first..first + self.examined_by_time
     }
 
-    /// Limits the deletion by time to the segments before the one with this number.
-    pub(super) fn before(self, number: usize) -> Expired {
-        let by_time = self.by_time.min(number - self.judged_by_time().start);
-        Expired { by_time, blocked_by: None, ..self }
+    /// Limits the deletion by time to the segments before the one at `index`.
+    pub(super) fn before(self, index: usize) -> Expired {
+        let by_time_max = index - self.judged_by_time().start;
+        Expired { by_time: self.by_time.min(by_time_max), blocked_by: None, ..self }
     }
 }
 
-/// Decides which segments go now.
+/// Decides which segments are deleted now.
 pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> Expired {
     let mut expired = unreadable(view);
     if !config.cleanup_policy.delete {
         return expired;
     }
-    if let Some(bytes) = config.retention_bytes {
-        expired.by_size = over_size(view.without(expired.count()), bytes);
+
+    if let Some(retention_bytes) = config.retention_bytes {
+        let remaining = view.without_oldest(expired.count());
+        expired.by_size = count_over_size(remaining, retention_bytes);
     }
+
     if let Some(retention_ms) = config.retention_ms {
-        let left = view.without(expired.count());
-        let rule = Age { retention_ms, now };
-        // An empty segment has only its file's time, and holds up none behind it.
-        let passed = left.count_deletable(|it| it.size == ByteCount(0) || rule.is_expired(it));
-        let last = left.segments[..passed].iter().rposition(|it| rule.is_expired(it));
-        expired.by_time = last.map_or(0, |last| last + 1);
-        expired.judged = passed + 1;
-        let stopped_at = left.segments.get(expired.by_time);
-        expired.blocked_by = stopped_at.and_then(|segment| rule.future(segment));
+        let remaining = view.without_oldest(expired.count());
+        let rule = AgeRule { retention_ms, now };
+        // An empty segment has only the time of its file, so it does not stop the rule. But if it
+        // is young, it is deleted only together with an expired segment after it.
+        let candidate_count =
+            remaining.count_deletable(|segment| segment.has_no_bytes() || rule.is_expired(segment));
+        let candidates = &remaining.segments[..candidate_count];
+        let last_expired = candidates.iter().rposition(|segment| rule.is_expired(segment));
+        expired.by_time = last_expired.map_or(0, |index| index + 1);
+        expired.examined_by_time = candidate_count + 1;
+
+        let first_kept = remaining.segments.get(expired.by_time);
+        expired.blocked_by = first_kept.and_then(|segment| rule.future_timestamp(segment));
     }
     expired
 }
 
-/// Only those that lie before the log start.
+/// Applies only the first rule, which deletes the segments before the log start.
 pub(super) fn unreadable(view: RetentionView<'_>) -> Expired {
-    Expired { by_log_start: before_log_start(view), ..Expired::default() }
+    Expired { by_log_start: count_before_log_start(view), ..Expired::default() }
 }
 
-/// When the oldest segment will have outlived `retention.ms`; `None` when that never happens.
+/// Returns the time at which the oldest segment will have outlived `retention.ms`, or `None` if
+/// that never happens.
 pub fn next_expiry(view: RetentionView<'_>, config: &LogConfig) -> Option<Timestamp> {
-    let retention_ms = config.retention_ms.filter(|_| config.cleanup_policy.delete)?;
+    if !config.cleanup_policy.delete {
+        return None;
+    }
+    let retention_ms = config.retention_ms?;
     let oldest = view.segments.first()?;
-    let is_empty_active = view.segments.len() == 1 && oldest.size == ByteCount(0);
+    let is_empty_active = view.segments.len() == 1 && oldest.has_no_bytes();
     if is_empty_active {
         return None;
     }
-    let after = i64::try_from(retention_ms).ok()?.checked_add(1)?;
-    let filled = view.segments.iter().find(|it| 0 < it.size.0).unwrap_or(oldest);
-    oldest
-        .retention_timestamp()
-        .min(filled.retention_timestamp())
-        .0
-        .checked_add(after)
-        .map(Timestamp)
+
+    // An empty segment expires no later than the first segment with records after it.
+    let mut timestamp = oldest.retention_timestamp();
+    if let Some(first_filled) = view.segments.iter().find(|segment| !segment.has_no_bytes()) {
+        timestamp = timestamp.min(first_filled.retention_timestamp());
+    }
+    // A segment expires when its age exceeds `retention.ms`, so one millisecond later.
+    let lifetime_ms = i64::try_from(retention_ms).ok()?.checked_add(1)?;
+    timestamp.0.checked_add(lifetime_ms).map(Timestamp)
 }
 
 impl RetentionView<'_> {
-    fn without(self, oldest: usize) -> Self {
-        RetentionView { segments: &self.segments[oldest..], ..self }
+    fn without_oldest(self, count: usize) -> Self {
+        RetentionView { segments: &self.segments[count..], ..self }
     }
 
-    /// How many of the oldest segments `is_expired` holds for, bounded by the high watermark. An
-    /// empty active segment stays: dropping it would only make another.
+    /// Counts the oldest segments for which `is_expired` holds, up to the high watermark. An empty
+    /// active segment is not counted, because deleting it would only create another.
     fn count_deletable(self, mut is_expired: impl FnMut(&SegmentInfo) -> bool) -> usize {
-        let active = self.segments.len().saturating_sub(1);
-        let mut count = 0;
-        for segment in self.segments {
-            let is_empty_active = count == active && segment.size == ByteCount(0);
-            let is_readable = segment.next_base <= self.high_watermark;
-            if is_empty_active || !is_readable || !is_expired(segment) {
-                break;
+        let active_index = self.segments.len().saturating_sub(1);
+        for (index, segment) in self.segments.iter().enumerate() {
+            let is_empty_active = index == active_index && segment.has_no_bytes();
+            let is_below_high_watermark = segment.next_base <= self.high_watermark;
+            if is_empty_active || !is_below_high_watermark || !is_expired(segment) {
+                return index;
             }
-            count += 1;
         }
-        count
+        self.segments.len()
     }
 }
 
-fn before_log_start(view: RetentionView<'_>) -> usize {
-    let sealed = view.segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
-    // The active segment never goes by this rule, whatever it holds, so none of these is it.
-    sealed
-        .iter()
-        .take_while(|it| it.next_base <= view.log_start && it.next_base <= view.high_watermark)
-        .count()
+fn count_before_log_start(view: RetentionView<'_>) -> usize {
+    // This rule never deletes the active segment, whatever it holds.
+    let Some((_active, sealed)) = view.segments.split_last() else { return 0 };
+    let limit = view.log_start.min(view.high_watermark);
+    sealed.iter().take_while(|segment| segment.next_base <= limit).count()
 }
 
-/// Keeps at least `retention_bytes`: a segment goes while the log has as much without it.
-fn over_size(view: RetentionView<'_>, retention_bytes: ByteCount) -> usize {
-    let total: u64 = view.segments.iter().map(|segment| segment.size.0).sum();
-    let Some(mut over) = total.checked_sub(retention_bytes.0) else { return 0 };
-    view.count_deletable(|segment| match over.checked_sub(segment.size.0) {
-        Some(left) => {
-            over = left;
-            true
+/// Counts the oldest segments without which the log still has at least `retention_bytes`.
+fn count_over_size(view: RetentionView<'_>, retention_bytes: ByteCount) -> usize {
+    let total_bytes: u64 = view.segments.iter().map(|segment| segment.size.0).sum();
+    let Some(mut excess_bytes) = total_bytes.checked_sub(retention_bytes.0) else { return 0 };
+    view.count_deletable(|segment| {
+        if segment.size.0 > excess_bytes {
+            return false;
         }
-        None => false,
+        excess_bytes -= segment.size.0;
+        true
     })
 }
 
-struct Age {
+/// The rule of `retention.ms` at a given time.
+struct AgeRule {
     retention_ms: u64,
     now: Timestamp,
 }
 
-impl Age {
+impl AgeRule {
     fn is_expired(&self, segment: &SegmentInfo) -> bool {
         let age_ms = self.now.0.saturating_sub(segment.retention_timestamp().0);
-        u64::try_from(age_ms).is_ok_and(|age_ms| self.retention_ms < age_ms)
+        // A segment from the future has a negative age.
+        u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > self.retention_ms)
     }
 
-    fn future(&self, segment: &SegmentInfo) -> Option<FutureTimestamp> {
+    fn future_timestamp(&self, segment: &SegmentInfo) -> Option<FutureTimestamp> {
         let timestamp = segment.retention_timestamp();
-        let future = FutureTimestamp { segment: segment.base, timestamp };
-        (self.now < timestamp).then_some(future)
+        (timestamp > self.now).then_some(FutureTimestamp { segment: segment.base, timestamp })
     }
 }
 
@@ -359,7 +376,10 @@ mod tests {
         let segments = &segments(&[(MIB, 1), (0, -1), (MIB, 2), (0, -1), (MIB, 500)]);
         let view = RetentionView { segments, high_watermark: Offset(50), log_start: Offset(0) };
         assert_eq!(expired(view, &config(None, Some(100)), Timestamp(500)).by_time, 3);
-        assert_eq!(next_expiry(view.without(1), &config(None, Some(100))), Some(Timestamp(103)));
+        assert_eq!(
+            next_expiry(view.without_oldest(1), &config(None, Some(100))),
+            Some(Timestamp(103))
+        );
     }
 
     #[test]
@@ -376,8 +396,11 @@ mod tests {
 
     #[test]
     fn a_segment_is_the_same_after_its_timestamp_is_read() {
-        let [unread, read, newer, longer] =
-            [(5, SegmentInfo::UNREAD.0), (5, 1), (5, 2), (6, 1)].map(|it| segments(&[it])[0]);
+        let segment = |size, timestamp| segments(&[(size, timestamp)])[0];
+        let unread = segment(5, SegmentInfo::UNREAD.0);
+        let read = segment(5, 1);
+        let newer = segment(5, 2);
+        let longer = segment(6, 1);
         assert!(read.is_still(unread));
         assert!(!newer.is_still(read));
         assert!(!longer.is_still(unread));

@@ -5,7 +5,7 @@ use kafka_protocol::messages as kafka;
 use kafka_protocol::protocol::Encodable;
 use uringlog::broker::cluster::observer::Applier;
 use uringlog::format::kraft_snapshot::SnapshotId;
-use uringlog::replica::observer::{Action, Observer, Piece, Response, Settings};
+use uringlog::replica::observer::{Action, Observer, ObserverResponse, Piece, Settings};
 use uringlog::units::{LeaderEpoch, Offset, Position};
 use uringlog::wire::cluster::{self, Call};
 use uringlog::wire::versions::api::READ_SHARE_GROUP_STATE;
@@ -149,10 +149,11 @@ fn cluster_answers() {
 }
 
 /// Gives the responses to an observer that knows the leader; whether the last one is applied.
-fn observes(responses: Vec<Response>) -> bool {
+fn observes(responses: Vec<ObserverResponse>) -> bool {
     let mut observer = Observer::new(Settings { backoff_ms: 1, fetch_timeout_ms: 1 });
     let (mut applier, mut is_applied) = (Applier::default(), false);
-    let named = Response::NotLeader { epoch: LeaderEpoch(100), leader: Some(String::new()) };
+    let named =
+        ObserverResponse::NotLeader { epoch: LeaderEpoch(100), leader: Some(String::new()) };
     for response in [named].into_iter().chain(responses) {
         let number = observer.request(&[], 0).number;
         for action in observer.answered(number, response, 0) {
@@ -193,12 +194,12 @@ fn observed_metadata() {
     let (log, snapshot) = (read(format!("{:020}.log", 0)), read(id.to_string()));
     let of_log = |bytes: &[u8]| {
         let high_watermark = Some(Offset::MAX);
-        observes(vec![Response::Records { records: bytes.into(), high_watermark }])
+        observes(vec![ObserverResponse::Records { records: bytes.into(), high_watermark }])
     };
     let of_snapshot = |bytes: &[u8]| {
         let size = bytes.len() as u64;
         let piece = Piece { id, size, position: Position(0), bytes: bytes.into() };
-        observes(vec![Response::Snapshot(id), Response::Piece(piece)])
+        observes(vec![ObserverResponse::Snapshot(id), ObserverResponse::Piece(piece)])
     };
     assert!(of_log(&log) && of_snapshot(&snapshot));
     // A batch whose codec is changed may be unpacked to 8 MiB.

@@ -1,8 +1,8 @@
-//! The commit journal of a shard, as its file holds it: two superblocks, then records.
+//! The file format of a shard's commit journal: two superblocks, then records.
 //!
 //! ```text
-//! block 0, 1   superblock, two copies written in turn: generation g stands in block g mod 2
-//! block 2 ..   records in a circle, each from a block boundary on, padded with zeros to the next
+//! block 0, 1   superblock, two copies written in turn: generation g is in block g mod 2
+//! block 2 ..   records in a circle; each starts at a block boundary and is padded with zeros
 //!
 //! superblock   0  magic "uringJNL"        8  version u32 (1)     12  CRC-32C u32 of [16, 512)
 //!             16  generation u64         24  nonce u64           32  directory id, 16 bytes
@@ -20,14 +20,18 @@
 //!             56  payload
 //! ```
 //!
-//! All numbers are big-endian, as in Kafka's own files. An entry of kind 1 (data) carries batches
-//! as they stand in `.log`: of which segment (base offset), from which position on. One of kind 2
-//! (abort) cancels what earlier records have of its partition at its first offset and beyond;
-//! the rest of it is zero.
+//! All numbers are big-endian, as in Kafka's own files. A *record* here is one write to the
+//! journal, not a Kafka record. It contains entries of two kinds:
 //!
-//! A record counts when magic, generation, nonce and checksum are right. The generation grows with
-//! each restart of the journal, so records of former rounds mean nothing; the nonce is drawn at
-//! random then, so that no client can send a batch that looks like a record.
+//! - A *data* entry (kind 1) carries batches exactly as a `.log` has them. It names their segment
+//!   by its base offset, and their position in that segment.
+//! - An *abort* entry (kind 2) cancels the earlier data entries of its partition that begin at or
+//!   after its first offset. It has no payload, and its segment and position are zero.
+//!
+//! A record is valid if its magic, generation, nonce and checksum are right. The *generation* grows
+//! each time that the journal is restarted, which invalidates all earlier records. The *nonce* is
+//! drawn at random for each generation, so that no client can send a batch that looks like a
+//! record.
 
 use crate::format::properties::DirectoryId;
 use crate::format::{flipped_bit, id};
@@ -35,308 +39,371 @@ use crate::units::{
     ByteCount, LeaderEpoch, Offset, PartitionId, Position, TopicId, u64_of, usize_of,
 };
 
-/// What the file is written in, and aligned to.
+/// All writes to the file are aligned to blocks of this size.
 pub const BLOCK_BYTES: usize = 4096;
-/// Where records begin: behind both superblocks.
+/// The position of the first record, which follows the two superblocks.
 pub const RECORDS_START: u64 = 2 * 4096;
 /// The version that this code reads and writes.
 pub const VERSION: u32 = 1;
-/// Suffix of a journal's file in the data directory.
+/// The suffix of a journal's file in the data directory.
 pub const SUFFIX: &str = ".journal";
-/// No generation, sequence or position gets this far; below it they can be added to.
+/// No valid generation, sequence or position exceeds this, so adding to one cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
-/// Bytes of a record before its entries.
+/// The bytes of a record before its entries.
 pub const RECORD_HEADER_BYTES: usize = 48;
-/// Bytes of an entry before its payload.
+/// The bytes of an entry before its payload.
 pub const ENTRY_HEADER_BYTES: usize = 56;
 
 const SUPERBLOCK_MAGIC: [u8; 8] = *b"uringJNL";
-/// One sector: devices write it whole or not at all.
+/// A superblock takes one sector, which a device writes completely or not at all.
 const SUPERBLOCK_BYTES: usize = 512;
+/// A superblock's checksum covers the bytes from this position on.
 const SUPERBLOCK_CHECKED_FROM: usize = 16;
 const RECORD_MAGIC: u32 = 0x754a_524e;
+/// A record's checksum covers the bytes from this position on.
 const RECORD_CHECKED_FROM: usize = 8;
 const CONFLICT_PREFIX: &str = "conflict-";
 const KIND_DATA: u8 = 1;
 const KIND_ABORT: u8 = 2;
 
-/// Name of a shard's journal in the data directory. A plain file: Kafka takes every directory there
-/// for a partition.
+/// The positions of the fields in a superblock.
+mod superblock_field {
+    pub const MAGIC: usize = 0;
+    pub const VERSION: usize = 8;
+    pub const CRC: usize = 12;
+    pub const GENERATION: usize = 16;
+    pub const NONCE: usize = 24;
+    pub const DIRECTORY: usize = 32;
+    pub const LENGTH: usize = 48;
+    pub const SHARD: usize = 56;
+    pub const SHARDS: usize = 60;
+}
+
+/// The positions of the fields in a record's header.
+mod record_field {
+    pub const MAGIC: usize = 0;
+    pub const CRC: usize = 4;
+    pub const LENGTH: usize = 8;
+    pub const ENTRIES: usize = 12;
+    pub const GENERATION: usize = 16;
+    pub const NONCE: usize = 24;
+    pub const SEQUENCE: usize = 32;
+    pub const TAIL: usize = 40;
+}
+
+/// The positions of the fields in an entry's header.
+mod entry_field {
+    pub const KIND: usize = 0;
+    pub const LENGTH: usize = 4;
+    pub const TOPIC: usize = 8;
+    pub const PARTITION: usize = 24;
+    pub const EPOCH: usize = 28;
+    pub const FIRST_OFFSET: usize = 32;
+    pub const SEGMENT: usize = 40;
+    pub const POSITION: usize = 48;
+}
+
+/// Returns the name of a shard's journal in the data directory. The journal has no subdirectory,
+/// because Kafka takes every directory there for a partition.
 pub fn file_name(shard: u32) -> String {
     format!("shard-{shard}{SUFFIX}")
 }
 
-/// The shard whose journal has this name.
+/// Returns the shard whose journal has exactly this name.
 pub fn shard_of(name: &str) -> Option<u32> {
     let number = name.strip_prefix("shard-")?.strip_suffix(SUFFIX)?;
     let shard = number.parse().ok()?;
     (file_name(shard) == name).then_some(shard)
 }
 
-/// The name of the journal that keeps one partition's entries of a generation, because its folder
-/// has other batches in their place.
+/// Returns the name of a conflict file. Such a file has a journal's format. It keeps the entries
+/// that one generation has for one partition, whose folder has other batches in their place.
 pub fn conflict_name(name: PartitionName, generation: Generation) -> String {
     let topic = id::encode(name.topic.0);
     let nonce = generation.nonce >> 32;
     format!("{CONFLICT_PREFIX}{topic}-{}-{nonce:08x}{SUFFIX}", name.partition)
 }
 
-/// Whether a file has such a name.
+/// Whether `name` has the form that [`conflict_name`] returns.
 pub fn is_conflict(name: &str) -> bool {
     name.starts_with(CONFLICT_PREFIX) && name.ends_with(SUFFIX)
 }
 
-/// One round of a journal's life: records of others are not its own.
+/// Identifies the time between two restarts of a journal. Only the records of the current
+/// generation are valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Generation {
-    /// Grows with each restart.
+    /// A number that grows with each restart.
     pub number: u64,
-    /// Drawn at random with each restart.
+    /// A number that is drawn at random with each restart.
     pub nonce: u64,
 }
 
-/// What stands at the beginning of the file.
+/// The header of a journal's file. The file begins with two copies, which are written in turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Superblock {
-    /// The round that is on.
+    /// The current generation.
     pub generation: Generation,
-    /// Id of the data directory that the journal belongs to.
+    /// The id of the data directory that the journal belongs to.
     pub directory: DirectoryId,
-    /// Length of the file.
+    /// The length of the file.
     pub length: ByteCount,
     /// The shard that writes the journal.
     pub shard: u32,
-    /// How many journals were made with it, as in `commit-journals`; 0 from earlier releases.
+    /// The number of journals that were created together, as in `commit-journals`. Earlier releases
+    /// wrote 0.
     pub shards: u32,
 }
 
-/// Why bytes are no superblock of ours.
+/// The reason why bytes cannot be decoded as a superblock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SuperblockError {
-    /// Fewer bytes than a superblock has, or another magic.
+    /// The bytes are too few for a superblock, or begin with another magic.
     #[error("it doesn't begin as a journal does")]
     Magic,
-    /// Another version.
+    /// The superblock has a version that this code does not know.
     #[error("it has version {0}, this program knows version {VERSION}")]
     Version(u32),
-    /// The checksum is wrong.
+    /// The checksum is wrong, or a field has an impossible value.
     #[error("its first blocks are damaged")]
     Checksum,
 }
 
 impl Superblock {
-    /// The block that this superblock is written to, counted from 0.
+    /// Returns the block of the file that this superblock is written to: 0 or 1.
     pub fn block(&self) -> u64 {
         self.generation.number % 2
     }
 
-    /// The whole block.
+    /// Encodes the superblock, padded with zeros to a whole block.
     pub fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
-        block[..8].copy_from_slice(&SUPERBLOCK_MAGIC);
-        put(&mut block, 8, &VERSION.to_be_bytes());
-        put(&mut block, 16, &self.generation.number.to_be_bytes());
-        put(&mut block, 24, &self.generation.nonce.to_be_bytes());
-        put(&mut block, 32, &self.directory.0);
-        put(&mut block, 48, &self.length.0.to_be_bytes());
-        put(&mut block, 56, &self.shard.to_be_bytes());
-        put(&mut block, 60, &self.shards.to_be_bytes());
+        put(&mut block, superblock_field::MAGIC, &SUPERBLOCK_MAGIC);
+        put(&mut block, superblock_field::VERSION, &VERSION.to_be_bytes());
+        put(&mut block, superblock_field::GENERATION, &self.generation.number.to_be_bytes());
+        put(&mut block, superblock_field::NONCE, &self.generation.nonce.to_be_bytes());
+        put(&mut block, superblock_field::DIRECTORY, &self.directory.0);
+        put(&mut block, superblock_field::LENGTH, &self.length.0.to_be_bytes());
+        put(&mut block, superblock_field::SHARD, &self.shard.to_be_bytes());
+        put(&mut block, superblock_field::SHARDS, &self.shards.to_be_bytes());
         let crc = crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..SUPERBLOCK_BYTES]);
-        put(&mut block, 12, &crc.to_be_bytes());
+        put(&mut block, superblock_field::CRC, &crc.to_be_bytes());
         block
     }
 
-    /// Reads one copy.
+    /// Decodes the copy at the start of `block`.
     ///
     /// # Errors
     /// [`SuperblockError`].
     pub fn decode(block: &[u8]) -> Result<Superblock, SuperblockError> {
-        let Some(block) = block.get(..SUPERBLOCK_BYTES) else { return Err(SuperblockError::Magic) };
-        if block[..8] != SUPERBLOCK_MAGIC {
+        let Some(sector) = block.get(..SUPERBLOCK_BYTES) else {
+            return Err(SuperblockError::Magic);
+        };
+        if !sector.starts_with(&SUPERBLOCK_MAGIC) {
             return Err(SuperblockError::Magic);
         }
-        match u32_at(block, 8) {
+        match u32_at(sector, superblock_field::VERSION) {
             VERSION => {}
-            // No program writes it: a block's first write was torn just behind the magic.
+            // No release writes version 0: the block's first write was torn just after the magic.
             0 => return Err(SuperblockError::Checksum),
             version => return Err(SuperblockError::Version(version)),
         }
-        if crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..]) != u32_at(block, 12)
-            || NUMBER_MAX < u64_at(block, 16)
-        {
+
+        let crc = crc32c::crc32c(&sector[SUPERBLOCK_CHECKED_FROM..]);
+        let generation = Generation {
+            number: u64_at(sector, superblock_field::GENERATION),
+            nonce: u64_at(sector, superblock_field::NONCE),
+        };
+        if crc != u32_at(sector, superblock_field::CRC) || generation.number > NUMBER_MAX {
             return Err(SuperblockError::Checksum);
         }
         Ok(Superblock {
-            generation: Generation { number: u64_at(block, 16), nonce: u64_at(block, 24) },
-            directory: DirectoryId(bytes_at(block, 32)),
-            length: ByteCount(u64_at(block, 48)),
-            shard: u32_at(block, 56),
-            shards: u32_at(block, 60),
+            generation,
+            directory: DirectoryId(bytes_at(sector, superblock_field::DIRECTORY)),
+            length: ByteCount(u64_at(sector, superblock_field::LENGTH)),
+            shard: u32_at(sector, superblock_field::SHARD),
+            shards: u32_at(sector, superblock_field::SHARDS),
         })
     }
 
-    /// Turns back one flipped bit in either copy at the beginning of a file; whether there was one.
-    /// No checksum covers the version, so a later one has to differ from this in two bits.
+    /// Corrects a single flipped bit in either copy in `head`, the first bytes of a file. Returns
+    /// whether a bit was corrected.
+    ///
+    /// The checksum does not cover the version. A future version number must therefore differ from
+    /// [`VERSION`] in at least two bits, or this function would take it for damage.
     pub fn correct(head: &mut [u8]) -> bool {
-        let is_whole = |copy: &[u8]| Superblock::decode(copy).is_ok();
+        let is_valid = |copy: &[u8]| Superblock::decode(copy).is_ok();
         let mut is_corrected = false;
         for at in [0, BLOCK_BYTES] {
-            if !is_blank(head, at)
-                && let Some(copy) = head.get_mut(at..at + SUPERBLOCK_BYTES)
-                && !is_whole(copy)
-            {
-                is_corrected |= flipped_bit::correct(copy, 0..8 * SUPERBLOCK_BYTES, is_whole);
+            if is_blank(head, at) {
+                continue;
+            }
+            let Some(copy) = head.get_mut(at..at + SUPERBLOCK_BYTES) else { continue };
+            if !is_valid(copy) {
+                let all_bits = 0..8 * SUPERBLOCK_BYTES;
+                is_corrected |= flipped_bit::correct(copy, all_bits, is_valid);
             }
         }
         is_corrected
     }
 
-    /// The newer of the copies at the beginning of a file that can be read. When one can't, it may
-    /// be the newer one ([`Superblock::is_doubtful`]).
+    /// Returns the newer of the valid copies in `head`, the first bytes of a file. If one copy is
+    /// damaged, that copy may have been the newer one: see [`Superblock::is_doubtful`].
     ///
     /// # Errors
-    /// When neither can be read, and when one is of another version.
+    /// If neither copy is valid, or if either has another version.
     pub fn newest(head: &[u8]) -> Result<Superblock, SuperblockError> {
         let first = Superblock::decode(head);
         let second = Superblock::decode(head.get(BLOCK_BYTES..).unwrap_or_default());
         match (first, second) {
             (Err(error @ SuperblockError::Version(_)), _)
             | (_, Err(error @ SuperblockError::Version(_))) => Err(error),
-            (Ok(a), Ok(b)) if a.generation.number < b.generation.number => Ok(b),
-            (Ok(a), _) => Ok(a),
-            (_, Ok(b)) => Ok(b),
-            // Neither is ours: no journal at all.
+            (Ok(first), Ok(second)) => {
+                let is_second_newer = second.generation.number > first.generation.number;
+                Ok(if is_second_newer { second } else { first })
+            }
+            (Ok(valid), Err(_)) | (Err(_), Ok(valid)) => Ok(valid),
+            // `Magic` means that the file is not a journal, so it is reported only if both say so.
             (Err(SuperblockError::Magic), Err(error)) | (Err(error), Err(_)) => Err(error),
         }
     }
 
-    /// Whether no record of this round was written, by the beginning of the file: the circle starts
-    /// and wraps at [`RECORDS_START`], and there stands nothing, or a record of an earlier round.
+    /// Whether `head`, the first bytes of the file, shows that this generation has no records.
+    ///
+    /// A generation's first record goes to [`RECORDS_START`], as does the first one after each
+    /// wrap. The generation is therefore empty if that place has zeros or an earlier generation's
+    /// record.
     pub fn is_unwritten(&self, head: &[u8]) -> bool {
         let start = usize_of(RECORDS_START);
-        let Some(first) = head.get(start..start + RECORD_HEADER_BYTES) else { return true };
-        let is_earlier = u32_at(first, 0) == RECORD_MAGIC
-            && u64_at(first, 16) < self.generation.number
-            && u64_at(first, 24) != self.generation.nonce;
-        is_earlier || first.iter().all(|byte| *byte == 0)
+        let Some(header) = head.get(start..start + RECORD_HEADER_BYTES) else { return true };
+        let generation = record_generation(header);
+        let is_earlier_record = u32_at(header, record_field::MAGIC) == RECORD_MAGIC
+            && generation.number < self.generation.number
+            && generation.nonce != self.generation.nonce;
+        is_earlier_record || header.iter().all(|byte| *byte == 0)
     }
 
-    /// Whether a copy is neither whole nor blank, as it is until it is written the first time: the
-    /// start of a round that a crash has cut short, or damage.
+    /// Whether a copy in `head` is neither valid nor blank. Either a crash has interrupted the
+    /// start of a generation, or the copy is damaged.
     pub fn is_doubtful(head: &[u8]) -> bool {
-        let is_wrong = |at: usize| {
+        let is_damaged = |at: usize| {
             let copy = head.get(at..).unwrap_or_default();
             Superblock::decode(copy).is_err() && !is_blank(head, at)
         };
-        is_wrong(0) || is_wrong(BLOCK_BYTES)
+        is_damaged(0) || is_damaged(BLOCK_BYTES)
     }
 }
 
+/// Whether the superblock copy at position `at` is all zeros, as it is before its first write.
 fn is_blank(head: &[u8], at: usize) -> bool {
-    let copy = head.get(at..at + SUPERBLOCK_BYTES);
-    copy.is_some_and(|copy| copy.iter().all(|byte| *byte == 0))
+    let Some(copy) = head.get(at..at + SUPERBLOCK_BYTES) else { return false };
+    copy.iter().all(|byte| *byte == 0)
 }
 
-/// Which partition an entry is about.
+/// Identifies a partition by its topic's id, which no later topic of the same name has.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionName {
     /// The id of the partition's topic.
     pub topic: TopicId,
-    /// Its number in the topic.
+    /// The partition's number in the topic.
     pub partition: PartitionId,
 }
 
-/// What an entry says.
+/// One entry of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry<'a> {
-    /// Batches, and where they stand.
+    /// The entry carries batches and their place in the log.
     Data(Data<'a>),
-    /// Earlier entries of the partition count no more.
+    /// The entry cancels earlier data entries of its partition.
     Abort(AbortEntry),
 }
 
-/// Batches as they stand in one segment's `.log`.
+/// A data entry: consecutive batches, exactly as one segment's `.log` has them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Data<'a> {
-    /// Which partition.
+    /// The partition that the batches belong to.
     pub name: PartitionName,
-    /// The epoch that the first batch is stamped with.
+    /// The leader epoch of the first batch.
     pub epoch: LeaderEpoch,
-    /// Offset of the first record.
+    /// The base offset of the first batch.
     pub first: Offset,
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Where the first batch begins in the segment's `.log`.
+    /// The position of the first batch in the segment's `.log`.
     pub at: Position,
     /// The batches.
     pub bytes: &'a [u8],
 }
 
-/// Takes back what earlier records have of a partition.
+/// An abort entry, which cancels data entries of earlier records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortEntry {
-    /// Which partition.
+    /// The partition whose entries are cancelled.
     pub name: PartitionName,
-    /// Entries that begin at this offset or beyond.
+    /// The entries that begin at or after this offset are cancelled.
     pub from: Offset,
 }
 
-/// What a record says about itself.
+/// The fields of a record's header that give the record its place in the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordHeader {
-    /// The round that it belongs to.
+    /// The generation that the record belongs to.
     pub generation: Generation,
-    /// Its number: the one before plus one.
+    /// The record's number, which is that of the previous record plus one.
     pub sequence: u64,
-    /// First record that is still needed: all files that earlier ones cover were synced.
+    /// The sequence number of the oldest record that is still needed. All files with data in older
+    /// records have been synced.
     pub tail: u64,
 }
 
-/// Fills a record's memory, entry after entry.
+/// Encodes a record, entry after entry. The caller owns the memory, and must pass the same memory
+/// to each call.
 #[derive(Debug)]
 pub struct RecordBuilder {
+    /// The bytes that the header and the entries so far take.
     length: usize,
     entries: u32,
 }
 
 impl Default for RecordBuilder {
-    /// A record without entries.
+    /// Begins a record without entries.
     fn default() -> RecordBuilder {
         RecordBuilder { length: RECORD_HEADER_BYTES, entries: 0 }
     }
 }
 
 impl RecordBuilder {
-    /// How many entries there are.
+    /// Returns the number of entries so far.
     pub fn entries(&self) -> u32 {
         self.entries
     }
 
-    /// Bytes that the record takes in the file if `more` are added to it.
-    pub fn padded_length(&self, more: usize) -> usize {
-        (self.length + more).next_multiple_of(BLOCK_BYTES)
+    /// Returns the bytes that the record would take in the file after `added_bytes` more.
+    pub fn padded_length(&self, added_bytes: usize) -> usize {
+        (self.length + added_bytes).next_multiple_of(BLOCK_BYTES)
     }
 
-    /// Adds batches; `parts` are them, in order, and stand for `data.bytes`.
+    /// Adds a data entry. Its payload is the concatenation of `parts`; `data.bytes` is ignored.
     ///
     /// # Panics
-    /// When the memory is too short.
+    /// If the memory is too short.
     pub fn data<'p>(
         &mut self,
         memory: &mut [u8],
         data: Data<'_>,
         parts: impl Iterator<Item = &'p [u8]>,
     ) {
-        let from = self.length;
-        let mut end = from + ENTRY_HEADER_BYTES;
+        let entry_start = self.length;
+        let payload_start = entry_start + ENTRY_HEADER_BYTES;
+        let mut end = payload_start;
         for part in parts {
-            memory[end..end + part.len()].copy_from_slice(part);
+            put(memory, end, part);
             end += part.len();
         }
-        let payload = end - from - ENTRY_HEADER_BYTES;
+
         let Data { name, epoch, first, segment, at, .. } = data;
-        let head = EntryHead { kind: KIND_DATA, name, epoch, first, segment, at };
-        head.encode(&mut memory[from..], payload);
+        let header = EntryHeader { kind: KIND_DATA, name, epoch, first, segment, at };
+        header.encode(&mut memory[entry_start..], end - payload_start);
         self.length = end;
         self.entries += 1;
     }
@@ -344,41 +411,41 @@ impl RecordBuilder {
     /// Adds an abort entry.
     ///
     /// # Panics
-    /// When the memory is too short.
+    /// If the memory is too short.
     pub fn abort(&mut self, memory: &mut [u8], abort: AbortEntry) {
-        let AbortEntry { name, from } = abort;
-        let head = EntryHead {
+        let header = EntryHeader {
             kind: KIND_ABORT,
-            name,
+            name: abort.name,
             epoch: LeaderEpoch::NONE,
-            first: from,
+            first: abort.from,
             segment: Offset(0),
             at: Position(0),
         };
-        head.encode(&mut memory[self.length..], 0);
+        header.encode(&mut memory[self.length..], 0);
         self.length += ENTRY_HEADER_BYTES;
         self.entries += 1;
     }
 
-    /// Completes the record; returns the bytes that it takes in the file, padding included.
+    /// Writes the header and the padding. Returns the bytes that the record takes in the file.
     pub fn finish(self, memory: &mut [u8], header: RecordHeader) -> usize {
-        let padded = self.padded_length(0);
-        memory[self.length..padded].fill(0);
+        let padded_length = self.padded_length(0);
+        memory[self.length..padded_length].fill(0);
+
         let length = u32::try_from(self.length).expect("a record is shorter than 4 GiB");
-        put(memory, 0, &RECORD_MAGIC.to_be_bytes());
-        put(memory, 8, &length.to_be_bytes());
-        put(memory, 12, &self.entries.to_be_bytes());
-        put(memory, 16, &header.generation.number.to_be_bytes());
-        put(memory, 24, &header.generation.nonce.to_be_bytes());
-        put(memory, 32, &header.sequence.to_be_bytes());
-        put(memory, 40, &header.tail.to_be_bytes());
+        put(memory, record_field::MAGIC, &RECORD_MAGIC.to_be_bytes());
+        put(memory, record_field::LENGTH, &length.to_be_bytes());
+        put(memory, record_field::ENTRIES, &self.entries.to_be_bytes());
+        put(memory, record_field::GENERATION, &header.generation.number.to_be_bytes());
+        put(memory, record_field::NONCE, &header.generation.nonce.to_be_bytes());
+        put(memory, record_field::SEQUENCE, &header.sequence.to_be_bytes());
+        put(memory, record_field::TAIL, &header.tail.to_be_bytes());
         let crc = crc32c::crc32c(&memory[RECORD_CHECKED_FROM..self.length]);
-        put(memory, 4, &crc.to_be_bytes());
-        padded
+        put(memory, record_field::CRC, &crc.to_be_bytes());
+        padded_length
     }
 }
 
-struct EntryHead {
+struct EntryHeader {
     kind: u8,
     name: PartitionName,
     epoch: LeaderEpoch,
@@ -387,106 +454,143 @@ struct EntryHead {
     at: Position,
 }
 
-impl EntryHead {
-    fn encode(&self, memory: &mut [u8], payload: usize) {
-        let length = u32::try_from(payload).expect("a record is shorter than 4 GiB");
-        put(memory, 0, &[self.kind, 0, 0, 0]);
-        put(memory, 4, &length.to_be_bytes());
-        put(memory, 8, &self.name.topic.0);
-        put(memory, 24, &self.name.partition.0.to_be_bytes());
-        put(memory, 28, &self.epoch.0.to_be_bytes());
-        put(memory, 32, &self.first.0.to_be_bytes());
-        put(memory, 40, &self.segment.0.to_be_bytes());
-        put(memory, 48, &self.at.0.to_be_bytes());
+impl EntryHeader {
+    fn encode(&self, memory: &mut [u8], payload_bytes: usize) {
+        let length = u32::try_from(payload_bytes).expect("a record is shorter than 4 GiB");
+        put(memory, entry_field::KIND, &[self.kind, 0, 0, 0]);
+        put(memory, entry_field::LENGTH, &length.to_be_bytes());
+        put(memory, entry_field::TOPIC, &self.name.topic.0);
+        put(memory, entry_field::PARTITION, &self.name.partition.0.to_be_bytes());
+        put(memory, entry_field::EPOCH, &self.epoch.0.to_be_bytes());
+        put(memory, entry_field::FIRST_OFFSET, &self.first.0.to_be_bytes());
+        put(memory, entry_field::SEGMENT, &self.segment.0.to_be_bytes());
+        put(memory, entry_field::POSITION, &self.at.0.to_be_bytes());
     }
 }
 
-/// A record that counts.
+/// A valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
-    /// What it says about itself.
+    /// The record's header.
     pub header: RecordHeader,
+    /// The encoded entries.
     entries: &'a [u8],
 }
 
 impl<'a> Record<'a> {
-    /// The record at the start of `bytes`, if one of this generation stands there whole.
+    /// Returns the record at the start of `bytes`, if it is intact and belongs to `generation`.
     pub fn parse(bytes: &'a [u8], generation: Generation) -> Option<Record<'a>> {
-        let (_, length) = Record::claim(bytes).filter(|(found, _)| *found == generation)?;
-        let record = bytes.get(..usize_of(length))?;
-        let head = record.get(..RECORD_HEADER_BYTES)?;
-        if crc32c::crc32c(&record[RECORD_CHECKED_FROM..]) != u32_at(head, 4) {
+        let (claimed_generation, length) = Record::claim(bytes)?;
+        if claimed_generation != generation {
             return None;
         }
-        let header =
-            RecordHeader { generation, sequence: u64_at(head, 32), tail: u64_at(head, 40) };
-        let record = Record { header, entries: &record[RECORD_HEADER_BYTES..] };
-        // The checksum says that we wrote it: then its entries are right, too.
-        let count = record.entries().count();
-        (u64::from(u32_at(head, 12)) == u64_of(count) && header.sequence <= NUMBER_MAX)
-            .then_some(record)
+        let encoded = bytes.get(..usize_of(length))?;
+        let header_bytes = encoded.get(..RECORD_HEADER_BYTES)?;
+        let crc = crc32c::crc32c(&encoded[RECORD_CHECKED_FROM..]);
+        if crc != u32_at(header_bytes, record_field::CRC) {
+            return None;
+        }
+
+        let header = RecordHeader {
+            generation,
+            sequence: u64_at(header_bytes, record_field::SEQUENCE),
+            tail: u64_at(header_bytes, record_field::TAIL),
+        };
+        let record = Record { header, entries: &encoded[RECORD_HEADER_BYTES..] };
+
+        // The checksum shows that this program wrote the record, so all entries should decode.
+        let claimed_entries = u64::from(u32_at(header_bytes, record_field::ENTRIES));
+        let decoded_entries = u64_of(record.entries().count());
+        if decoded_entries != claimed_entries || header.sequence > NUMBER_MAX {
+            return None;
+        }
+        Some(record)
     }
 
-    /// The round and the length that a record's header at the start of `bytes` names, if it looks
-    /// like one. Only [`Record::parse`] tells whether they are true.
+    /// Returns the generation and the length that the record header at the start of `bytes` claims,
+    /// if the magic is right. Only [`Record::parse`] checks whether they are true.
     pub fn claim(bytes: &[u8]) -> Option<(Generation, u64)> {
-        let head = bytes.get(..RECORD_HEADER_BYTES).filter(|it| u32_at(it, 0) == RECORD_MAGIC)?;
-        let generation = Generation { number: u64_at(head, 16), nonce: u64_at(head, 24) };
-        Some((generation, u32_at(head, 8).into()))
+        let header = bytes.get(..RECORD_HEADER_BYTES)?;
+        if u32_at(header, record_field::MAGIC) != RECORD_MAGIC {
+            return None;
+        }
+        let length = u64::from(u32_at(header, record_field::LENGTH));
+        Some((record_generation(header), length))
     }
 
-    /// Whether `bytes` begin as a record of this generation does, but for one bit at most.
+    /// Whether `bytes` begin with a record's magic and this generation, except for at most one bit.
     pub fn is_nearly_of(bytes: &[u8], generation: Generation) -> bool {
-        bytes.get(..RECORD_HEADER_BYTES).is_some_and(|head| {
-            let magic = (u32_at(head, 0) ^ RECORD_MAGIC).count_ones();
-            let number = (u64_at(head, 16) ^ generation.number).count_ones();
-            magic + number + (u64_at(head, 24) ^ generation.nonce).count_ones() <= 1
-        })
+        let Some(header) = bytes.get(..RECORD_HEADER_BYTES) else { return false };
+        let claimed = record_generation(header);
+        let magic_flips = (u32_at(header, record_field::MAGIC) ^ RECORD_MAGIC).count_ones();
+        let number_flips = (claimed.number ^ generation.number).count_ones();
+        let nonce_flips = (claimed.nonce ^ generation.nonce).count_ones();
+        magic_flips + number_flips + nonce_flips <= 1
     }
 
-    /// Turns back the one flipped bit that keeps [`Record::parse`] from taking the bytes; `false`
-    /// when they are damaged in another way.
+    /// Corrects the single flipped bit that makes [`Record::parse`] reject the bytes. Returns
+    /// `false` if they are damaged in another way.
     pub fn correct(bytes: &mut [u8], generation: Generation) -> bool {
-        let checked = Record::claim(bytes).and_then(|(_, length)| {
-            let checked = bytes.get(RECORD_CHECKED_FROM..usize_of(length))?;
-            Some(8 * RECORD_CHECKED_FROM + flipped_bit::locate(checked, u32_at(bytes, 4))?)
-        });
-        // The checksum can't show a flip in the magic, in itself or in the length.
-        let bits = checked.into_iter().chain(0..8 * bytes.len().min(12));
-        flipped_bit::correct(bytes, bits, |it| Record::parse(it, generation).is_some())
+        let located_bit = Record::locate_flipped_bit(bytes);
+        // The checksum cannot locate a flip in the magic, in the checksum itself or in the length.
+        // These are the fields before the number of entries, and each of their bits is tried.
+        let leading_bits = 0..8 * bytes.len().min(record_field::ENTRIES);
+        let candidates = located_bit.into_iter().chain(leading_bits);
+        let is_valid = |corrected: &[u8]| Record::parse(corrected, generation).is_some();
+        flipped_bit::correct(bytes, candidates, is_valid)
     }
 
-    /// Bytes that it takes in the file.
+    /// Returns the bit whose flip would make the checksum right, counted from the record's start.
+    fn locate_flipped_bit(bytes: &[u8]) -> Option<usize> {
+        let (_, length) = Record::claim(bytes)?;
+        let checked_bytes = bytes.get(RECORD_CHECKED_FROM..usize_of(length))?;
+        let bit = flipped_bit::locate(checked_bytes, u32_at(bytes, record_field::CRC))?;
+        Some(8 * RECORD_CHECKED_FROM + bit)
+    }
+
+    /// Returns the bytes that the record takes in the file.
     pub fn padded_length(&self) -> u64 {
-        u64_of((RECORD_HEADER_BYTES + self.entries.len()).next_multiple_of(BLOCK_BYTES))
+        let length = RECORD_HEADER_BYTES + self.entries.len();
+        u64_of(length.next_multiple_of(BLOCK_BYTES))
     }
 
-    /// Its entries, in order; ends early at one that makes no sense.
+    /// Returns the entries in order. The iterator ends early at a malformed entry.
     pub fn entries(&self) -> impl Iterator<Item = Entry<'a>> + use<'a> {
         let mut rest = self.entries;
         std::iter::from_fn(move || {
-            let head = rest.get(..ENTRY_HEADER_BYTES)?;
-            let payload = usize_of(u64::from(u32_at(head, 4)));
-            let end = ENTRY_HEADER_BYTES.checked_add(payload)?;
-            let bytes = rest.get(ENTRY_HEADER_BYTES..end)?;
+            let header = rest.get(..ENTRY_HEADER_BYTES)?;
+            let payload_bytes = usize_of(u64::from(u32_at(header, entry_field::LENGTH)));
+            let end = ENTRY_HEADER_BYTES.checked_add(payload_bytes)?;
+            let payload = rest.get(ENTRY_HEADER_BYTES..end)?;
             rest = &rest[end..];
-            decode_entry(head, bytes)
+            decode_entry(header, payload)
         })
     }
 }
 
-fn decode_entry<'a>(head: &[u8], bytes: &'a [u8]) -> Option<Entry<'a>> {
-    let topic = TopicId(bytes_at(head, 8));
-    let name = PartitionName { topic, partition: PartitionId(u32_at(head, 24)) };
-    let first = Offset(u64_at(head, 32));
-    match head[0] {
-        KIND_DATA if u64_at(head, 48) <= NUMBER_MAX => Some(Entry::Data(Data {
+/// Reads the generation from a record's header.
+fn record_generation(header: &[u8]) -> Generation {
+    Generation {
+        number: u64_at(header, record_field::GENERATION),
+        nonce: u64_at(header, record_field::NONCE),
+    }
+}
+
+fn decode_entry<'a>(header: &[u8], payload: &'a [u8]) -> Option<Entry<'a>> {
+    let name = PartitionName {
+        topic: TopicId(bytes_at(header, entry_field::TOPIC)),
+        partition: PartitionId(u32_at(header, entry_field::PARTITION)),
+    };
+    let first = Offset(u64_at(header, entry_field::FIRST_OFFSET));
+    let position = u64_at(header, entry_field::POSITION);
+    match header[entry_field::KIND] {
+        KIND_DATA if position <= NUMBER_MAX => Some(Entry::Data(Data {
             name,
-            epoch: LeaderEpoch(i32::from_be_bytes(bytes_at(head, 28))),
+            epoch: LeaderEpoch(i32::from_be_bytes(bytes_at(header, entry_field::EPOCH))),
             first,
-            segment: Offset(u64_at(head, 40)),
-            at: Position(u64_at(head, 48)),
-            bytes,
+            segment: Offset(u64_at(header, entry_field::SEGMENT)),
+            at: Position(position),
+            bytes: payload,
         })),
         KIND_ABORT => Some(Entry::Abort(AbortEntry { name, from: first })),
         _ => None,
@@ -559,12 +663,12 @@ mod tests {
         let mut head = vec![0; 2 * BLOCK_BYTES];
         assert_eq!(Superblock::newest(&head), Err(SuperblockError::Magic));
         for number in [6, 7, 8] {
-            let one = superblock(number);
-            let at = usize_of(one.block()) * BLOCK_BYTES;
-            head[at..at + BLOCK_BYTES].copy_from_slice(&one.encode());
-            assert_eq!(Superblock::newest(&head), Ok(one));
+            let newest = superblock(number);
+            let at = usize_of(newest.block()) * BLOCK_BYTES;
+            head[at..at + BLOCK_BYTES].copy_from_slice(&newest.encode());
+            assert_eq!(Superblock::newest(&head), Ok(newest));
         }
-        // Either one is damaged: the other one counts, if no record says otherwise.
+        // If one copy is damaged, the other copy counts, unless a record says otherwise.
         assert!(!Superblock::is_doubtful(&head));
         for (at, left) in [(0, 7), (40, 7), (BLOCK_BYTES, 8), (BLOCK_BYTES + 60, 8)] {
             let mut head = head.clone();

@@ -1,29 +1,35 @@
-//! `commit-journals`: how many commit journals a data directory has while a program uses them, so
-//! that one that goes missing is missed. Two lines: a version, and the number.
+//! The file `commit-journals`, which says how many commit journals a data directory has. It exists
+//! while a program uses the journals, so that the next start notices if one is missing. It has two
+//! lines: a version, and the number of journals.
 
-/// Name of the file, at the root of the data directory.
+/// The name of the file, at the root of the data directory.
 pub const FILE_NAME: &str = "commit-journals";
-/// An empty folder beside it, while acknowledged records may be in the journals alone. Kafka does
-/// not read journals. It refuses to start on a folder that is no partition, and prints its name.
+/// The name of an empty folder that exists beside the file while acknowledged records may be only
+/// in the journals, which Kafka does not read. Kafka refuses to start if it finds a folder that is
+/// not a partition, and prints that folder's name.
 pub const KAFKA_GUARD_NAME: &str = "RUN_uringlog_recover_BEFORE_STARTING_KAFKA";
-/// The file that says that `uringlog-settings.json` is the last server's. Releases that record no
-/// settings take it for the leftover of a journal, and remove it when they start.
+/// The name of a marker file, which shows that the last server wrote `uringlog-settings.json`.
+/// Releases that record no settings take the marker for a journal's temporary file, and remove it
+/// when they start.
 pub const SETTINGS_MARKER_NAME: &str = "uringlog-settings.journal.tmp";
-/// A longer file is none of ours.
+/// A valid `commit-journals` is never longer than this.
 pub const BYTES_MAX: u64 = 64;
 
 const VERSION: &str = "0";
 
-/// Writes it.
+/// Returns the content of the file for `count` journals.
 pub fn print(count: u32) -> String {
     format!("{VERSION}\n{count}\n")
 }
 
-/// Reads the number; `None` when the content makes no sense.
+/// Returns the number of journals, or `None` if the content is malformed or has another version.
 pub fn parse(bytes: &[u8]) -> Option<u32> {
     let text = super::text::of(bytes)?.replace("\r\n", "\n");
     let (version, count) = text.strip_suffix('\n')?.split_once('\n')?;
-    (version == VERSION).then(|| count.parse().ok()).flatten()
+    if version != VERSION {
+        return None;
+    }
+    count.parse().ok()
 }
 
 #[cfg(test)]

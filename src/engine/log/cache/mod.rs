@@ -1,8 +1,8 @@
 //! The write cache: the newest bytes of a log's segments, in memory that is aligned for direct I/O.
 //!
-//! A batch is copied here when it is appended. It stays at least until its `.log` has it, and
-//! readers take it from here meanwhile. Chunks start at block boundaries of the file, so that whole
-//! blocks of the file are whole blocks in memory:
+//! A batch is copied here when it is appended. It stays at least until it has been written to its
+//! `.log`, and readers get it from here meanwhile. The memory comes in *chunks*. Each chunk starts
+//! at a block boundary of the file, so that whole blocks of the file are whole blocks in memory:
 //!
 //! ```text
 //!            written                                     end of the batches
@@ -13,8 +13,9 @@
 //!                                                          remainder, buffered
 //! ```
 //!
-//! The file is always a prefix of the segment: nothing is padded. The block of the remainder is
-//! written again by the next direct write.
+//! The *remainder* is the part after the last whole block. It is written through the page cache
+//! without padding, so the file is always a prefix of the segment. The next direct write writes the
+//! remainder's block again.
 
 mod pool;
 
@@ -32,57 +33,63 @@ use crate::disk::plan::{Blocks, Parts, Steps};
 use crate::disk::{BLOCK_BYTES, FileId, Place, Step};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
 
-/// A log whose writes have so many bytes gets chunks that hold a whole write.
+/// A log whose writes reach this size is *busy*, and gets chunks that hold a whole write.
 const BUSY_BYTES: usize = 512 << 10;
 
-/// The sizes of a shard's write cache.
+/// The limits of a shard's write cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CacheLimits {
-    /// All chunks together, in use or free.
+    /// The limit for all chunks together, in use or free.
     pub bytes_max: ByteCount,
-    /// The smallest chunk: a power of two, and at least one block.
+    /// The size of the smallest chunk. It is a power of two, and at least one block.
     pub chunk_bytes_min: ByteCount,
-    /// Fewer whole blocks than this are written through the page cache, together with the
-    /// remainder: a direct write would cost a second round trip to the device.
+    /// The size of the smallest direct write. Fewer bytes go through the page cache together with
+    /// the remainder, because a direct write would cost a second round trip to the device.
     pub direct_bytes_min: ByteCount,
-    /// A busy shard writes out what has waited for so long.
+    /// A busy shard writes out the bytes that have waited for this long.
     pub unwritten_ms_max: u64,
 }
 
 impl CacheLimits {
-    /// The usual sizes for a cache of so many bytes.
+    /// Returns the default limits for a cache of `bytes_max`.
     pub fn new(bytes_max: ByteCount) -> CacheLimits {
-        let chunk_bytes_min = ByteCount(16 << 10);
-        let direct_bytes_min = ByteCount(32 << 10);
-        CacheLimits { bytes_max, chunk_bytes_min, direct_bytes_min, unwritten_ms_max: 1_000 }
+        CacheLimits {
+            bytes_max,
+            chunk_bytes_min: ByteCount(16 << 10),
+            direct_bytes_min: ByteCount(32 << 10),
+            unwritten_ms_max: 1_000,
+        }
     }
 }
 
 /// One log's part of the write cache.
 #[derive(Debug)]
 pub(super) struct LogCache {
-    /// The `.log` files have every byte before this. Later bytes up to the log end are cached.
+    /// The `.log` files have every byte before this point. All later bytes of the log are cached.
     pub written: Target,
-    /// The length of that segment's `.log`. A sync of whole blocks leaves it after `written`.
+    /// The length of the `.log` that `written` is in. It exceeds `written.at` after a sync of whole
+    /// blocks, which can end inside a batch.
     file_length: Position,
-    /// Since when the log has had journaled bytes that no plan has taken.
+    /// The time since which the log has had journaled bytes that no plan is writing to its file.
     pub unwritten_since: Option<Timestamp>,
     /// Whether every append is written to its file before it is acknowledged.
     pub is_write_through: bool,
-    /// Whether a reader has asked for an offset since this was last cleared.
+    /// Whether a reader has asked for an offset since this flag was last cleared.
     pub was_read: bool,
-    /// The chunk that the next batch continues. It is `None` only if there is no older one.
+    /// The extent that the next batch continues. It is `None` only if `older` is empty.
     newest: Option<Extent>,
-    /// Oldest first, which is also the order of their files and positions.
+    /// The other extents, oldest first. That is also the order of their files and positions.
     older: VecDeque<Extent>,
+    /// A copy of [`CacheLimits::direct_bytes_min`].
     direct_bytes_min: ByteCount,
-    /// Length of the last write, from which the size of the next chunk is chosen.
+    /// The length of the last write, from which the size of the next chunk is chosen.
     last_write: ByteCount,
 }
 
-/// Where in a log bytes belong.
+/// A position in one of a log's `.log` files.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Location {
+    /// The base offset of the segment.
     pub segment: Offset,
     pub file: FileId,
     pub at: Position,
@@ -91,31 +98,35 @@ pub(super) struct Location {
 /// A chunk, and the range of a `.log` that it holds.
 #[derive(Debug)]
 struct Extent {
-    /// Rises with each chunk that the shard hands out.
+    /// A number that rises with each chunk that the shard hands out.
     serial: u64,
     segment: Offset,
     file: FileId,
-    /// The chunk's first byte stands for the start of the block in which this range starts.
+    /// The cached range. The chunk's first byte corresponds to the start of the block that contains
+    /// `range.start`.
     range: Range<Position>,
     chunk: Chunk,
 }
 
-/// The end of a range of a `.log`, as far back as the cache has it without a gap. The file has
-/// the rest. It keeps chunks from being reused, so it must not be held across a wait.
+/// The longest suffix of a range of a `.log` that is cached without a gap. The file has the bytes
+/// before the suffix.
+///
+/// This value keeps its chunks from being reused, so it must not be held across a wait.
 #[derive(Debug)]
 pub struct CachedSuffix {
     start: Position,
     parts: SmallVec<[ChunkSlice; 2]>,
 }
 
-/// A [`CachedSuffix`] for a reader that may wait: its chunks can be evicted meanwhile.
+/// A [`CachedSuffix`] for a reader that may wait. Its chunks can be evicted meanwhile.
 #[derive(Clone, Debug, Default)]
 pub struct WeakSuffix {
+    /// The slices in order, each with the range of the file that it holds.
     parts: Vec<(Range<Position>, WeakSlice)>,
 }
 
 impl LogCache {
-    /// An empty cache of a log whose files end at `written`.
+    /// Creates the empty cache of a log whose files end at `written`.
     pub fn new(written: Target) -> LogCache {
         LogCache {
             written,
@@ -130,43 +141,51 @@ impl LogCache {
         }
     }
 
-    /// Copies as many of the bytes as the newest chunk can continue with; returns their number.
+    /// Copies as many of `bytes` as fit into the newest chunk, if that chunk ends at `to`. Returns
+    /// the number of bytes copied.
     pub fn append(&mut self, to: Location, bytes: &[u8]) -> usize {
-        let continues = |it: &&mut Extent| it.file == to.file && it.range.end == to.at;
-        let Some(extent) = self.newest.as_mut().filter(continues) else { return 0 };
-        let count = extent.chunk.append(bytes);
-        extent.range.end += byte_count(count);
-        count
+        let Some(newest) = &mut self.newest else { return 0 };
+        if newest.file != to.file || newest.range.end != to.at {
+            return 0;
+        }
+        let copied = newest.chunk.append(bytes);
+        newest.range.end += byte_count(copied);
+        copied
     }
 
-    /// Has the processor fetch the memory for the next bytes.
+    /// Prefetches the memory that the next `bytes` will be copied to into the processor's cache.
     pub fn prefetch(&self, bytes: usize) {
-        self.newest.iter().for_each(|it| it.chunk.prefetch(bytes));
+        if let Some(newest) = &self.newest {
+            newest.chunk.prefetch(bytes);
+        }
     }
 
-    /// How large the chunk should be that `bytes` more need. A busy log gets large ones, so that
-    /// most of its writes come from one chunk. Other logs are many, and must waste little.
+    /// Returns the size for a new chunk that is to take `bytes` at `to`. A busy log gets large
+    /// chunks, so that most of its writes come from one chunk. The other logs are numerous, so each
+    /// must waste little memory.
     pub fn chunk_wanted(&self, to: Location, bytes: usize) -> usize {
         let unwritten = to.at - self.written_in(to.segment);
-        let write = usize_of(unwritten.max(self.last_write).0);
-        (2 * bytes).max(if BUSY_BYTES <= write { 2 * write } else { write / 8 })
+        let write_bytes = usize_of(unwritten.max(self.last_write).0);
+        let is_busy = write_bytes >= BUSY_BYTES;
+        let size_for_writes = if is_busy { 2 * write_bytes } else { write_bytes / 8 };
+        size_for_writes.max(2 * bytes)
     }
 
-    /// Takes an empty chunk for the bytes from `to` on.
+    /// Adds an empty chunk for the bytes from `to` on.
     pub fn add(&mut self, to: Location, serial: u64, mut chunk: Chunk, limits: CacheLimits) {
         let Location { segment, file, at } = to;
-        chunk.skip(usize_of((at - block_start(at)).0));
-        self.older.extend(self.newest.replace(Extent {
-            serial,
-            segment,
-            file,
-            range: at..at,
-            chunk,
-        }));
+        let bytes_into_block = at - block_start(at);
+        chunk.skip(usize_of(bytes_into_block.0));
+
+        let extent = Extent { serial, segment, file, range: at..at, chunk };
+        if let Some(previous) = self.newest.replace(extent) {
+            self.older.push_back(previous);
+        }
         self.direct_bytes_min = limits.direct_bytes_min;
     }
 
-    /// How far the `.log` of the active segment, or of one that is being sealed, is written.
+    /// Returns the position up to which a segment's `.log` is written. The segment must be the
+    /// active one, or one that is being sealed.
     pub fn written_in(&self, segment: Offset) -> Position {
         if self.written.segment == segment { self.written.at } else { Position(0) }
     }
@@ -178,193 +197,249 @@ impl LogCache {
         self.file_length = target.at;
     }
 
-    /// Notes that the same plan has also written the bytes up to here, which end inside a batch.
+    /// Notes that the plan of the last [`LogCache::advance_written`] has written on up to `length`,
+    /// which is inside a batch.
     pub fn note_file_length(&mut self, length: Position) {
         assert!(self.written.at <= length);
         self.file_length = length;
     }
 
-    /// Where the next write to a segment's `.log` starts.
+    /// Returns the length of a segment's `.log`, which is where the next write starts.
     pub fn file_length(&self, segment: Offset) -> Position {
         if self.written.segment == segment { self.file_length } else { Position(0) }
     }
 
-    /// Fewer whole blocks than this are not written directly.
+    /// Returns the size of the smallest direct write.
     pub fn direct_bytes_min(&self) -> ByteCount {
         self.direct_bytes_min
     }
 
-    /// Adds the steps that bring a segment's `.log` up to `to.at`, all of which is cached.
+    /// Adds the steps that write a segment's `.log` up to `to.at`. All unwritten bytes up to that
+    /// position must be cached.
     pub fn write_steps(&self, to: Location, place: impl FnOnce() -> Place, steps: &mut Steps) {
         let file = to.file;
         let from = self.file_length(to.segment);
         if from == to.at {
             return;
         }
-        // The start of the first block is not cached after a start or an eviction.
-        let first = self.suffix(file, block_start(from)..to.at).start;
-        assert!(first <= from, "unwritten bytes are never evicted");
-        let blocks = Position(first.0.next_multiple_of(u64_of(BLOCK_BYTES)))..block_start(to.at);
-        if blocks.end < blocks.start + self.direct_bytes_min {
-            return steps.extend(self.buffered_write(file, from..to.at));
+
+        // The direct write takes the blocks that are cached completely. After a start or an
+        // eviction, the cache lacks the beginning of the block that contains `from`.
+        let cached_start = self.suffix(file, block_start(from)..to.at).start;
+        assert!(cached_start <= from, "unwritten bytes are never evicted");
+        let direct_start = Position(cached_start.0.next_multiple_of(u64_of(BLOCK_BYTES)));
+        let direct_end = block_start(to.at);
+        if direct_end < direct_start + self.direct_bytes_min {
+            self.push_buffered_write(file, from..to.at, steps);
+            return;
         }
-        steps.extend(self.buffered_write(file, from..blocks.start));
-        let parts: Blocks = self.suffix(file, blocks.clone()).parts;
-        steps.push(Step::WriteDirect { file, place: place(), at: blocks.start, parts });
-        steps.extend(self.buffered_write(file, blocks.end..to.at));
+
+        self.push_buffered_write(file, from..direct_start, steps);
+        let parts: Blocks = self.suffix(file, direct_start..direct_end).parts;
+        steps.push(Step::WriteDirect { file, place: place(), at: direct_start, parts });
+        self.push_buffered_write(file, direct_end..to.at, steps);
     }
 
-    fn buffered_write(&self, file: FileId, range: Range<Position>) -> Option<Step> {
-        let at = Some(range.start).filter(|start| *start < range.end)?;
-        let parts = self.suffix(file, range).parts.into_iter().map(Bytes::from_owner);
-        Some(Step::Write { file, at, parts: Parts::from_iter(parts) })
+    /// Adds a step that writes a cached range through the page cache, unless the range is empty.
+    fn push_buffered_write(&self, file: FileId, range: Range<Position>, steps: &mut Steps) {
+        if range.is_empty() {
+            return;
+        }
+        let at = range.start;
+        let slices = self.suffix(file, range).parts;
+        let parts: Parts = slices.into_iter().map(Bytes::from_owner).collect();
+        steps.push(Step::Write { file, at, parts });
     }
 
-    /// What is cached of the end of a range.
+    /// Returns the cached suffix of a range of a file.
     pub fn suffix(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
-        let is_before = |it: &Extent| (it.file, it.range.start) < (file, range.end);
-        let newest = self.newest.as_ref().filter(|it| is_before(it));
-        let count =
-            newest.map_or_else(|| self.older.partition_point(is_before), |_| self.older.len());
-        let extents =
-            self.older.range(..count).chain(newest).rev().take_while(|it| it.file == file);
-        let newest_first = extents.map(|it| Some((it.range.clone(), it.slice())));
-        CachedSuffix::collect(range, newest_first)
+        let starts_before_end =
+            |extent: &Extent| (extent.file, extent.range.start) < (file, range.end);
+
+        // Most ranges end in the newest extent, which saves the search among the older ones.
+        let newest = self.newest.as_ref().filter(|extent| starts_before_end(extent));
+        let older_count = if newest.is_some() {
+            self.older.len()
+        } else {
+            self.older.partition_point(starts_before_end)
+        };
+
+        let candidates = self.older.range(..older_count).chain(newest);
+        let newest_first = candidates.rev().take_while(|extent| extent.file == file);
+        let slices = newest_first.map(|extent| (extent.range.clone(), extent.slice()));
+        CachedSuffix::collect(range, slices)
     }
 
-    /// The bytes of a range that is empty, or is all cached and ends with the newest chunk.
+    /// Returns the bytes of a range in order. Unless the range is empty, it must be cached
+    /// completely and end where the newest extent ends.
     pub fn newest_bytes(
         &self,
         file: FileId,
         range: Range<Position>,
     ) -> impl Iterator<Item = &[u8]> {
-        let newest = self.newest.as_ref().filter(|_| !range.is_empty());
+        let newest = if range.is_empty() { None } else { self.newest.as_ref() };
+
+        // The loop walks backwards and counts the extents that it takes to cover the range.
         let mut start = range.end;
-        let mut count = 0;
+        let mut extent_count: usize = 0;
         for extent in self.older.iter().chain(newest).rev() {
             if start <= range.start {
                 break;
             }
             assert_eq!((extent.file, extent.range.end), (file, start));
             start = extent.range.start;
-            count = count + 1;
+            extent_count += 1;
         }
         assert!(start <= range.start, "staged bytes are never evicted");
-        let older = self.older.range(self.older.len() + 1 - count.max(1)..);
-        older.chain(newest).map(move |it| &it.chunk.bytes()[it.indexes_from(range.start)])
+
+        let older_count = extent_count.saturating_sub(1);
+        let extents = self.older.range(self.older.len() - older_count..).chain(newest);
+        extents.map(move |extent| &extent.chunk.bytes()[extent.indexes_from(range.start)])
     }
 
-    /// Takes out the oldest chunk if its file has all its bytes and its serial is at most `serial`.
-    pub fn evict(&mut self, serial: u64) -> Option<Chunk> {
-        let written = (self.written.segment, self.written.at);
+    /// Removes the oldest chunk if all its bytes are written and its serial is at most
+    /// `serial_max`.
+    pub fn evict(&mut self, serial_max: u64) -> Option<Chunk> {
         let oldest = self.older.front().or(self.newest.as_ref())?;
-        let may_go = oldest.serial <= serial && (oldest.segment, oldest.range.end) <= written;
-        may_go.then(|| self.older.pop_front().or_else(|| self.newest.take()))?.map(|it| it.chunk)
+        let written_end = (self.written.segment, self.written.at);
+        let is_written = (oldest.segment, oldest.range.end) <= written_end;
+        if oldest.serial > serial_max || !is_written {
+            return None;
+        }
+        let evicted = self.older.pop_front().or_else(|| self.newest.take())?;
+        Some(evicted.chunk)
     }
 
-    /// Evicts the oldest chunk if its file has all its bytes. The newest chunk always stays,
+    /// Removes the oldest chunk if all its bytes are written. The newest chunk always stays,
     /// because the next batch continues it.
     pub fn evict_full(&mut self) -> Option<Chunk> {
-        let newest = self.newest.as_ref()?.serial;
-        self.evict(newest.checked_sub(1)?)
+        let newest_serial = self.newest.as_ref()?.serial;
+        let serial_max = newest_serial.checked_sub(1)?;
+        self.evict(serial_max)
     }
 
-    /// Whether the chunk with this serial is still here.
+    /// Whether the chunk with this serial is still cached.
     pub fn has(&self, serial: u64) -> bool {
-        self.newest.as_ref().is_some_and(|it| it.serial == serial)
-            || self.older.binary_search_by_key(&serial, |it| it.serial).is_ok()
+        self.newest.as_ref().is_some_and(|extent| extent.serial == serial)
+            || self.older.binary_search_by_key(&serial, |extent| extent.serial).is_ok()
     }
 
     /// Forgets the bytes after `end`, whose appends have failed.
     pub fn truncate(&mut self, end: Target) {
-        self.older.extend(self.newest.take());
-        self.older.retain(|it| (it.segment, it.range.start) < (end.segment, end.at));
+        // The extents that start at or after `end` are dropped, which may include the newest.
+        if let Some(newest) = self.newest.take() {
+            self.older.push_back(newest);
+        }
+        self.older.retain(|extent| (extent.segment, extent.range.start) < (end.segment, end.at));
         self.newest = self.older.pop_back();
-        if let Some(last) = self.newest.as_mut().filter(|it| it.segment == end.segment) {
-            last.range.end = last.range.end.min(end.at);
+
+        if let Some(newest) = &mut self.newest
+            && newest.segment == end.segment
+        {
+            newest.range.end = newest.range.end.min(end.at);
         }
     }
 
-    /// Takes out all chunks, written or not.
+    /// Removes all chunks, written or not.
     pub fn drain(&mut self) -> impl Iterator<Item = Chunk> + '_ {
-        self.older.drain(..).chain(self.newest.take()).map(|it| it.chunk)
+        let newest = self.newest.take();
+        self.older.drain(..).chain(newest).map(|extent| extent.chunk)
     }
 }
 
 impl Extent {
+    /// Returns all bytes of the cached range.
     fn slice(&self) -> ChunkSlice {
         self.chunk.slice(self.indexes_from(self.range.start))
     }
 
-    /// Where in the chunk its bytes from a position on are.
+    /// Returns the indexes in the chunk of the cached bytes at or after the file position `from`.
     fn indexes_from(&self, from: Position) -> Range<usize> {
-        let index = |at: Position| usize_of((at - block_start(self.range.start)).0);
-        index(self.range.start.max(from))..index(self.range.end)
+        let chunk_start = block_start(self.range.start);
+        let start = self.range.start.max(from) - chunk_start;
+        let end = self.range.end - chunk_start;
+        usize_of(start.0)..usize_of(end.0)
     }
 }
 
 impl CachedSuffix {
-    /// Nothing of a range that ends at `end`.
+    /// Returns the empty suffix of a range that ends at `end`.
     pub fn empty(end: Position) -> CachedSuffix {
         CachedSuffix { start: end, parts: SmallVec::new() }
     }
 
-    /// Collects backwards from the end of `range`, up to the first gap or evicted part.
+    /// Builds the suffix backwards from the end of `range`, up to the first gap. `newest_first`
+    /// yields slices, each with the range of the file that it holds.
     fn collect(
         range: Range<Position>,
-        mut newest_first: impl Iterator<Item = Option<(Range<Position>, ChunkSlice)>>,
+        mut newest_first: impl Iterator<Item = (Range<Position>, ChunkSlice)>,
     ) -> CachedSuffix {
         let mut suffix = CachedSuffix::empty(range.end);
-        while suffix.start != range.start
-            && let Some((held, slice)) = newest_first.next().flatten()
-            && suffix.start <= held.end
-        {
-            let start = held.start.max(range.start);
-            let index = |at: Position| usize_of((at - held.start).0);
-            suffix.parts.push(slice.narrow(index(start)..index(suffix.start)));
-            suffix.start = start;
+        while suffix.start != range.start {
+            let Some((slice_range, slice)) = newest_first.next() else { break };
+            let has_gap = slice_range.end < suffix.start;
+            if has_gap {
+                break;
+            }
+            let part_start = slice_range.start.max(range.start);
+            let index_of = |at: Position| usize_of((at - slice_range.start).0);
+            suffix.parts.push(slice.narrow(index_of(part_start)..index_of(suffix.start)));
+            suffix.start = part_start;
         }
         suffix.parts.reverse();
         suffix
     }
 
-    /// Position of its first byte; the end of the range if nothing is cached.
+    /// Returns the position of the first byte, or the end of the range if nothing is cached.
     pub fn start(&self) -> Position {
         self.start
     }
 
-    /// Its bytes, in order.
+    /// Returns the bytes in order.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.parts.iter().map(|part| &**part)
     }
 
-    /// Copies it to the end of `buffer`, and returns how many bytes before it are left to fill.
+    /// Copies the suffix to the end of `buffer`. Returns the number of bytes at the start of
+    /// `buffer` that remain to be filled.
     pub fn copy_to_end_of(&self, buffer: &mut [u8]) -> usize {
-        self.parts.iter().rev().fold(buffer.len(), |end, part| {
-            buffer[end - part.len()..end].copy_from_slice(part);
-            end - part.len()
-        })
+        let mut end = buffer.len();
+        for part in self.parts.iter().rev() {
+            let start = end - part.len();
+            buffer[start..end].copy_from_slice(part);
+            end = start;
+        }
+        end
     }
 
     /// Returns a reference to these bytes that does not keep them from being evicted.
     pub fn downgrade(&self) -> WeakSuffix {
-        let parts = self.parts.iter().scan(self.start, |end, part| {
-            let start = std::mem::replace(end, *end + byte_count(part.len()));
-            Some((start..*end, part.downgrade()))
-        });
-        WeakSuffix { parts: parts.collect() }
+        let mut parts = Vec::new();
+        let mut start = self.start;
+        for part in &self.parts {
+            let end = start + byte_count(part.len());
+            parts.push((start..end, part.downgrade()));
+            start = end;
+        }
+        WeakSuffix { parts }
     }
 }
 
 impl WeakSuffix {
-    /// What is still cached of the end of a range.
+    /// Returns the suffix of `range` that is still cached. It begins after the last evicted part.
     pub fn upgrade(&self, range: Range<Position>) -> CachedSuffix {
-        let before_end = self.parts.iter().rev().skip_while(|(held, _)| range.end <= held.start);
-        let newest_first = before_end.map(|(held, weak)| Some((held.clone(), weak.upgrade()?)));
-        CachedSuffix::collect(range.clone(), newest_first)
+        let range_end = range.end;
+        let newest_first = self.parts.iter().rev();
+        let before_end = newest_first.skip_while(|(part_range, _)| part_range.start >= range_end);
+        let still_cached = before_end.map_while(|(part_range, weak_slice)| {
+            let slice = weak_slice.upgrade()?;
+            Some((part_range.clone(), slice))
+        });
+        CachedSuffix::collect(range, still_cached)
     }
 }
 
+/// Returns the start of the block that contains `at`.
 fn block_start(at: Position) -> Position {
     Position(whole_blocks(at.0))
 }
@@ -420,7 +495,7 @@ mod tests {
             let (is_direct, at, bytes) = match step {
                 Step::Write { at, parts, .. } => (false, at.0, parts.concat()),
                 Step::WriteDirect { at, parts, .. } => {
-                    (true, at.0, parts.iter().flat_map(|it| it.to_vec()).collect())
+                    (true, at.0, parts.iter().flat_map(|part| part.to_vec()).collect())
                 }
                 other => panic!("{other:?}"),
             };

@@ -1,7 +1,8 @@
-//! The memory of a shard's write cache: chunks whose sizes are powers of two, within one limit.
+//! Allocates the memory of a shard's write cache, in chunks whose sizes are powers of two. All
+//! chunks together stay within one limit.
 //!
 //! Chunks are mapped on demand. A free chunk is kept for a moment, because fresh memory costs a
-//! page fault for each page, and is unmapped if nobody takes it.
+//! page fault for each page. If no log takes the chunk in that time, it is unmapped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,61 +12,80 @@ use super::CacheLimits;
 use crate::disk::mmap::Chunk;
 use crate::units::{ByteCount, Timestamp, byte_count, usize_of};
 
-/// Several writes of a busy partition fit into one such chunk.
+/// The size of the largest chunk, which holds several writes of a busy partition.
 const CHUNK_BYTES_MAX: usize = 2 << 20;
-/// One chunk takes at most this share of a small cache.
+/// In a small cache, the size of chunks is limited so that this many fit.
 const CHUNKS_MIN: usize = 16;
+/// A chunk is unmapped when it has been free for this long.
 const FREE_MS_MAX: u64 = 1_000;
 
 #[derive(Debug)]
 pub(in crate::log) struct Pool {
     limits: CacheLimits,
-    /// Bytes of all chunks, whoever holds them.
-    total: Arc<AtomicUsize>,
-    /// By capacity, each with the time at which it was freed; oldest first.
-    free: BTreeMap<usize, VecDeque<(Timestamp, Chunk)>>,
+    /// The bytes of all chunks, whoever holds them. A chunk subtracts its size when it is unmapped.
+    mapped_bytes: Arc<AtomicUsize>,
+    /// The free chunks by their capacity. In each list, the oldest comes first.
+    free_lists: BTreeMap<usize, VecDeque<FreeChunk>>,
+}
+
+#[derive(Debug)]
+struct FreeChunk {
+    chunk: Chunk,
+    freed_at: Timestamp,
 }
 
 impl Pool {
     pub fn new(limits: CacheLimits) -> Pool {
-        Pool { limits, total: Arc::default(), free: BTreeMap::new() }
+        Pool { limits, mapped_bytes: Arc::default(), free_lists: BTreeMap::new() }
     }
 
     pub fn limits(&self) -> CacheLimits {
         self.limits
     }
 
-    /// Bytes of all chunks, in use or free.
+    /// Returns the bytes of all chunks, in use or free.
     pub fn bytes(&self) -> ByteCount {
-        byte_count(self.total.load(Ordering::Relaxed))
+        byte_count(self.mapped_bytes.load(Ordering::Relaxed))
     }
 
-    /// An empty chunk of about the wanted size; `None` if the chunks in use leave no room for it.
-    pub fn take(&mut self, wanted: usize) -> Option<Chunk> {
-        let share = (usize_of(self.limits.bytes_max.0) / CHUNKS_MIN).clamp(1, CHUNK_BYTES_MAX);
-        let capacity = wanted.next_power_of_two().min(1 << share.ilog2());
-        let capacity = capacity.max(usize_of(self.limits.chunk_bytes_min.0));
-        // The newest one is the likeliest to be in the processor's cache.
-        if let Some((_, chunk)) = self.free.get_mut(&capacity).and_then(VecDeque::pop_back) {
-            return Some(chunk);
+    /// Returns an empty chunk of about `wanted_bytes`. Returns `None` if the chunks in use leave no
+    /// room for it.
+    pub fn take(&mut self, wanted_bytes: usize) -> Option<Chunk> {
+        let capacity = self.capacity_for(wanted_bytes);
+        // The chunk that was freed last is the likeliest to be in the processor's cache.
+        if let Some(free) = self.free_lists.get_mut(&capacity).and_then(VecDeque::pop_back) {
+            return Some(free.chunk);
         }
-        while self.limits.bytes_max < self.bytes() + byte_count(capacity) {
-            self.free.values_mut().find_map(VecDeque::pop_front)?;
+
+        // Free chunks of other sizes are unmapped until the new chunk fits.
+        while self.bytes() + byte_count(capacity) > self.limits.bytes_max {
+            let free = self.free_lists.values_mut().find_map(VecDeque::pop_front)?;
+            drop(free);
         }
-        Chunk::new(capacity, &self.total)
+        Chunk::new(capacity, &self.mapped_bytes)
+    }
+
+    /// Rounds a size up to a power of two, within the limits for one chunk.
+    fn capacity_for(&self, wanted_bytes: usize) -> usize {
+        let cache_bytes = usize_of(self.limits.bytes_max.0);
+        let bytes_max = (cache_bytes / CHUNKS_MIN).clamp(1, CHUNK_BYTES_MAX);
+        let capacity_max = 1 << bytes_max.ilog2();
+        let capacity_min = usize_of(self.limits.chunk_bytes_min.0);
+        wanted_bytes.next_power_of_two().min(capacity_max).max(capacity_min)
     }
 
     /// Takes back a chunk that no log needs.
     pub fn release(&mut self, chunk: Chunk, now: Timestamp) {
         if let Some(chunk) = chunk.reuse() {
-            self.free.entry(chunk.capacity()).or_default().push_back((now, chunk));
+            let free_list = self.free_lists.entry(chunk.capacity()).or_default();
+            free_list.push_back(FreeChunk { chunk, freed_at: now });
         }
     }
 
-    /// Unmaps the chunks that have been free for a while.
+    /// Unmaps the chunks that have been free for [`FREE_MS_MAX`].
     pub fn shrink(&mut self, now: Timestamp) {
-        for chunks in self.free.values_mut() {
-            chunks.retain(|(since, _)| now.0.abs_diff(since.0) < FREE_MS_MAX);
+        for free_list in self.free_lists.values_mut() {
+            free_list.retain(|free| now.0.abs_diff(free.freed_at.0) < FREE_MS_MAX);
         }
     }
 }
@@ -79,14 +99,18 @@ mod tests {
     #[test]
     fn it_grows_to_its_limit_trades_sizes_and_shrinks_to_nothing() {
         let mut pool = Pool::new(CacheLimits::new(ByteCount(1 << 20)));
-        let small = Vec::from_iter(std::iter::from_fn(|| pool.take(1)));
+        let small: Vec<_> = std::iter::from_fn(|| pool.take(1)).collect();
         assert_eq!((small.len(), small[0].capacity()), (64, 16 * KIB));
 
-        small.into_iter().for_each(|chunk| pool.release(chunk, Timestamp(0)));
-        let large = Vec::from_iter(std::iter::from_fn(|| pool.take(5_000 * KIB)));
+        for chunk in small {
+            pool.release(chunk, Timestamp(0));
+        }
+        let large: Vec<_> = std::iter::from_fn(|| pool.take(5_000 * KIB)).collect();
         assert_eq!((large.len(), large[0].capacity()), (16, 64 * KIB));
 
-        large.into_iter().for_each(|chunk| pool.release(chunk, Timestamp(5_000)));
+        for chunk in large {
+            pool.release(chunk, Timestamp(5_000));
+        }
         pool.shrink(Timestamp(5_999));
         assert_eq!(pool.bytes(), ByteCount(1 << 20));
         pool.shrink(Timestamp(6_000));

@@ -1,10 +1,14 @@
-//! The space of a journal: records one behind the other, in a circle.
+//! Allocates the space in a journal's file, which is used as a circular buffer.
+//!
+//! Each record follows the previous one. A record is never split: if it does not fit before the end
+//! of the file, it goes to the start and leaves a gap at the end. A record is *live* while a replay
+//! would read it, and a live record is never overwritten.
 
 use std::collections::VecDeque;
 
 use crate::units::{ByteCount, Position};
 
-/// Where a record lies.
+/// The bytes of the file that one record occupies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Span {
     sequence: u64,
@@ -12,15 +16,25 @@ struct Span {
     bytes: u64,
 }
 
-/// Which part of the file the records take that a replay would look at.
+/// Tracks which part of the file the live records occupy.
 #[derive(Debug)]
 pub(super) struct Circle {
     start: u64,
     end: u64,
-    /// Where the next record goes, if it fits before the end.
+    /// The end of the newest record. The next record goes here if it fits.
     head: u64,
-    /// Oldest first.
+    /// The live records, oldest first.
     live: VecDeque<Span>,
+}
+
+/// The arrangement of the live records in the file.
+enum Occupancy {
+    /// No record is live.
+    Empty,
+    /// The live records occupy `oldest..head`. The space on both sides is free.
+    Contiguous { oldest: u64 },
+    /// The live records occupy `oldest..end` and `start..head`. Only `head..oldest` is free.
+    Wrapped { oldest: u64 },
 }
 
 impl Circle {
@@ -33,60 +47,75 @@ impl Circle {
         ByteCount(self.end - self.start)
     }
 
-    /// From the oldest record on that is still needed, gaps at the end included.
+    /// Returns the bytes from the oldest live record to the head, including a gap at the end.
     pub fn used(&self) -> ByteCount {
-        ByteCount(match self.live.front() {
-            None => 0,
-            Some(oldest) if oldest.at < self.head => self.head - oldest.at,
-            Some(oldest) => self.end - oldest.at + self.head - self.start,
-        })
+        let bytes = match self.occupancy() {
+            Occupancy::Empty => 0,
+            Occupancy::Contiguous { oldest } => self.head - oldest,
+            Occupancy::Wrapped { oldest } => (self.end - oldest) + (self.head - self.start),
+        };
+        ByteCount(bytes)
     }
 
-    /// Where a record of `bytes` goes such that `reserve` bytes in one piece are left behind it;
-    /// `None` when nothing that is needed may be overwritten.
+    /// Returns the position for a record of `bytes`, such that `reserve` contiguous bytes remain
+    /// free. Returns `None` if the live records leave too little space.
     pub fn place(&self, bytes: u64, reserve: u64) -> Option<Position> {
-        let fits = |from: u64, to: u64, left: u64| {
-            let rest = (to - from).checked_sub(bytes)?;
-            (reserve <= rest.max(left)).then_some(Position(from))
+        // Tries the record at the start of the free range `from..to`. The reserve must fit either
+        // into the rest of that range, or into another free range of `free_elsewhere` bytes.
+        let try_range = |from: u64, to: u64, free_elsewhere: u64| {
+            let free_after = (to - from).checked_sub(bytes)?;
+            let has_reserve = free_after.max(free_elsewhere) >= reserve;
+            has_reserve.then_some(Position(from))
         };
-        match self.live.front() {
-            None => fits(self.head, self.end, self.head - self.start)
-                .or_else(|| fits(self.start, self.end, 0)),
-            Some(oldest) if oldest.at < self.head => {
-                fits(self.head, self.end, oldest.at - self.start)
-                    .or_else(|| fits(self.start, oldest.at, 0))
+        match self.occupancy() {
+            Occupancy::Empty => {
+                let at_head = try_range(self.head, self.end, self.head - self.start);
+                at_head.or_else(|| try_range(self.start, self.end, 0))
             }
-            Some(oldest) => fits(self.head, oldest.at, 0),
+            Occupancy::Contiguous { oldest } => {
+                let at_head = try_range(self.head, self.end, oldest - self.start);
+                at_head.or_else(|| try_range(self.start, oldest, 0))
+            }
+            Occupancy::Wrapped { oldest } => try_range(self.head, oldest, 0),
         }
     }
 
-    /// A record goes to a place that was just given.
+    /// Adds a live record at a position that [`Circle::place`] has just returned.
     pub fn push(&mut self, sequence: u64, at: Position, bytes: u64) {
         assert!(self.is_free(at.0, at.0 + bytes), "a place that was given");
         self.live.push_back(Span { sequence, at: at.0, bytes });
         self.head = at.0 + bytes;
     }
 
-    fn is_free(&self, from: u64, to: u64) -> bool {
-        let is_apart = match self.live.front() {
-            None => true,
-            Some(oldest) if oldest.at < self.head => self.head <= from || to <= oldest.at,
-            Some(oldest) => self.head <= from && to <= oldest.at,
-        };
-        self.start <= from && to <= self.end && is_apart
-    }
-
-    /// Records before `tail` are needed no more.
+    /// Frees the records whose sequence number is below `tail`.
     pub fn release(&mut self, tail: u64) {
         while self.live.front().is_some_and(|span| span.sequence < tail) {
             self.live.pop_front();
         }
     }
 
-    /// Everything is free again.
+    /// Frees all records, and moves the head back to the start.
     pub fn clear(&mut self) {
         self.live.clear();
         self.head = self.start;
+    }
+
+    /// Whether `from..to` lies within the circle and overlaps no live record.
+    fn is_free(&self, from: u64, to: u64) -> bool {
+        let avoids_live_records = match self.occupancy() {
+            Occupancy::Empty => true,
+            Occupancy::Contiguous { oldest } => self.head <= from || to <= oldest,
+            Occupancy::Wrapped { oldest } => self.head <= from && to <= oldest,
+        };
+        self.start <= from && to <= self.end && avoids_live_records
+    }
+
+    fn occupancy(&self) -> Occupancy {
+        match self.live.front() {
+            None => Occupancy::Empty,
+            Some(span) if span.at < self.head => Occupancy::Contiguous { oldest: span.at },
+            Some(span) => Occupancy::Wrapped { oldest: span.at },
+        }
     }
 }
 

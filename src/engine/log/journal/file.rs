@@ -1,4 +1,7 @@
-//! The journal's file: made once, written full, started anew with each start of the shard.
+//! Creates the journals' files, and defines the errors of creating and replaying them.
+//!
+//! A file is created once and filled with zeros. Each later start of its shard only begins a new
+//! generation in it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::replay::advice;
-use crate::disk::{Disk, DiskError, Step};
+use crate::disk::{Disk, DiskError, FileId, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Generation, RECORDS_START, Superblock, SuperblockError, file_name,
 };
@@ -15,64 +18,65 @@ use crate::format::properties::DirectoryId;
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
-use crate::units::{ByteCount, Offset, Position, u64_of};
+use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
+/// The name of the file that counts the journals. The error messages below mention it.
 const COUNT: &str = journal_count::FILE_NAME;
-/// How much is written at a time when the file is made.
+/// The size of the writes that fill a new file with zeros.
 const FILL_BYTES: usize = 1 << 20;
 
-/// Which journals there are to be.
+/// Describes the journals that a data directory should have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalLayout {
-    /// Id of the data directory; all zeros where there is no `meta.properties`.
+    /// The id of the data directory. It is all zeros if there is no `meta.properties`.
     pub directory: DirectoryId,
-    /// How many: one for each shard.
+    /// The number of shards, each of which gets one journal.
     pub shards: u32,
-    /// Length of each file.
+    /// The length of each file.
     pub length: ByteCount,
 }
 
-/// Why journals can't be replayed or made.
+/// The reason why journals cannot be replayed or created.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum JournalError {
-    /// The disk failed.
+    /// A file operation has failed.
     #[error("{}: {what}: {error}", .directory.display())]
     Disk {
-        /// In which directory.
+        /// The directory in which the operation failed.
         directory: PathBuf,
         /// The step that failed.
         what: String,
-        /// What the disk said.
+        /// The error that the disk reported.
         error: DiskError,
     },
-    /// An entry can't be put in its place.
+    /// An entry cannot be written to its segment.
     #[error(
         "{}: {what}: {error}; what goes there is in {} still: when the cause is gone, start again",
         .log.display(), .journal.display()
     )]
     Replay {
-        /// The journal.
+        /// The path of the journal.
         journal: PathBuf,
-        /// The segment, or its directory.
+        /// The path of the segment, or of its directory.
         log: PathBuf,
         /// The step that failed.
         what: String,
-        /// What the disk said.
+        /// The error that the disk reported.
         error: DiskError,
     },
-    /// A file with a journal's name is none, or of another version.
+    /// A file with a journal's name has no valid superblock, or has another version.
     #[error(
         "{}: {error}; it may hold records that were acknowledged and are nowhere else. Start the \
          program that wrote it and stop it in order. To do without them, move the file and \
          {COUNT} away", .path.display()
     )]
     Superblock {
-        /// The journal.
+        /// The path of the journal.
         path: PathBuf,
-        /// What is wrong with its beginning.
+        /// The defect of the superblock.
         error: SuperblockError,
     },
-    /// It was copied from somewhere else.
+    /// The journal belongs to another data directory.
     #[error(
         "{}: the journal belongs to the data directory with id {found}, this one has {own}. If \
          meta.properties was replaced, bring back the former one: the journal may hold records \
@@ -81,26 +85,26 @@ pub enum JournalError {
         .path.display()
     )]
     OtherDirectory {
-        /// The journal.
+        /// The path of the journal.
         path: PathBuf,
-        /// The directory that the journal belongs to.
+        /// The id of the directory that the journal belongs to.
         found: DirectoryId,
-        /// The directory that is being opened.
+        /// The id of the directory that is being opened.
         own: DirectoryId,
     },
-    /// It was copied over from its neighbour.
+    /// The file is a copy of another shard's journal.
     #[error(
         "{}: it is the journal of shard {found} by what it begins with. Its own may hold records \
          that were acknowledged and are nowhere else: put it back. To do without them, move the \
          file and {COUNT} away", .path.display()
     )]
     OtherShard {
-        /// The journal.
+        /// The path of the journal.
         path: PathBuf,
         /// The shard that the journal belongs to.
         found: u32,
     },
-    /// Shards that had a journal have none now.
+    /// The journal of a shard is missing.
     #[error(
         "{}: shard-{shard}.journal is missing, there were {shards} journals; it may hold records \
          that were acknowledged and are nowhere else. Put the file back. To do without them, \
@@ -111,38 +115,38 @@ pub enum JournalError {
         directory: PathBuf,
         /// The shard whose journal is missing.
         shard: u32,
-        /// How many there were.
+        /// The number of journals that there should be.
         shards: u32,
     },
-    /// The file that says how many journals there are says nothing.
+    /// The file that counts the journals cannot be parsed.
     #[error(
         "{}: it doesn't say how many journals there are, as it should: it is damaged, or of \
          another version. Remove it if every *.journal file is there; one that is missing may hold \
          records that were acknowledged and are nowhere else", .0.display()
     )]
     Count(PathBuf),
-    /// It can't be told which directory is the partition that entries belong to.
+    /// The replay cannot tell which partition directory some entries belong in.
     #[error(
         "{partition:?} {why}, and {} has records that may belong there and are nowhere else. Put \
          that right and start again. Moving the folder out of the data directory drops those \
          records, unless it is a copy and the original stays", .journal.display()
     )]
     Unplaced {
-        /// The journal.
+        /// The path of the journal.
         journal: PathBuf,
-        /// The directory.
+        /// The partition directory that is in doubt.
         partition: PathBuf,
-        /// What is wrong with it.
+        /// The defect of that directory.
         why: String,
     },
-    /// The file of a [`Conflict`](super::Conflict) can't be read to its end.
+    /// The file of a [`Conflict`](super::Conflict) is damaged.
     #[error(
         "{}: it is damaged, and has acknowledged records that are nowhere else. Restore it if you \
          can. Moving it out of the data directory drops them", .0.display()
     )]
     Kept(PathBuf),
-    /// A [`Conflict`](super::Conflict), for a caller that serves all partitions or none. The
-    /// entries of the other partitions are in place.
+    /// A partition has a [`Conflict`](super::Conflict), and the caller serves either all partitions
+    /// or none. The entries of the other partitions have been written to their segments.
     #[error(
         "{}: offset {offset} of {} is another batch than the one that this file has. {}",
         .path.display(), .partition.display(), advice(.partition)
@@ -152,14 +156,15 @@ pub enum JournalError {
         path: PathBuf,
         /// The partition's directory.
         partition: PathBuf,
-        /// First offset of the batch.
+        /// The base offset of the conflicting batch.
         offset: Offset,
     },
 }
 
 impl JournalError {
-    /// Whether a file can't be read as the journal that its name says, in this version's form.
-    pub(super) fn is_no_journal(&self) -> bool {
+    /// Whether the error shows that a file is not the journal that its name suggests. This is not
+    /// the case for a journal of another version.
+    pub(super) fn is_not_a_journal(&self) -> bool {
         match self {
             JournalError::Superblock { error, .. } => !matches!(error, SuperblockError::Version(_)),
             JournalError::OtherShard { .. } => true,
@@ -174,164 +179,190 @@ impl JournalError {
         }
     }
 
+    /// Wraps the failure of a file operation in `directory`.
     pub(super) fn disk(directory: &Path, error: OpenError) -> JournalError {
         let directory = directory.to_owned();
-        let (what, error) = cause(error);
+        let (what, error) = step_and_cause(error);
         JournalError::Disk { directory, what, error }
     }
 
+    /// Wraps a failure to write the entries of `journal` to `log`.
     pub(super) fn replay(journal: &Path, log: &Path, error: OpenError) -> JournalError {
-        let (what, error) = cause(error);
+        let (what, error) = step_and_cause(error);
         JournalError::Replay { journal: journal.to_owned(), log: log.to_owned(), what, error }
     }
 }
 
-fn cause(error: OpenError) -> (String, DiskError) {
+fn step_and_cause(error: OpenError) -> (String, DiskError) {
     match error {
         OpenError::Disk { what, error } => (what, error),
         other => unreachable!("plain file work fails no other way: {other}"),
     }
 }
 
-/// Has the journals ready to be written to: existing ones, which must have been replayed, are
-/// started anew, others are made: every block written, so that writing in place changes nothing but
-/// data. When all are there, `commit-journals` says how many: from then on none may be missing.
-/// `nonce` gives random numbers, `owner` is a number that no log of the disk has.
+/// Prepares one journal for each shard, and returns their superblocks.
+///
+/// An existing journal, which must have been replayed, begins a new generation. A missing one is
+/// created with all its blocks written, so that later writes change no file system metadata. In the
+/// end `commit-journals` records the number of journals, and from then on none may be missing.
+///
+/// `nonce` returns random numbers. `owner` is a number that no log on the disk has.
 ///
 /// # Errors
-/// [`JournalError::Disk`]; those that were made by then stay, and hold nothing.
+/// [`JournalError::Disk`]. The journals that were created before the error remain, and are empty.
 pub fn make(
     disk: &mut dyn Disk,
     owner: u32,
     root: &Arc<Path>,
-    wanted: JournalLayout,
+    layout: JournalLayout,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
-    let made = make_all(&mut files, wanted, nonce);
-    if made.is_err() {
+    let result = prepare_journals(&mut files, layout, nonce);
+    if result.is_err() {
         files.abandon();
     }
-    made.map_err(|error| JournalError::disk(root, error))
+    result.map_err(|error| JournalError::disk(root, error))
 }
 
-fn make_all(
+fn prepare_journals(
     files: &mut Files<'_>,
-    wanted: JournalLayout,
+    layout: JournalLayout,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, OpenError> {
-    let listed = files.list_journals()?;
-    // What a copy has left under a temporary name may be read-only, or a link.
-    let names = (0..wanted.shards).map(file_name).chain([journal_count::FILE_NAME.to_owned()]);
-    for name in names.map(|name| temporary(&name)) {
-        if listed.iter().any(|entry| entry.name == name) {
-            files.remove(&name)?;
+    let listing = files.list_journals()?;
+
+    // Temporary files are not reused: in a copied directory they may be read-only, or be links.
+    let journal_names = (0..layout.shards).map(file_name);
+    for name in journal_names.chain([journal_count::FILE_NAME.to_owned()]) {
+        let temporary = temporary_name(&name);
+        if listing.iter().any(|entry| entry.name == temporary) {
+            files.remove(&temporary)?;
         }
     }
-    let mut made = Vec::new();
-    for shard in 0..wanted.shards {
+
+    let mut superblocks = Vec::new();
+    for shard in 0..layout.shards {
         let name = file_name(shard);
-        let found = listed.iter().find(|entry| entry.name == name);
-        if found.is_some_and(|entry| !entry.is_file) {
+        let existing = listing.iter().find(|entry| entry.name == name);
+        if existing.is_some_and(|entry| !entry.is_file) {
             let what = format!("{name} is a link that leads nowhere, or no regular file");
             return Err(OpenError::Disk { what, error: DiskError::NotFound });
         }
-        let found = found.map(|entry| entry.length);
-        let first = Superblock {
+        let existing_length = existing.map(|entry| entry.length);
+        let initial = Superblock {
             generation: Generation { number: 1, nonce: nonce() },
-            directory: wanted.directory,
-            length: wanted.length,
+            directory: layout.directory,
+            length: layout.length,
             shard,
-            shards: wanted.shards,
+            shards: layout.shards,
         };
-        made.push(make_one(files, found, first)?);
+        let superblock = prepare_journal(files, existing_length, initial)?;
+        superblocks.push(superblock);
     }
-    let count = journal_count::print(wanted.shards);
+
+    let count = journal_count::print(layout.shards);
     files.replace(journal_count::FILE_NAME, count.into_bytes())?;
-    Ok(made)
+    Ok(superblocks)
 }
 
-fn make_one(
+/// Begins a new generation in a shard's existing file if that file is usable. Otherwise creates the
+/// file with the superblock `initial`. Returns the superblock that was written.
+fn prepare_journal(
     files: &mut Files<'_>,
-    found: Option<ByteCount>,
-    first: Superblock,
+    existing_length: Option<ByteCount>,
+    initial: Superblock,
 ) -> Result<Superblock, OpenError> {
-    let name = file_name(first.shard);
-    if let Some(length) = found.filter(|length| *length == first.length) {
-        let head = files.read_range(&name, 0, RECORDS_START.min(length.0))?;
-        if let Ok(before) = Superblock::newest(&head)
-            && before.length == length
+    let name = file_name(initial.shard);
+    if existing_length == Some(initial.length) {
+        let head = files.read_range(&name, 0, RECORDS_START.min(initial.length.0))?;
+        if let Ok(previous) = Superblock::newest(&head)
+            && previous.length == initial.length
             && files.are_writable(std::slice::from_ref(&name))?
         {
-            let number = before.generation.number + 1;
-            let next =
-                Superblock { generation: Generation { number, ..first.generation }, ..first };
-            write_superblock(files, &name, &next)?;
-            return Ok(next);
+            let mut superblock = initial;
+            superblock.generation.number = previous.generation.number + 1;
+            write_superblock(files, &name, &superblock)?;
+            return Ok(superblock);
         }
     }
-    let result = fill(files, &name, &first);
-    if result.is_err() {
-        // What there was of it would take space for nothing.
-        let _ = files.remove(&temporary(&name));
+
+    if let Err(error) = create_journal(files, &name, &initial) {
+        // The partly written file would only waste space.
+        let _ = files.remove(&temporary_name(&name));
+        return Err(error);
     }
-    result.map(|()| first)
+    Ok(initial)
 }
 
-/// Every journal is empty: from now on any may go. For a stop in order.
+/// Records that all journals are empty, so that the next start needs none of them. This is part of
+/// a clean stop.
 ///
 /// # Errors
 /// [`JournalError::Disk`].
 pub fn retire(disk: &mut dyn Disk, owner: u32, root: &Arc<Path>) -> Result<(), JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
-    forget_count(&mut files).map_err(|error| JournalError::disk(root, error))
+    remove_count_and_guard(&mut files).map_err(|error| JournalError::disk(root, error))
 }
 
-pub(super) fn forget_count(files: &mut Files<'_>) -> Result<(), OpenError> {
-    // If somebody has put a file into it, it stays: that only keeps Kafka out.
+/// Durably removes `commit-journals`, and the guard folder that keeps Kafka from starting.
+pub(super) fn remove_count_and_guard(files: &mut Files<'_>) -> Result<(), OpenError> {
+    // The folder remains if somebody has put a file into it. That affects only Kafka.
     let _ = files.step(Step::RemoveDirectory { place: files.place(KAFKA_GUARD_NAME) });
     files.remove(journal_count::FILE_NAME)?;
     files.sync_directory()
 }
 
-fn temporary(name: &str) -> String {
+/// Returns the name that a file has until it is complete.
+pub(super) fn temporary_name(name: &str) -> String {
     format!("{name}{TEMPORARY_SUFFIX}")
 }
 
-/// Writes a whole file under a temporary name, then gives it its own.
-fn fill(files: &mut Files<'_>, name: &str, superblock: &Superblock) -> Result<(), OpenError> {
-    let temporary = temporary(name);
+/// Writes a whole journal without records under a temporary name, and then renames it to `name`.
+fn create_journal(
+    files: &mut Files<'_>,
+    name: &str,
+    superblock: &Superblock,
+) -> Result<(), OpenError> {
+    let temporary = temporary_name(name);
     let file = files.create(&temporary)?;
     files.step(Step::Truncate { file, length: ByteCount(0) })?;
+
     let zeros = Bytes::from(vec![0; FILL_BYTES]);
     let mut at = 0;
     while at < superblock.length.0 {
-        let bytes = (superblock.length.0 - at).min(u64_of(FILL_BYTES));
-        let part = zeros.slice(..crate::units::usize_of(bytes));
-        files.write(file, Position(at), part)?;
-        at += bytes;
+        let write_bytes = (superblock.length.0 - at).min(u64_of(FILL_BYTES));
+        files.write(file, Position(at), zeros.slice(..usize_of(write_bytes)))?;
+        at += write_bytes;
     }
-    let block = Bytes::from(superblock.encode().to_vec());
-    files.write(file, block_position(superblock), block)?;
-    files.step(Step::Sync { file })?;
-    files.close(file)?;
+
+    write_superblock_and_close(files, file, superblock)?;
     files.rename(&temporary, name)?;
     files.sync_directory()
 }
 
-/// Begins another round: all records so far mean nothing from here on.
+/// Begins the generation of `superblock` in an existing journal, which invalidates all its records.
 pub(super) fn write_superblock(
     files: &mut Files<'_>,
     name: &str,
     superblock: &Superblock,
 ) -> Result<(), OpenError> {
     let file = files.open(name)?;
+    write_superblock_and_close(files, file, superblock)
+}
+
+/// Writes a superblock to an open file, syncs the file and closes it.
+pub(super) fn write_superblock_and_close(
+    files: &mut Files<'_>,
+    file: FileId,
+    superblock: &Superblock,
+) -> Result<(), OpenError> {
     let block = Bytes::from(superblock.encode().to_vec());
-    files.write(file, block_position(superblock), block)?;
+    files.write(file, superblock_position(superblock), block)?;
     files.step(Step::Sync { file })?;
     files.close(file)
 }
 
-fn block_position(superblock: &Superblock) -> Position {
+pub(super) fn superblock_position(superblock: &Superblock) -> Position {
     Position(superblock.block() * u64_of(BLOCK_BYTES))
 }

@@ -1,4 +1,8 @@
-//! Which logs still need which records: their files were not synced since.
+//! Tracks which logs still need which records of the journal.
+//!
+//! A log *holds* a record from when the record takes batches of the log until the log's own files
+//! have been synced with those batches. The journal's tail cannot pass a record that is held. A log
+//! is identified by its *owner* number, which is its number among the disk's users.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,117 +11,135 @@ use smallvec::SmallVec;
 
 use crate::units::Offset;
 
-/// A log with so many bytes is synced whatever room the journal has. Much more at a time would keep
-/// the device from the next records for too long.
+/// A log with this many unsynced bytes is *heavy*, and is synced even if the journal has room. A
+/// much larger sync would delay the next records at the device for too long.
 const SYNC_BYTES: u64 = 512 << 10;
 
-/// From this record on, up to this offset, only the journal has the log's data for sure.
+/// Says that a log needs the records from `sequence` on, until its files are synced up to `end`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Mark {
     sequence: u64,
     end: Offset,
 }
 
+/// A log that holds records.
 #[derive(Debug, Default)]
 struct Holder {
-    /// Oldest first: one of what a sync in flight covers, if one is, one of what came since, and
-    /// the newest entry on its own, which may not be in the files yet.
+    /// The marks, oldest first. They are merged so that at most three remain:
+    /// 1. one for the entries that the sync in flight covers, if there is such a sync,
+    /// 2. one for the entries since then,
+    /// 3. one for the newest entry alone, whose batches may not be in the files yet.
     marks: SmallVec<[Mark; 4]>,
-    /// How many of them the sync in flight covers.
-    covered: usize,
+    /// The number of leading marks that the sync in flight covers.
+    marks_in_sync: usize,
     is_syncing: bool,
-    /// Bytes since the last sync was asked for.
-    bytes: u64,
-    /// Its files can't be synced: its records are kept until the next start.
+    /// The bytes that the log has put into records since its last sync began.
+    bytes_since_sync: u64,
+    /// Whether the log's files cannot be synced. Its records are then kept until the next start.
     is_pinned: bool,
 }
 
-/// All logs that need records.
+impl Holder {
+    fn is_heavy(&self) -> bool {
+        self.bytes_since_sync >= SYNC_BYTES
+    }
+}
+
+/// All logs that hold records.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     by_owner: FxHashMap<u32, Holder>,
-    /// First record that each needs, and whether a sync is worth asking for.
-    order: BTreeSet<(u64, u32)>,
-    /// Logs that have a sync's worth of bytes; those that are gone or synced meanwhile count not.
+    /// One `(sequence, owner)` for each log, with the oldest record that the log holds.
+    by_oldest_record: BTreeSet<(u64, u32)>,
+    /// The logs in the order in which they became heavy. A log that has since been synced or
+    /// forgotten is removed only when it reaches the front.
     heavy: VecDeque<u32>,
-    /// Who stands there: everyone once.
-    listed: FxHashSet<u32>,
-    syncing: usize,
+    /// The logs in `heavy`, so that none is queued twice.
+    heavy_set: FxHashSet<u32>,
+    syncs_in_flight: usize,
 }
 
 impl Holders {
-    /// A record has so many bytes of `owner`, up to `end`.
+    /// Notes that record `sequence` has `bytes` of a log, whose batches end at offset `end`.
     pub fn note(&mut self, owner: u32, sequence: u64, end: Offset, bytes: u64) {
         let holder = self.by_owner.entry(owner).or_default();
-        holder.bytes += bytes;
-        if SYNC_BYTES <= holder.bytes && self.listed.insert(owner) {
-            self.heavy.push_back(owner);
+        holder.bytes_since_sync += bytes;
+        if holder.is_heavy() {
+            let is_newly_heavy = self.heavy_set.insert(owner);
+            if is_newly_heavy {
+                self.heavy.push_back(owner);
+            }
         }
+
         if holder.marks.is_empty() {
-            self.order.insert((sequence, owner));
+            self.by_oldest_record.insert((sequence, owner));
         }
         holder.marks.push(Mark { sequence, end });
-        if holder.covered + 2 < holder.marks.len() {
-            let later = holder.marks.remove(holder.covered + 1);
-            holder.marks[holder.covered].end = later.end;
+
+        // At most two marks follow those of the sync in flight. Of three, the older two are merged.
+        let first_unsynced = holder.marks_in_sync;
+        if holder.marks.len() > first_unsynced + 2 {
+            let merged = holder.marks.remove(first_unsynced + 1);
+            holder.marks[first_unsynced].end = merged.end;
         }
     }
 
-    /// What the owner has beyond `end` failed, and is not to be kept.
-    pub fn cut(&mut self, owner: u32, end: Offset) {
+    /// Notes that a log's appends after offset `end` have failed, so no record is held for them.
+    pub fn truncate(&mut self, owner: u32, end: Offset) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
         for mark in &mut holder.marks {
             mark.end = mark.end.min(end);
         }
     }
 
-    /// Everything below `end` is durable in the files of `owner`.
-    pub fn segments_synced(&mut self, owner: u32, end: Offset) {
+    /// Notes that all offsets below `synced_end` are durable in a log's own files.
+    pub fn segments_synced(&mut self, owner: u32, synced_end: Offset) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
-        let before = holder.marks.first().expect("a holder needs something").sequence;
-        holder.marks.retain(|mark| end < mark.end);
-        match holder.marks.first() {
-            Some(first) if first.sequence == before => {}
-            Some(first) => {
-                holder.covered = 0;
-                self.order.remove(&(before, owner));
-                self.order.insert((first.sequence, owner));
-            }
-            None => {
-                self.order.remove(&(before, owner));
-                self.forget(owner);
-            }
+        let previous_oldest = holder.marks.first().expect("a holder needs something").sequence;
+        holder.marks.retain(|mark| mark.end > synced_end);
+
+        let Some(oldest) = holder.marks.first() else {
+            self.by_oldest_record.remove(&(previous_oldest, owner));
+            self.forget(owner);
+            return;
+        };
+        if oldest.sequence != previous_oldest {
+            holder.marks_in_sync = 0;
+            self.by_oldest_record.remove(&(previous_oldest, owner));
+            self.by_oldest_record.insert((oldest.sequence, owner));
         }
     }
 
-    /// The files of `owner` have everything that it has in the records before this one.
-    pub fn release_before(&mut self, owner: u32, record: u64) {
+    /// Notes that a log needs no record before `sequence`, because its files have that data.
+    pub fn release_before(&mut self, owner: u32, sequence: u64) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
-        let first = holder.marks.first_mut().expect("a holder needs something");
-        if first.sequence < record {
-            self.order.remove(&(first.sequence, owner));
-            self.order.insert((record, owner));
-            first.sequence = record;
+        let oldest = holder.marks.first_mut().expect("a holder needs something");
+        if oldest.sequence < sequence {
+            self.by_oldest_record.remove(&(oldest.sequence, owner));
+            self.by_oldest_record.insert((sequence, owner));
+            oldest.sequence = sequence;
         }
     }
 
-    /// The log needs no record any more.
+    /// Releases all records that a log holds.
     pub fn forget(&mut self, owner: u32) {
         let Some(holder) = self.by_owner.remove(&owner) else { return };
-        self.syncing -= usize::from(holder.is_syncing);
-        if let Some(first) = holder.marks.first() {
-            self.order.remove(&(first.sequence, owner));
+        if holder.is_syncing {
+            self.syncs_in_flight -= 1;
+        }
+        if let Some(oldest) = holder.marks.first() {
+            self.by_oldest_record.remove(&(oldest.sequence, owner));
         }
     }
 
-    /// First record that anyone needs.
-    pub fn first(&self) -> Option<u64> {
-        self.order.first().map(|(sequence, _)| *sequence)
+    /// Returns the sequence number of the oldest record that any log holds.
+    pub fn oldest_record(&self) -> Option<u64> {
+        self.by_oldest_record.first().map(|&(sequence, _)| sequence)
     }
 
-    /// A log that needs that record.
-    pub fn first_owner(&self) -> Option<u32> {
-        self.order.first().map(|(_, owner)| *owner)
+    /// Returns a log that holds the oldest record.
+    pub fn oldest_holder(&self) -> Option<u32> {
+        self.by_oldest_record.first().map(|&(_, owner)| owner)
     }
 
     pub fn len(&self) -> usize {
@@ -132,58 +154,62 @@ impl Holders {
         self.by_owner.contains_key(&owner)
     }
 
-    /// How many syncs are in flight.
-    pub fn syncing(&self) -> usize {
-        self.syncing
+    pub fn syncs_in_flight(&self) -> usize {
+        self.syncs_in_flight
     }
 
-    /// The log that needs the oldest record, among those of which no sync is in flight.
-    pub fn oldest(&self) -> Option<u32> {
-        let idle = |owner: &u32| {
-            let holder = &self.by_owner[owner];
-            !holder.is_syncing && !holder.is_pinned
-        };
-        // Those in front of it are being synced: they are few.
-        self.order.iter().map(|(_, owner)| *owner).find(idle)
-    }
-
-    /// The log that has had a sync's worth of bytes for the longest time.
-    pub fn heaviest(&mut self) -> Option<u32> {
-        while let Some(owner) = self.heavy.front() {
-            let holder = self.by_owner.get(owner);
-            let is_heavy = holder.is_some_and(|it| SYNC_BYTES <= it.bytes && !it.is_pinned);
-            match holder.is_some_and(|it| it.is_syncing) {
-                _ if !is_heavy => {
-                    self.listed.remove(owner);
-                    self.heavy.pop_front();
-                }
-                true => return None,
-                false => return Some(*owner),
+    /// Returns the log with the oldest record, among the logs that can begin a sync.
+    pub fn oldest_syncable(&self) -> Option<u32> {
+        // The search is short, because only a few logs are being synced at a time.
+        for &(_, owner) in &self.by_oldest_record {
+            let holder = &self.by_owner[&owner];
+            if !holder.is_syncing && !holder.is_pinned {
+                return Some(owner);
             }
         }
         None
     }
 
-    /// A sync of the owner's files is asked for.
-    pub fn sync_begins(&mut self, owner: u32) {
-        let holder = self.by_owner.get_mut(&owner).expect("it needs a record");
-        assert!(!holder.is_syncing, "one sync at a time");
-        holder.bytes = 0;
-        holder.is_syncing = true;
-        self.syncing += 1;
-        if let Some((_, [first, .., last])) = holder.marks.split_last() {
-            let newest = *holder.marks.last().expect("there are some");
-            let covered = Mark { end: last.end, ..*first };
-            holder.marks = SmallVec::from_slice(&[covered, newest]);
+    /// Returns the log that has been heavy for the longest time, unless its sync is in flight.
+    pub fn next_heavy(&mut self) -> Option<u32> {
+        while let Some(&owner) = self.heavy.front() {
+            if let Some(holder) = self.by_owner.get(&owner)
+                && holder.is_heavy()
+                && !holder.is_pinned
+            {
+                return if holder.is_syncing { None } else { Some(owner) };
+            }
+            self.heavy_set.remove(&owner);
+            self.heavy.pop_front();
         }
-        holder.covered = holder.marks.len() - 1;
+        None
     }
 
-    /// It is over, however it ended.
-    pub fn sync_ended(&mut self, owner: u32, can_sync: bool) {
+    /// Notes that a log has been asked to sync its files.
+    pub fn begin_sync(&mut self, owner: u32) {
+        let holder = self.by_owner.get_mut(&owner).expect("it needs a record");
+        assert!(!holder.is_syncing, "one sync at a time");
+        holder.bytes_since_sync = 0;
+        holder.is_syncing = true;
+        self.syncs_in_flight += 1;
+
+        // The sync covers all marks but the newest, so those are merged into one.
+        if let [oldest, .., second_newest, newest] = holder.marks[..] {
+            let merged = Mark { sequence: oldest.sequence, end: second_newest.end };
+            holder.marks = SmallVec::from_slice(&[merged, newest]);
+        }
+        holder.marks_in_sync = holder.marks.len() - 1;
+    }
+
+    /// Notes that a log has no sync in flight any more, whatever the outcome was. Unless the log
+    /// `can_sync` again, its records are pinned.
+    pub fn end_sync(&mut self, owner: u32, can_sync: bool) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
-        self.syncing -= usize::from(std::mem::take(&mut holder.is_syncing));
-        holder.covered = 0;
+        if holder.is_syncing {
+            holder.is_syncing = false;
+            self.syncs_in_flight -= 1;
+        }
+        holder.marks_in_sync = 0;
         holder.is_pinned = !can_sync;
     }
 
@@ -202,22 +228,22 @@ mod tests {
         holders.note(1, 10, Offset(5), 1);
         holders.note(2, 11, Offset(50), 1);
         holders.note(1, 12, Offset(9), 1);
-        assert_eq!((holders.first(), holders.oldest()), (Some(10), Some(1)));
+        assert_eq!((holders.oldest_record(), holders.oldest_syncable()), (Some(10), Some(1)));
         holders.segments_synced(1, Offset(4));
-        assert_eq!(holders.first(), Some(10));
+        assert_eq!(holders.oldest_record(), Some(10));
         holders.segments_synced(1, Offset(8));
-        assert_eq!(holders.first(), Some(11), "the newest entry stands alone");
-        holders.sync_begins(1);
-        assert_eq!((holders.oldest(), holders.syncing()), (Some(2), 1));
+        assert_eq!(holders.oldest_record(), Some(11), "the newest entry stands alone");
+        holders.begin_sync(1);
+        assert_eq!((holders.oldest_syncable(), holders.syncs_in_flight()), (Some(2), 1));
         holders.note(1, 13, Offset(12), 1);
         holders.segments_synced(1, Offset(9));
-        assert_eq!(holders.first(), Some(11), "what came later has a mark of its own");
-        holders.sync_ended(1, true);
+        assert_eq!(holders.oldest_record(), Some(11), "what came later has a mark of its own");
+        holders.end_sync(1, true);
         holders.segments_synced(2, Offset(50));
-        assert_eq!((holders.first(), holders.oldest()), (Some(13), Some(1)));
+        assert_eq!((holders.oldest_record(), holders.oldest_syncable()), (Some(13), Some(1)));
         holders.segments_synced(1, Offset(12));
-        assert!(holders.is_empty() && holders.first().is_none());
-        assert_eq!(holders.syncing(), 0);
+        assert!(holders.is_empty() && holders.oldest_record().is_none());
+        assert_eq!(holders.syncs_in_flight(), 0);
     }
 
     #[test]
@@ -226,12 +252,12 @@ mod tests {
         for sequence in 0..1000 {
             holders.note(1, sequence, Offset(sequence + 1), 1);
             if sequence % 10 == 0 {
-                holders.sync_begins(1);
-                holders.sync_ended(1, true);
+                holders.begin_sync(1);
+                holders.end_sync(1, true);
             }
         }
         assert!(holders.by_owner[&1].marks.len() <= 3);
-        assert_eq!(holders.first(), Some(0), "no sync has covered anything");
+        assert_eq!(holders.oldest_record(), Some(0), "no sync has covered anything");
         holders.segments_synced(1, Offset(1000));
         assert!(holders.is_empty());
     }
@@ -241,25 +267,25 @@ mod tests {
         let mut holders = Holders::default();
         holders.note(1, 1, Offset(1), 1);
         holders.note(2, 2, Offset(1), 1);
-        holders.sync_begins(1);
-        holders.sync_ended(1, false);
-        assert_eq!((holders.oldest(), holders.first()), (Some(2), Some(1)));
+        holders.begin_sync(1);
+        holders.end_sync(1, false);
+        assert_eq!((holders.oldest_syncable(), holders.oldest_record()), (Some(2), Some(1)));
         holders.forget(1);
-        assert_eq!(holders.first(), Some(2));
+        assert_eq!(holders.oldest_record(), Some(2));
     }
 
     #[test]
     fn many_bytes_are_synced_early() {
         let mut holders = Holders::default();
         holders.note(1, 1, Offset(1), SYNC_BYTES - 1);
-        assert_eq!(holders.heaviest(), None);
+        assert_eq!(holders.next_heavy(), None);
         holders.note(2, 2, Offset(1), SYNC_BYTES);
         holders.note(1, 3, Offset(2), 1);
-        assert_eq!(holders.heaviest(), Some(2));
-        holders.sync_begins(2);
-        assert_eq!(holders.heaviest(), Some(1));
+        assert_eq!(holders.next_heavy(), Some(2));
+        holders.begin_sync(2);
+        assert_eq!(holders.next_heavy(), Some(1));
         holders.forget(1);
-        assert_eq!(holders.heaviest(), None);
+        assert_eq!(holders.next_heavy(), None);
     }
 
     #[test]
@@ -267,9 +293,9 @@ mod tests {
         let mut holders = Holders::default();
         for sequence in 0..100 {
             holders.note(1, sequence, Offset(sequence + 1), SYNC_BYTES);
-            // As in a filling journal, where nobody asks for the heaviest.
-            holders.sync_begins(1);
-            holders.sync_ended(1, true);
+            // As in a filling journal, which never asks for the next heavy log.
+            holders.begin_sync(1);
+            holders.end_sync(1, true);
             if sequence % 7 == 0 {
                 holders.forget(1);
             }

@@ -1,27 +1,33 @@
-//! The commit journal of a shard: one durable write for all small plans of a turn.
+//! The commit journal of a shard, which makes all small appends of a turn durable with one write.
 //!
 //! An fdatasync of each partition's file costs a round trip to the device and, on most file
-//! systems, a transaction. The journal makes the small appends of a whole turn durable with one
-//! write in place ([`Step::WriteDurable`]). Their bytes wait in the write cache, or without one are
-//! written to the page cache at the same time. The files are synced later, before the journal's
-//! space is used again.
+//! systems, a transaction. The journal instead copies the small appends of a *turn* (one pass of
+//! the shard's loop) into one *record*, and writes that record in place ([`Step::WriteDurable`]).
+//! The appended bytes wait in the write cache. Without a write cache, they are written to the page
+//! cache at the same time. The logs' own files are synced later, before the journal reuses the
+//! record's space.
 //!
-//! How a turn goes: [`Journal::plan`] for every log with something staged, [`Journal::seal`] once,
-//! then the plans and the record are submitted together. When the record is over,
-//! [`Journal::finish`] says whose plans it covered; they are over when both are. One record is
-//! in flight at a time: what is staged meanwhile becomes the next one, group commit without a
-//! timer.
+//! A turn proceeds as follows, where a *plan* is an ordered list of file operations:
+//! 1. [`Journal::plan`] is called for every log that has staged batches.
+//! 2. [`Journal::seal`] is called once.
+//! 3. The logs' plans and the record's plan are submitted together.
+//! 4. When the record's write has completed, [`Journal::finish`] returns the logs that it covers.
+//!    An append is complete when both its own plan and the record are.
 //!
-//! What must hold, so that [`replay`] finds every acknowledged batch:
-//! - Records are numbered without a gap, and none is written before the one in front of it is
-//!   durable. So the records from the newest one's `tail` up to it are all there.
-//! - `tail` passes a record only when every file that it has data of was synced since. A place in
-//!   the file is overwritten only when a durable record says so in its `tail`.
-//! - The data of a plan that failed is cancelled by an abort entry that is durable before its
+//! One record is in flight at a time. Batches that are staged meanwhile go into the next record,
+//! which amounts to group commit without a timer.
+//!
+//! Each record carries a *tail*, the number of the oldest record that is still needed. These
+//! invariants let [`replay`] find every acknowledged batch:
+//! - Records are numbered without gaps, and none is written before the previous one is durable. So
+//!   all records from the newest record's tail up to the newest record are present.
+//! - The tail passes a record only after all files with data in that record have been synced. Space
+//!   is overwritten only after the tail of a durable record has passed it.
+//! - If a plan fails, an abort entry cancels its data. That entry is durable before the plan's
 //!   offsets are assigned again.
 //!
-//! A record that can't be written freezes the journal: its plans sync their own files instead, and
-//! so do all others, until every file that it covers is synced and it could be started anew.
+//! If a record cannot be written, the journal *freezes*. The plans of that record and all later
+//! plans then sync their own files, until no log needs the journal and it can be restarted.
 
 mod circle;
 mod file;
@@ -29,7 +35,6 @@ mod holders;
 mod reclaim;
 mod replay;
 
-use crate::disk::plan::Steps;
 use crate::disk::{Aligned, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, Generation, RECORDS_START, RecordBuilder, RecordHeader,
@@ -47,81 +52,96 @@ pub use replay::{
     replay,
 };
 
-/// A record is no longer than this, nor than a quarter of the journal.
+/// The maximum length of a record. A record also takes at most a quarter of the journal.
 const RECORD_BYTES_MAX: usize = 2 << 20;
-/// Kept free for records that carry no data: they are what gets a full journal going again. No more
-/// than an eighth of the journal.
+/// The space that only records without data may use, since a full journal needs such a record to
+/// move its tail. The reserve is at most an eighth of the journal.
 const RESERVE_BYTES: u64 = 64 << 10;
 
-/// What a log is to do at the end of a turn.
+/// Tells the caller of [`Journal::plan`] what to do for a log at the end of a turn.
 #[expect(clippy::large_enum_variant, reason = "a value that is matched where it is returned")]
 #[derive(Debug)]
 pub enum PlanDecision {
-    /// Submit this.
+    /// The caller submits this plan.
     Plan(Plan),
-    /// Nothing to submit: the record has its batches, and they stay in the write cache.
+    /// There is nothing to submit. The record has the batches, and they stay in the write cache.
     Cached,
-    /// Wait for the record in flight, or for the one that this turn fills: the next one takes it.
+    /// The batches must wait for the next record, because a record is in flight or this turn's
+    /// record is full.
     Later,
-    /// Nothing.
+    /// The log has nothing that it can do now.
     Nothing,
 }
 
-/// Whether the journal takes plans.
+/// Says whether the journal accepts appends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum JournalState {
-    /// It does.
+    /// The journal accepts appends.
     Serving,
-    /// Writing to it failed.
+    /// A write to the journal has failed with this error.
     Frozen(DiskError),
-    /// It is empty, and stays so.
+    /// The journal was emptied for a clean stop, and stays empty.
     Closed,
 }
 
-/// Counters since the start.
+/// The counters of a journal since the start of its shard.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct JournalCounters {
-    /// Records written.
+    /// The number of records written.
     pub records: u64,
-    /// Plans that they made durable.
+    /// The number of plans that these records made durable.
     pub plans: u64,
-    /// Bytes copied into records: batches and what describes them.
+    /// The bytes copied into records: batches and the headers of their entries.
     pub copied: u64,
-    /// Bytes written, padding included.
+    /// The bytes written, including padding.
     pub written: u64,
-    /// Plans that synced their own file because the journal was full.
+    /// The number of plans that synced their own file because the journal was full.
     pub full: u64,
-    /// Plans that were too large for it.
+    /// The number of plans that were too large for the journal.
     pub large: u64,
-    /// Syncs that were asked for to get space back.
+    /// The number of syncs that were requested to reclaim space.
     pub segment_syncs: u64,
 }
 
-/// What a record that is over covered.
+/// The outcome of a record's write, and the logs that wait for it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Whether it is on the device.
+    /// Whether the record has reached the device.
     pub is_durable: bool,
-    /// Logs whose plans it covers: [`PartitionLog::record_over`].
+    /// The logs with a data entry in the record. Each needs a call of
+    /// [`PartitionLog::record_over`].
     pub members: Vec<u32>,
-    /// Logs whose data it takes back: [`PartitionLog::abort_completed`].
+    /// The logs with an abort entry in the record. Each needs a call of
+    /// [`PartitionLog::abort_completed`].
     pub aborts: Vec<u32>,
 }
 
-/// A record under construction.
+/// The record that the current turn fills.
 #[derive(Debug, Default)]
-struct Building {
+struct PendingRecord {
     builder: RecordBuilder,
+    /// The record's position in the file. It can change as the record grows.
     at: Position,
+    /// The logs with a data entry in the record.
     members: Vec<u32>,
+    /// The logs with an abort entry in the record.
     aborts: Vec<u32>,
 }
 
-/// A record, or a superblock, on its way to the device.
+/// A write of the journal that is in flight.
 #[derive(Debug)]
-enum Writing {
-    Record { sequence: u64, tail: u64, members: Vec<u32>, aborts: Vec<u32> },
-    Superblock { next: Superblock, closes: bool },
+enum WriteInFlight {
+    Record {
+        sequence: u64,
+        tail: u64,
+        members: Vec<u32>,
+        aborts: Vec<u32>,
+    },
+    /// The write begins a new generation. If it succeeds, the journal enters `next_state`.
+    Superblock {
+        superblock: Superblock,
+        next_state: JournalState,
+    },
 }
 
 /// The journal of one shard.
@@ -131,32 +151,33 @@ pub struct Journal {
     file: FileId,
     place: Place,
     superblock: Superblock,
+    /// Larger appends bypass the journal.
     plan_bytes_max: ByteCount,
     record_bytes_max: usize,
     reserve_bytes: u64,
     circle: Circle,
     holders: Holders,
-    /// The number of the next record.
-    next: u64,
+    /// The sequence number of the next record.
+    next_sequence: u64,
     /// The tail that the newest durable record carries.
     tail: u64,
-    /// A record that the tail is wanted to pass, whatever room there is.
-    passing: Option<u64>,
-    /// The newest record that has batches; 0 if there is none.
+    /// The record that the tail should move past even if there is room; see [`Journal::pass`].
+    record_to_pass: Option<u64>,
+    /// The newest record that has batches, or 0 if there is none.
     last_with_data: u64,
-    /// The syncs that are owed for the records so far; see `reclaim`.
+    /// The syncs that are owed for the records so far; see the module `reclaim`.
     debt: u64,
-    /// Whether batches have found no place since the tail last moved.
+    /// Whether batches have found no space since the tail last moved.
     was_full: bool,
-    building: Building,
-    writing: Option<Writing>,
-    /// At home while no write is in flight.
+    building: PendingRecord,
+    writing: Option<WriteInFlight>,
+    /// The memory in which records are built. It is `None` while a write in flight owns it.
     buffer: Option<Box<Aligned>>,
     state: JournalState,
     counters: JournalCounters,
 }
 
-/// The part of a record that a log fills.
+/// Lets a log add its batches to the record that is being built.
 pub struct OpenRecord<'a> {
     builder: &'a mut RecordBuilder,
     memory: &'a mut [u8],
@@ -164,20 +185,21 @@ pub struct OpenRecord<'a> {
 }
 
 impl OpenRecord<'_> {
-    /// Its number.
+    /// Returns the record's sequence number.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// Adds batches.
+    /// Adds a data entry whose batches are the concatenation of `parts`.
     pub fn data<'p>(&mut self, data: Data<'_>, parts: impl Iterator<Item = &'p [u8]>) {
         self.builder.data(self.memory, data, parts);
     }
 }
 
 impl Journal {
-    /// The journal that [`make`] has made or started anew. `owner` is its number among the disk's
-    /// users. The returned plan opens the file; the journal is of use when it is over.
+    /// Creates the journal for a file that [`make`] has prepared. `owner` is the journal's number
+    /// among the disk's users. The returned plan opens the file, and must complete before the
+    /// journal is used.
     pub fn new(
         owner: u32,
         place: Place,
@@ -186,8 +208,8 @@ impl Journal {
     ) -> (Journal, Plan) {
         let file = FileId { owner, number: 0 };
         let circle = Circle::new(Position(RECORDS_START), Position(superblock.length.0));
-        let quarter = usize_of(circle.capacity().0) / 4;
-        let record_bytes_max = RECORD_BYTES_MAX.min(quarter / BLOCK_BYTES * BLOCK_BYTES);
+        let blocks_in_a_quarter = usize_of(circle.capacity().0) / 4 / BLOCK_BYTES;
+        let record_bytes_max = RECORD_BYTES_MAX.min(blocks_in_a_quarter * BLOCK_BYTES);
         let journal = Journal {
             owner,
             file,
@@ -198,112 +220,140 @@ impl Journal {
             reserve_bytes: RESERVE_BYTES.min(circle.capacity().0 / 8),
             circle,
             holders: Holders::default(),
-            next: 1,
+            next_sequence: 1,
             tail: 1,
-            passing: None,
+            record_to_pass: None,
             last_with_data: 0,
             debt: 0,
             was_full: false,
-            building: Building::default(),
+            building: PendingRecord::default(),
             writing: None,
             buffer: Some(Box::new(Aligned::new(record_bytes_max))),
             state: JournalState::Serving,
             counters: JournalCounters::default(),
         };
-        let plan = journal.tagged([Step::OpenDirect { file, place }]);
-        (journal, plan)
+        let open_plan = journal.plan_with_steps([Step::OpenDirect { file, place }]);
+        (journal, open_plan)
     }
 
-    /// What has to be done before segments are written behind the journal.
+    /// Returns the plan that must run before the shard uses *write-behind*, which acknowledges
+    /// batches before their segment is written.
     ///
-    /// A replay waits for the lock, and so for every direct write that a killed process left in
-    /// flight on the same disk. The folder keeps Kafka from serving segments that lack records.
+    /// The plan takes a shared lock on the journal. A replay waits for that lock, and thereby for
+    /// every direct write that a killed process left in flight on the same disk. The plan also
+    /// creates the folder that keeps Kafka from serving segments that lack records.
     pub fn write_behind_plan(&self) -> Plan {
         let directory = self.place.directory.clone();
-        let guard = Place { directory: directory.clone(), name: KAFKA_GUARD_NAME.into() };
-        self.tagged([
+        let kafka_guard = Place { directory: directory.clone(), name: KAFKA_GUARD_NAME.into() };
+        self.plan_with_steps([
             Step::Lock { file: self.file, is_exclusive: false },
-            Step::CreateDirectory { place: guard },
+            Step::CreateDirectory { place: kafka_guard },
             Step::SyncDirectory { directory },
         ])
     }
 
-    /// Closes the file, after the last write.
+    /// Returns the plan that closes the file after the last write.
     pub fn close_plan(&self) -> Plan {
-        self.tagged([Step::Close { file: self.file }])
+        self.plan_with_steps([Step::Close { file: self.file }])
     }
 
-    /// The buffer of its records, to be registered with the disk.
+    /// Returns the buffer for records, so that the caller can register it with the disk.
     pub fn buffer(&mut self) -> Option<&mut Aligned> {
         self.buffer.as_deref_mut()
     }
 
-    /// Its number among the disk's users: plans with this owner go to [`Journal::finish`].
+    /// Returns the journal's number among the disk's users. The outcomes of plans with this owner
+    /// go to [`Journal::finish`].
     pub fn owner(&self) -> u32 {
         self.owner
     }
 
-    /// Whether it takes plans.
+    /// Returns the state, which says whether the journal accepts appends.
     pub fn state(&self) -> JournalState {
         self.state
     }
 
-    /// Whether a write of it is in flight.
+    /// Whether the write of a record or a superblock is in flight.
     pub fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
-    /// Where it lies.
+    /// Returns the directory and the name of the journal's file.
     pub fn place(&self) -> &Place {
         &self.place
     }
 
-    /// Counters since the start.
+    /// Returns the counters since the start.
     pub fn counters(&self) -> JournalCounters {
         self.counters
     }
 
-    /// Bytes from the oldest record that is still needed to the newest, and of the whole circle.
+    /// Returns `(used, capacity)`. The used bytes reach from the oldest needed record to the end of
+    /// the newest.
     pub fn fill(&self) -> (ByteCount, ByteCount) {
         (self.circle.used(), self.circle.capacity())
     }
 
-    /// First record that a replay would look at.
+    /// Returns the sequence number of the first record that a replay would read.
     pub fn tail(&self) -> u64 {
         self.tail
     }
 
-    /// Whether a log's staged batches are for a record, once there is one with space.
+    /// Whether the journal accepts a log's staged batches, as soon as a record has space for them.
     pub fn takes(&self, log: &PartitionLog) -> bool {
-        self.bytes_taken(log).is_some()
+        self.accepted_bytes(log).is_some()
     }
 
-    fn bytes_taken(&self, log: &PartitionLog) -> Option<usize> {
-        let bytes = log.recordable_bytes().filter(|_| self.state == JournalState::Serving);
-        bytes.filter(|it| byte_count(*it) <= self.plan_bytes_max)
+    /// Returns the size of the entry for a log's staged batches, if the journal accepts them.
+    fn accepted_bytes(&self, log: &PartitionLog) -> Option<usize> {
+        let bytes = log.recordable_bytes()?;
+        if self.state != JournalState::Serving || byte_count(bytes) > self.plan_bytes_max {
+            return None;
+        }
+        Some(bytes)
     }
 
-    /// Where a record with batches goes; `None` if the journal is full.
-    fn place_data(&mut self, bytes: usize) -> Option<Position> {
-        let at = self.circle.place(u64_of(bytes), self.reserve_bytes);
-        self.was_full |= at.is_none();
+    /// Whether the journal serves and has no write in flight.
+    fn can_write_record(&self) -> bool {
+        self.state == JournalState::Serving && self.writing.is_none()
+    }
+
+    /// Returns the position for a record with batches. If there is none, notes that the journal is
+    /// full.
+    fn place_data(&mut self, record_bytes: usize) -> Option<Position> {
+        let at = self.circle.place(u64_of(record_bytes), self.reserve_bytes);
+        if at.is_none() {
+            self.was_full = true;
+        }
         at
     }
 
-    /// What a log does at the end of a turn. With `may_write_behind`, batches that are in the write
-    /// cache need not be written to their file before they are acknowledged.
+    /// Returns the position for a record without entries, which may use all of the reserve.
+    fn place_empty_record(&self) -> Option<Position> {
+        self.circle.place(u64_of(BLOCK_BYTES), 0)
+    }
+
+    /// Decides what a log does at the end of a turn, and adds its staged batches to the record if
+    /// possible. With `may_write_behind`, batches that are in the write cache need not be written
+    /// to their file before they are acknowledged.
     pub fn plan(
         &mut self,
         log: &mut PartitionLog,
         may_write_behind: bool,
         now: Timestamp,
     ) -> PlanDecision {
-        let bytes = log.recordable_bytes().filter(|_| self.state == JournalState::Serving);
-        let Some(bytes) = bytes else { return plan_of(log, now) };
-        if bytes > usize_of(self.plan_bytes_max.0) {
-            self.counters.large += 1;
-            return plan_of(log, now);
+        let Some(entry_bytes) = log.recordable_bytes() else {
+            return plan_without_journal(log, now);
+        };
+        if self.state != JournalState::Serving {
+            return plan_without_journal(log, now);
         }
+        if entry_bytes > usize_of(self.plan_bytes_max.0) {
+            self.counters.large += 1;
+            return plan_without_journal(log, now);
+        }
+
+        // A plan that writes to the log's file must not overlap with a write-out of the cache.
         let writes_behind = may_write_behind && !log.active.needs_steps();
         if !writes_behind && log.housekeeping.is_writing_out() {
             return PlanDecision::Nothing;
@@ -311,51 +361,63 @@ impl Journal {
         if self.writing.is_some() {
             return PlanDecision::Later;
         }
-        let padded = self.building.builder.padded_length(bytes);
-        if self.record_bytes_max < padded {
-            // One that is too long for an empty record would wait for ever.
-            let is_first = self.building.builder.entries() == 0;
-            return if is_first { plan_of(log, now) } else { PlanDecision::Later };
+
+        let record_bytes = self.building.builder.padded_length(entry_bytes);
+        if record_bytes > self.record_bytes_max {
+            // An entry that is too long even for an empty record would wait forever.
+            if self.building.builder.entries() == 0 {
+                return plan_without_journal(log, now);
+            }
+            return PlanDecision::Later;
         }
-        let Some(at) = self.place_data(padded) else {
+        let Some(at) = self.place_data(record_bytes) else {
             self.counters.full += 1;
-            return plan_of(log, now);
+            return plan_without_journal(log, now);
         };
         self.building.at = at;
-        self.take(log, bytes, writes_behind).map_or(PlanDecision::Cached, PlanDecision::Plan)
+
+        match self.add_data_entry(log, entry_bytes, writes_behind) {
+            Some(plan) => PlanDecision::Plan(plan),
+            None => PlanDecision::Cached,
+        }
     }
 
-    fn take(&mut self, log: &mut PartitionLog, bytes: usize, writes_behind: bool) -> Option<Plan> {
-        let buffer = self.buffer.as_mut().expect("no write is under way");
-        let mut record = OpenRecord {
-            builder: &mut self.building.builder,
-            memory: buffer.memory_mut(),
-            sequence: self.next,
-        };
+    /// Copies a log's staged batches into the record. Returns the plan that also writes them to the
+    /// log's file, or `None` if the log `writes_behind`.
+    fn add_data_entry(
+        &mut self,
+        log: &mut PartitionLog,
+        entry_bytes: usize,
+        writes_behind: bool,
+    ) -> Option<Plan> {
+        let sequence = self.next_sequence;
+        let memory = self.buffer.as_mut().expect("no write is under way").memory_mut();
+        let mut record = OpenRecord { builder: &mut self.building.builder, memory, sequence };
         let plan = log.plan_journaled(&mut record, writes_behind);
+
         self.building.members.push(log.number());
-        self.holders.note(log.number(), self.next, log.cursors().next, u64_of(bytes));
-        self.last_with_data = self.next;
+        self.holders.note(log.number(), sequence, log.cursors().next, u64_of(entry_bytes));
+        self.last_with_data = sequence;
         self.counters.plans += 1;
-        self.counters.copied += u64_of(bytes);
+        self.counters.copied += u64_of(entry_bytes);
         plan
     }
 
-    /// Has the next record take back what the log wants; `false` when it can't now: ask again when
-    /// the record in flight is over.
+    /// Adds an abort entry to the next record, if the log wants one. Returns `false` if that is not
+    /// possible now. The caller then tries again when the record in flight has completed.
     pub fn roll_back(&mut self, log: &mut PartitionLog) -> bool {
         log.note_journal_tail(self.tail);
         let Some(abort) = log.abort_wanted() else { return true };
-        let padded = self.building.builder.padded_length(ENTRY_HEADER_BYTES);
-        let is_free = self.state == JournalState::Serving && self.writing.is_none();
-        if !is_free || self.record_bytes_max < padded {
+        let record_bytes = self.building.builder.padded_length(ENTRY_HEADER_BYTES);
+        if !self.can_write_record() || record_bytes > self.record_bytes_max {
             return false;
         }
-        // The last block is for the record that gives space back.
-        let Some(at) = self.circle.place(u64_of(padded), u64_of(BLOCK_BYTES)) else {
-            return false;
-        };
+
+        // Abort entries may use the reserve, except one block for the record that moves the tail.
+        let reserve = u64_of(BLOCK_BYTES);
+        let Some(at) = self.circle.place(u64_of(record_bytes), reserve) else { return false };
         self.building.at = at;
+
         let memory = self.buffer.as_mut().expect("no write is under way").memory_mut();
         self.building.builder.abort(memory, abort);
         self.building.aborts.push(log.number());
@@ -363,152 +425,189 @@ impl Journal {
         true
     }
 
-    /// The record of this turn, if there is anything to record, or space to be had.
+    /// Completes this turn's record, and returns the plan that writes it. A record without entries
+    /// is written only if it should move the tail to free space.
     pub fn seal(&mut self) -> Option<Plan> {
-        if self.writing.is_some() || self.state != JournalState::Serving {
+        if !self.can_write_record() {
             return None;
         }
         if self.building.builder.entries() == 0 {
-            if !self.wants_tail() {
+            if !self.should_move_tail() {
                 return None;
             }
-            self.building.at = self.circle.place(u64_of(BLOCK_BYTES), 0)?;
+            self.building.at = self.place_empty_record()?;
         }
-        let Building { builder, at, members, aborts } = std::mem::take(&mut self.building);
-        let sequence = self.next;
-        let tail = self.holders.first().unwrap_or(sequence);
+
+        let PendingRecord { builder, at, members, aborts } = std::mem::take(&mut self.building);
+        let sequence = self.next_sequence;
+        let tail = self.holders.oldest_record().unwrap_or(sequence);
         let mut buffer = self.buffer.take().expect("no write is under way");
         let header = RecordHeader { generation: self.superblock.generation, sequence, tail };
         let length = builder.finish(buffer.memory_mut(), header);
         buffer.set_length(length);
+
         self.add_debt(u64_of(length));
         self.circle.push(sequence, at, u64_of(length));
-        self.next += 1;
+        self.next_sequence += 1;
         self.counters.records += 1;
         self.counters.written += u64_of(length);
-        self.writing = Some(Writing::Record { sequence, tail, members, aborts });
-        Some(self.tagged([Step::WriteDurable { file: self.file, at, buffer }]))
+        self.writing = Some(WriteInFlight::Record { sequence, tail, members, aborts });
+        Some(self.plan_with_steps([Step::WriteDurable { file: self.file, at, buffer }]))
     }
 
-    /// Whether [`Journal::seal`] has something to do although no log has.
+    /// Whether [`Journal::seal`] would write a record even if no log adds anything more.
     pub fn wants_seal(&self) -> bool {
-        let is_free = self.writing.is_none() && self.state == JournalState::Serving;
-        let has_block = || self.circle.place(u64_of(BLOCK_BYTES), 0).is_some();
-        is_free && (0 < self.building.builder.entries() || (self.wants_tail() && has_block()))
+        if !self.can_write_record() {
+            return false;
+        }
+        if self.building.builder.entries() > 0 {
+            return true;
+        }
+        self.should_move_tail() && self.place_empty_record().is_some()
     }
 
-    /// Takes the outcome of a plan of its own.
+    /// Handles the outcome of the journal's write in flight. After the write of a superblock, the
+    /// result names no logs.
     ///
     /// # Panics
-    /// When none is in flight.
+    /// If no write is in flight.
     pub fn finish(&mut self, finished: Finished) -> Written {
-        let mut plan = finished.plan;
+        let Finished { mut plan, result } = finished;
         if let Some(Step::WriteDurable { buffer, .. }) = plan.steps.pop() {
             self.buffer = Some(buffer);
         }
-        match self.writing.take().expect("a write of the journal is under way") {
-            Writing::Record { sequence, tail, members, aborts } => {
-                let is_durable = finished.result.is_ok();
-                match finished.result {
-                    Ok(()) => {
-                        assert!(self.tail <= tail && tail <= sequence);
-                        self.was_full &= self.tail == tail;
-                        self.tail = tail;
-                        self.passing = self.passing.filter(|record| tail <= *record);
-                        self.circle.release(tail);
-                    }
-                    Err(failure) => self.state = JournalState::Frozen(failure.error),
+        let write = self.writing.take().expect("a write of the journal is under way");
+
+        let is_durable = result.is_ok();
+        if let Err(failure) = result {
+            self.state = JournalState::Frozen(failure.error);
+        }
+        match write {
+            WriteInFlight::Record { sequence, tail, members, aborts } => {
+                if is_durable {
+                    assert!(self.tail <= tail && tail <= sequence);
+                    self.advance_tail(tail);
                 }
                 Written { is_durable, members, aborts }
             }
-            Writing::Superblock { next, closes } => {
-                match finished.result {
-                    Ok(()) => self.started_anew(next, closes),
-                    Err(failure) => self.state = JournalState::Frozen(failure.error),
+            WriteInFlight::Superblock { superblock, next_state } => {
+                if is_durable {
+                    self.enter_generation(superblock, next_state);
                 }
                 Written::default()
             }
         }
     }
 
-    /// Takes back the list of a record's logs, which saves the next record its allocations.
-    pub fn recycle(&mut self, Written { mut members, .. }: Written) {
-        assert!(self.building.members.is_empty(), "no turn has ended since");
-        members.clear();
-        self.building.members = members;
+    /// Frees the records before `tail`, which a durable record now carries.
+    fn advance_tail(&mut self, tail: u64) {
+        if tail != self.tail {
+            self.was_full = false;
+        }
+        self.tail = tail;
+        self.forget_passed_record();
+        self.circle.release(tail);
     }
 
-    fn started_anew(&mut self, superblock: Superblock, closes: bool) {
+    /// Empties the journal, after the superblock of a new generation has become durable.
+    fn enter_generation(&mut self, superblock: Superblock, state: JournalState) {
         self.superblock = superblock;
         self.circle.clear();
-        self.tail = self.next;
+        self.tail = self.next_sequence;
         self.was_full = false;
-        self.state = if closes { JournalState::Closed } else { JournalState::Serving };
+        self.state = state;
     }
 
-    /// The log's files have come so far; to be told whenever one of its plans is over. Whether a
-    /// sync that it was asked for is over: then [`Journal::next_segment_sync`] may have another.
+    /// Reuses the list of a completed record's logs, which saves the next record its allocations.
+    pub fn recycle(&mut self, written: Written) {
+        assert!(self.building.members.is_empty(), "no turn has ended since");
+        self.building.members = written.members;
+        self.building.members.clear();
+    }
+
+    /// Releases the records that a log no longer needs. The caller must call this whenever one of
+    /// the log's plans completes.
+    ///
+    /// Returns whether a sync that the journal had requested has ended. If so,
+    /// [`Journal::next_segment_sync`] may return another log.
     pub fn segments_synced(&mut self, log: &PartitionLog) -> bool {
         let owner = log.number();
         if !self.holders.contains(owner) {
             return false;
         }
-        let before = self.holders.syncing();
+        let syncs_before = self.holders.syncs_in_flight();
+
         if log.append_refusal().is_some() {
-            // What failed is taken back, not kept.
-            self.holders.cut(owner, log.cursors().log_end);
+            // The batches of failed appends are aborted, so no record is kept for them.
+            self.holders.truncate(owner, log.cursors().log_end);
         }
         self.holders.segments_synced(owner, log.on_file_end());
-        if let Some(record) = log.first_needed_record() {
-            self.holders.release_before(owner, record);
+        if let Some(sequence) = log.first_needed_record() {
+            self.holders.release_before(owner, sequence);
         }
-        let is_over = self.holders.is_syncing(owner) && !log.is_syncing_segments();
-        if is_over || !log.can_sync_segments() {
-            self.holders.sync_ended(owner, log.can_sync_segments());
+
+        let has_sync_ended = self.holders.is_syncing(owner) && !log.is_syncing_segments();
+        let can_sync = log.can_sync_segments();
+        if has_sync_ended || !can_sync {
+            self.holders.end_sync(owner, can_sync);
         }
-        self.holders.syncing() < before
+        self.holders.syncs_in_flight() < syncs_before
     }
 
-    /// The log is no more: deleted, or closed with everything synced.
+    /// Releases the records of a log that was deleted, or closed with all its files synced.
     pub fn forget(&mut self, owner: u32) {
         self.holders.forget(owner);
     }
 
-    /// Starts a frozen journal anew once no file depends on it.
+    /// Returns the plan that restarts a frozen journal, once no log needs its records.
     pub fn restart(&mut self, nonce: u64) -> Option<Plan> {
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
-        (is_frozen && self.is_unneeded()).then(|| self.start_anew(nonce, false))
+        if !is_frozen || !self.can_be_emptied() {
+            return None;
+        }
+        Some(self.plan_new_generation(nonce, JournalState::Serving))
     }
 
-    /// Empties the journal, at a clean stop: everything that it covers is synced. `None` when a log
-    /// still needs it, since its files could not be synced: the next start replays it then.
+    /// Returns the plan that empties the journal at a clean stop, after all logs have been synced.
+    ///
+    /// Returns `None` if the journal is closed already, or if a log still needs it because the
+    /// log's files could not be synced. In the second case, the next start replays the journal.
     pub fn close(&mut self, nonce: u64) -> Option<Plan> {
-        let is_open = self.state != JournalState::Closed;
-        (is_open && self.is_unneeded()).then(|| self.start_anew(nonce, true))
+        if self.state == JournalState::Closed || !self.can_be_emptied() {
+            return None;
+        }
+        Some(self.plan_new_generation(nonce, JournalState::Closed))
     }
 
-    fn is_unneeded(&self) -> bool {
+    fn can_be_emptied(&self) -> bool {
         self.holders.is_empty() && self.writing.is_none()
     }
 
-    fn start_anew(&mut self, nonce: u64, closes: bool) -> Plan {
-        self.building = Building::default();
+    /// Returns the plan that writes the next generation's superblock and so empties the journal.
+    fn plan_new_generation(&mut self, nonce: u64, next_state: JournalState) -> Plan {
+        self.building = PendingRecord::default();
         let generation = Generation { number: self.superblock.generation.number + 1, nonce };
-        let next = Superblock { generation, ..self.superblock };
+        let superblock = Superblock { generation, ..self.superblock };
+
         let mut buffer = self.buffer.take().expect("no write is under way");
-        buffer.memory_mut()[..BLOCK_BYTES].copy_from_slice(&next.encode());
+        buffer.memory_mut()[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
         buffer.set_length(BLOCK_BYTES);
-        let at = Position(next.block() * byte_count(BLOCK_BYTES).0);
-        self.writing = Some(Writing::Superblock { next, closes });
-        self.tagged([Step::WriteDurable { file: self.file, at, buffer }])
+        let at = file::superblock_position(&superblock);
+        self.writing = Some(WriteInFlight::Superblock { superblock, next_state });
+        self.plan_with_steps([Step::WriteDurable { file: self.file, at, buffer }])
     }
 
-    fn tagged(&self, steps: impl IntoIterator<Item = Step>) -> Plan {
+    /// Returns a plan of these steps, tagged with the journal as its owner.
+    fn plan_with_steps(&self, steps: impl IntoIterator<Item = Step>) -> Plan {
         let tag = PlanTag { owner: self.owner, lane: Lane::Append, number: 0 };
-        Plan { tag, steps: Steps::from_iter(steps) }
+        Plan { tag, steps: steps.into_iter().collect() }
     }
 }
 
-fn plan_of(log: &mut PartitionLog, now: Timestamp) -> PlanDecision {
-    log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan)
+/// Lets a log plan its work as it would without a journal.
+fn plan_without_journal(log: &mut PartitionLog, now: Timestamp) -> PlanDecision {
+    match log.plan(now) {
+        Some(plan) => PlanDecision::Plan(plan),
+        None => PlanDecision::Nothing,
+    }
 }

@@ -1,136 +1,166 @@
-//! The pace at which the journal has logs synced to get its space back.
+//! Decides when logs are synced so that the journal can reuse its space.
 //!
-//! A record is free only when all logs in it are synced, and under a wide load that is every log. A
-//! journal that began to sync when it was full would stop all producers for as many syncs. So each
-//! record adds to a *debt* of syncs, which is paid oldest log first:
+//! A record is free only when all logs with data in it are synced. Under a load on many partitions,
+//! that means every log. A journal that began to sync only when it was full would stall all
+//! producers for that many syncs. Instead, each record adds to a *debt* of syncs, which is paid by
+//! syncing the logs that hold the oldest records:
 //!
 //! ```text
 //! debt += logs in the journal * bytes of the record / (5/8 of the journal)
 //! ```
 //!
-//! Under a steady load each log is then synced once while five eighths of the journal are written.
-//! If the device cannot pay the debt, producers wait for a few syncs at a time.
+//! Under a steady load, each log is then synced once per *round*, in which five eighths of the
+//! journal are written. If the device cannot keep up with the debt, producers wait for a few syncs
+//! at a time.
 
 use super::{Journal, JournalState};
 use crate::log::PartitionLog;
 use crate::units::{u64_of, usize_of};
 
-/// One sync, in the units of the debt.
-const SYNC: u64 = 1 << 20;
-/// Each log is synced once while so many eighths of the journal are written.
+/// The debt is a fixed-point number, in which this value stands for one sync.
+const ONE_SYNC: u64 = 1 << 20;
+/// Each log is synced once while this many eighths of the journal are written.
 const ROUND_EIGHTHS: u64 = 5;
-/// Producers wait when the debt exceeds so many syncs and an eighth of the logs.
+/// Producers wait when the debt exceeds this many syncs plus an eighth of the number of logs.
 const DEBT_SYNCS_MIN: u64 = 16;
-/// How many syncs may be in flight for the journal's sake, by how many eighths of it are in use.
-/// They are few, because a record waits behind them at the device.
+/// The number of syncs that the journal may have in flight, indexed by the eighths of it that are
+/// in use. The numbers are small, because the next record queues after these syncs at the device.
 const SYNCS_MAX: [usize; 8] = [1, 2, 4, 8, 16, 32, 32, 32];
-/// From so many eighths on, producers wait for the debt. A shorter burst is never slowed.
+/// Producers wait for the debt only if this many eighths are in use. A shorter burst is never
+/// slowed down.
 const SLOWED_FROM: usize = 2;
-/// From so many eighths on, logs are synced without a debt.
+/// If this many eighths are in use, logs are synced even without a debt.
 const FILLING_FROM: usize = 6;
 
 impl Journal {
-    /// Whether a log's staged batches find the journal full, or its syncs too far behind.
+    /// Whether a log's staged batches should wait, because the journal is full or its syncs lag too
+    /// far behind.
     pub fn lacks_space(&mut self, log: &PartitionLog) -> bool {
-        let Some(bytes) = self.bytes_taken(log) else { return false };
-        let padded = self.building.builder.padded_length(bytes).min(self.record_bytes_max);
-        let is_behind = self.debt_max() < self.debt() && SLOWED_FROM <= self.eighths();
-        self.place_data(padded).is_none() || is_behind
+        let Some(bytes) = self.accepted_bytes(log) else { return false };
+        let record_bytes = self.building.builder.padded_length(bytes).min(self.record_bytes_max);
+        let is_behind = self.debt() > self.debt_max() && self.eighths_used() >= SLOWED_FROM;
+        let is_full = self.place_data(record_bytes).is_none();
+        is_full || is_behind
     }
 
-    /// The log that needs the oldest record.
+    /// Returns a log that needs the oldest record.
     pub fn oldest_holder(&self) -> Option<u32> {
-        self.holders.first_owner()
+        self.holders.oldest_holder()
     }
 
-    /// The log whose files are to be synced next ([`PartitionLog::sync_segments`]); `None` while
-    /// there is no hurry or enough is in flight.
+    /// Picks the log to sync next, and notes that its sync begins. The caller must then call
+    /// [`PartitionLog::sync_segments`]. Returns `None` if no sync is due, or enough are in flight.
     pub fn next_segment_sync(&mut self) -> Option<u32> {
-        self.due_holder().filter(|owner| self.begin_segment_sync(*owner))
+        let owner = self.log_due_for_sync()?;
+        let has_begun = self.begin_segment_sync(owner);
+        has_begun.then_some(owner)
     }
 
-    /// Whether [`Journal::next_segment_sync`] has a log.
+    /// Whether [`Journal::next_segment_sync`] would return a log.
     pub fn wants_sync(&mut self) -> bool {
-        self.due_holder().is_some()
+        self.log_due_for_sync().is_some()
     }
 
-    /// Notes that a log is asked to sync its files; `false` if it is doing that already.
+    /// Notes that a log is asked to sync its files. Returns `false` if it is syncing already.
     pub fn begin_segment_sync(&mut self, owner: u32) -> bool {
         if self.holders.is_syncing(owner) {
             return false;
         }
-        // The sync of another log frees no space.
-        if self.holders.oldest() == Some(owner) {
-            self.debt = self.debt().saturating_sub(SYNC);
+        // Only the sync of the oldest log pays debt, because the sync of another frees no space.
+        if self.holders.oldest_syncable() == Some(owner) {
+            self.debt = self.debt().saturating_sub(ONE_SYNC);
         }
-        self.holders.sync_begins(owner);
+        self.holders.begin_sync(owner);
         self.counters.segment_syncs += 1;
         true
     }
 
-    /// Wants the tail to pass a record, although there may be room: somebody is about to change
-    /// files that it has data of.
+    /// Requests that the tail move past the record with this sequence number, even if the journal
+    /// has room. The caller is about to change files that the record has data for.
     pub fn pass(&mut self, record: u64) {
-        self.passing = self.passing.max(Some(record)).filter(|record| self.tail <= *record);
+        self.record_to_pass = self.record_to_pass.max(Some(record));
+        self.forget_passed_record();
     }
 
-    /// Wants the tail to pass all records that have data.
+    /// Requests that the tail move past all records that have data.
     pub fn pass_all(&mut self) {
         self.pass(self.last_with_data);
     }
 
-    /// Adds the debt for a record that is about to take so many bytes.
-    pub(super) fn add_debt(&mut self, bytes: u64) {
-        let free = self.circle.capacity().0 - self.circle.used().0;
-        // The pace rises near the end, which logs that got no further batch can bring about.
-        let round_bytes = (self.circle.capacity().0 / 8 * ROUND_EIGHTHS).min(4 * free);
-        self.debt = self.debt() + SYNC * bytes / round_bytes * u64_of(self.holders.len());
-        if self.eighths() < SLOWED_FROM {
+    /// Drops the request of [`Journal::pass`] if the tail has moved past its record.
+    pub(super) fn forget_passed_record(&mut self) {
+        if self.record_to_pass.is_some_and(|record| record < self.tail) {
+            self.record_to_pass = None;
+        }
+    }
+
+    /// Adds the debt for a record that is about to be written.
+    pub(super) fn add_debt(&mut self, record_bytes: u64) {
+        let capacity = self.circle.capacity().0;
+        let free_bytes = capacity - self.circle.used().0;
+        // Rounds get shorter when the journal is nearly full. Logs that hold old records and get
+        // no further batches can bring that about.
+        let round_bytes = (capacity / 8 * ROUND_EIGHTHS).min(4 * free_bytes);
+        let debt_per_log = ONE_SYNC * record_bytes / round_bytes;
+        self.debt = self.debt() + debt_per_log * u64_of(self.holders.len());
+        if self.eighths_used() < SLOWED_FROM {
             self.debt = self.debt.min(self.debt_max());
         }
     }
 
-    /// Whether space is held only because no durable record says yet that it is free.
-    pub(super) fn wants_tail(&self) -> bool {
-        let first = self.holders.first().unwrap_or(self.next);
-        let is_passed = |record: u64| self.tail <= record && record < first;
-        self.tail < first && (self.is_filling() || self.passing.is_some_and(is_passed))
+    /// Whether a record should be written just to move the tail. Space that no log needs any more
+    /// becomes free only when the tail of a durable record says so.
+    pub(super) fn should_move_tail(&self) -> bool {
+        let new_tail = self.holders.oldest_record().unwrap_or(self.next_sequence);
+        if new_tail <= self.tail {
+            return false;
+        }
+        let freed_records = self.tail..new_tail;
+        self.is_filling()
+            || self.record_to_pass.is_some_and(|record| freed_records.contains(&record))
     }
 
-    fn due_holder(&mut self) -> Option<u32> {
+    fn log_due_for_sync(&mut self) -> Option<u32> {
+        // A frozen journal syncs at the highest pace, since it restarts only when no log needs it.
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
-        let syncing = self.holders.syncing();
-        let eighths = if is_frozen { 7 } else { self.eighths() };
-        if SYNCS_MAX[eighths] <= syncing {
+        let pace = if is_frozen { SYNCS_MAX.len() - 1 } else { self.eighths_used() };
+        let syncs_in_flight = self.holders.syncs_in_flight();
+        if syncs_in_flight >= SYNCS_MAX[pace] {
             return None;
         }
-        let is_due = is_frozen || self.is_filling() || SYNC <= self.debt();
-        if is_due || (syncing == 0 && self.is_passing()) {
-            return self.holders.oldest();
+
+        let needs_space = is_frozen || self.is_filling() || self.debt() >= ONE_SYNC;
+        if needs_space || (syncs_in_flight == 0 && self.is_pass_blocked()) {
+            self.holders.oldest_syncable()
+        } else {
+            self.holders.next_heavy()
         }
-        self.holders.heaviest()
     }
 
-    /// No more syncs are owed than there are logs to sync.
+    /// Returns the debt, capped at one sync for each log that holds records.
     fn debt(&self) -> u64 {
-        self.debt.min(SYNC * u64_of(self.holders.len()))
+        self.debt.min(ONE_SYNC * u64_of(self.holders.len()))
     }
 
+    /// Returns the debt above which producers wait.
     fn debt_max(&self) -> u64 {
-        SYNC * (DEBT_SYNCS_MIN + u64_of(self.holders.len()) / 8)
+        ONE_SYNC * (DEBT_SYNCS_MIN + u64_of(self.holders.len()) / 8)
     }
 
-    /// Whether a log needs a record that is wanted to be passed.
-    fn is_passing(&self) -> bool {
-        let first = self.holders.first();
-        self.passing.zip(first).is_some_and(|(record, first)| first <= record)
+    /// Whether a log keeps the tail from moving as far as [`Journal::pass`] has requested.
+    fn is_pass_blocked(&self) -> bool {
+        let Some(record_to_pass) = self.record_to_pass else { return false };
+        self.holders.oldest_record().is_some_and(|oldest| oldest <= record_to_pass)
     }
 
+    /// Whether the journal is full or nearly so.
     fn is_filling(&self) -> bool {
-        self.was_full || FILLING_FROM <= self.eighths()
+        self.was_full || self.eighths_used() >= FILLING_FROM
     }
 
-    fn eighths(&self) -> usize {
-        usize_of(8 * self.circle.used().0 / self.circle.capacity().0).min(7)
+    /// Returns the number of whole eighths of the journal that are in use, but at most 7.
+    fn eighths_used(&self) -> usize {
+        let eighths = 8 * self.circle.used().0 / self.circle.capacity().0;
+        usize_of(eighths).min(7)
     }
 }

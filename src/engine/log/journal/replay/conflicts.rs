@@ -1,9 +1,12 @@
-//! The entries of a partition whose folder has other batches in their place.
+//! Keeps the entries of a partition whose folder has other batches in their place.
 //!
-//! Both sides may have been acknowledged, so neither is written over. The entries move to a journal
-//! of their own at the root, and the partition stays out of service while that file exists. Each
-//! replay tries them again, so putting the right folder back ends the conflict. Otherwise `repair`
-//! decides for the folder, and moves the entries' batches to a quarantine file.
+//! Both the entries and the folder's batches may have been acknowledged, so neither is overwritten.
+//! The entries move to a *conflict file*, which is a journal of their own at the root of the data
+//! directory. The partition stays out of service while that file exists.
+//!
+//! Each replay tries the entries again, so putting the right folder back ends the conflict.
+//! Otherwise `uringlog repair` decides in favour of the folder, and moves the entries' batches to a
+//! quarantine file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,34 +15,35 @@ use std::sync::Arc;
 
 use super::parts::REPLAY_PART_BYTES_MIN;
 use super::place::OpenJournal;
-use super::scan::Stored;
-use super::source::ScannedJournal;
+use super::scan::DataEntry;
+use super::source::{ScannedJournal, ShortFile};
 use crate::disk::{Disk, FileId, Step};
 use crate::format::journal::{
-    BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder,
-    RecordHeader, Superblock, conflict_name,
+    Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder, RecordHeader,
+    Superblock, conflict_name,
 };
-use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::journal::JournalError;
+use crate::log::journal::file::{temporary_name, write_superblock_and_close};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::{OpenError, free_quarantine_name};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count, u64_of};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
-/// A partition whose folder does not take the records that a journal has for it.
+/// A partition whose folder has other batches in the place of a journal's entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The partition.
     pub name: PartitionName,
-    /// The file that keeps the journal's records.
+    /// The file that keeps the journal's entries for the partition.
     pub file: PathBuf,
-    /// The partition's folder; `None` if no folder has its topic id and number.
+    /// The partition's folder, or `None` if no folder has its topic id and number.
     pub folder: Option<PathBuf>,
-    /// The first offset at which folder and journal disagree.
+    /// The first offset at which the folder and the journal disagree.
     pub offset: Offset,
 }
 
 impl Conflict {
-    /// The finding, and what the operator of a standalone server can do, the safe way first.
+    /// Describes the conflict, and what the operator of a standalone server can do about it. The
+    /// safe remedy comes first.
     pub fn with_advice(&self) -> String {
         match &self.folder {
             Some(folder) => format!("{self}. {}", advice(folder)),
@@ -67,7 +71,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-/// The advice for a conflict in this folder.
+/// Returns the advice to the operator for a conflict in this folder.
 pub(in crate::log::journal) fn advice(folder: &Path) -> String {
     format!(
         "If folders are mixed up, stop the server at once and put the right ones back: the kept \
@@ -79,50 +83,67 @@ pub(in crate::log::journal) fn advice(folder: &Path) -> String {
     )
 }
 
-/// A conflict's file, open and scanned.
-pub(super) struct Kept {
+/// A conflict file that is open and scanned.
+pub(super) struct ConflictFile {
     pub source: ScannedJournal,
+    /// The partition that all entries belong to.
     pub name: PartitionName,
-    /// The first offset of its first entry.
-    pub first: Offset,
-    /// How many entries it has.
-    pub count: u64,
+    /// The first offset of the first entry.
+    pub first_offset: Offset,
+    pub entry_count: u64,
 }
 
-impl Kept {
-    pub fn open(files: &mut Files<'_>, file_name: &str) -> Result<Kept, JournalError> {
+impl ConflictFile {
+    /// Opens and scans a conflict file. Fails if the file is damaged or has no entries.
+    pub fn open(files: &mut Files<'_>, file_name: &str) -> Result<ConflictFile, JournalError> {
         let path = files.directory.join(file_name);
-        let failed = |error| JournalError::disk(&path, error);
-        let damaged = || JournalError::Kept(path.clone());
-        let unmeasured = |error| OpenError::Disk { what: "read its length".to_owned(), error };
-        let length = files.disk.length(&files.directory, file_name);
-        let length = length.map_err(unmeasured).map_err(failed)?;
-        let head = files.read_range(file_name, 0, length.0.min(RECORDS_START));
-        let mut head = head.map_err(failed)?;
+        let disk_error = |error| JournalError::disk(&path, error);
+        let length = files.disk.length(&files.directory, file_name).map_err(|error| {
+            disk_error(OpenError::Disk { what: "read its length".to_owned(), error })
+        })?;
+
+        let head_bytes = length.0.min(RECORDS_START);
+        let mut head = files.read_range(file_name, 0, head_bytes).map_err(disk_error)?;
         Superblock::correct(&mut head);
-        let superblock = Superblock::newest(&head).map_err(|_| damaged())?;
-        let journal =
-            OpenJournal { file: files.open(file_name).map_err(failed)?, path: path.clone() };
-        let mut source =
-            ScannedJournal::scan(files, journal, superblock, length, true, REPLAY_PART_BYTES_MIN)
-                .map_err(failed)?;
-        let mut first = None;
-        let mut count = 0;
-        source.each_part(files, |_, entries| {
+        let Ok(superblock) = Superblock::newest(&head) else {
+            return Err(JournalError::Kept(path));
+        };
+
+        let file = files.open(file_name).map_err(disk_error)?;
+        let mut source = ScannedJournal::scan(
+            files,
+            OpenJournal { file, path: path.clone() },
+            superblock,
+            length,
+            ShortFile::IsDamage,
+            REPLAY_PART_BYTES_MIN,
+        )
+        .map_err(disk_error)?;
+
+        let mut first_entry = None;
+        let mut entry_count = 0;
+        source.for_each_part(files, |_, entries| {
             for entry in entries.into_values().flatten() {
-                first.get_or_insert((entry.name, entry.first));
-                count += 1;
+                if first_entry.is_none() {
+                    first_entry = Some((entry.name, entry.first));
+                }
+                entry_count += 1;
             }
             Ok(())
         })?;
-        let (name, first) = first.filter(|_| source.damaged.is_none()).ok_or_else(damaged)?;
-        Ok(Kept { source, name, first, count })
+
+        if source.first_damaged.is_some() {
+            return Err(JournalError::Kept(path));
+        }
+        let (name, first_offset) = first_entry.ok_or(JournalError::Kept(path))?;
+        Ok(ConflictFile { source, name, first_offset, entry_count })
     }
 }
 
-/// Copies the entries of each conflict to a file of its own, durably, and notes that file in the
-/// conflict. Its name is the same if a crash has the journal replayed again.
-pub(super) fn keep(
+/// Durably copies the entries of each conflict from `source` to a conflict file, and sets
+/// [`Conflict::file`] to that file. If the journal is replayed again after a crash, the files get
+/// the same names.
+pub(super) fn write_conflict_files(
     files: &mut Files<'_>,
     source: &mut ScannedJournal,
     conflicts: &mut [Conflict],
@@ -131,87 +152,103 @@ pub(super) fn keep(
         return Ok(());
     }
     let root = files.directory.clone();
-    let journal = source.journal.file;
-    let superblock = source.superblock;
-    let failed = |error| JournalError::disk(&root, error);
+    let disk_error = |error| JournalError::disk(&root, error);
+
     let mut writers = BTreeMap::new();
     for conflict in conflicts {
-        let writer = Writer::create(files, conflict.name, superblock).map_err(failed)?;
+        let writer =
+            ConflictWriter::create(files, conflict.name, source.superblock).map_err(disk_error)?;
         conflict.file = root.join(&writer.name);
         writers.insert(conflict.name, writer);
     }
-    source.each_part(files, |files, entries| {
+
+    let journal = source.journal.file;
+    source.for_each_part(files, |files, entries| {
         for entry in entries.into_values().flatten() {
             let Some(writer) = writers.get_mut(&entry.name) else { continue };
-            let batches = entry.batches(files, journal).map_err(failed)?;
-            let Stored { name, first, segment, at, .. } = *entry;
+            let batches = entry.batches(files, journal).map_err(disk_error)?;
+            let DataEntry { name, first, segment, at, .. } = *entry;
             let data = Data { name, epoch: LeaderEpoch::NONE, first, segment, at, bytes: &batches };
-            writer.append(files, Some(data)).map_err(failed)?;
+            writer.append_record(files, Some(data)).map_err(disk_error)?;
         }
         Ok(())
     })?;
-    writers.into_values().try_for_each(|it| it.finish(files)).map_err(failed)?;
-    files.sync_directory().map_err(failed)
+
+    for writer in writers.into_values() {
+        writer.finish(files).map_err(disk_error)?;
+    }
+    files.sync_directory().map_err(disk_error)
 }
 
-/// Writes a conflict's file under a temporary name, one record for each entry.
-struct Writer {
+/// Writes a conflict file under a temporary name, with one record for each entry.
+struct ConflictWriter {
+    /// The name that the file gets when it is complete.
     name: String,
     file: FileId,
-    /// Its `length` is what has been written.
+    /// The superblock, which is written last. Its `length` is the end of the records so far.
     superblock: Superblock,
-    sequence: u64,
+    /// The sequence number of the last record, or 0 before the first.
+    last_sequence: u64,
 }
 
-impl Writer {
+impl ConflictWriter {
     fn create(
         files: &mut Files<'_>,
         partition: PartitionName,
-        superblock: Superblock,
-    ) -> Result<Writer, OpenError> {
-        let name = conflict_name(partition, superblock.generation);
-        let temporary = format!("{name}{TEMPORARY_SUFFIX}");
+        journal_superblock: Superblock,
+    ) -> Result<ConflictWriter, OpenError> {
+        let name = conflict_name(partition, journal_superblock.generation);
+        let temporary = temporary_name(&name);
         files.remove(&temporary)?;
-        let superblock = Superblock { length: ByteCount(RECORDS_START), ..superblock };
-        Ok(Writer { name, file: files.create(&temporary)?, superblock, sequence: 0 })
+        let file = files.create(&temporary)?;
+        let superblock = Superblock { length: ByteCount(RECORDS_START), ..journal_superblock };
+        Ok(ConflictWriter { name, file, superblock, last_sequence: 0 })
     }
 
-    fn append(&mut self, files: &mut Files<'_>, data: Option<Data<'_>>) -> Result<(), OpenError> {
-        let mut record = RecordBuilder::default();
-        let entry_bytes = data.map_or(0, |it| ENTRY_HEADER_BYTES + it.bytes.len());
-        let mut memory = vec![0; record.padded_length(entry_bytes)];
-        if let Some(data) = data {
-            record.data(&mut memory, data, std::iter::once(data.bytes));
+    /// Appends a record with one data entry, or without entries.
+    fn append_record(
+        &mut self,
+        files: &mut Files<'_>,
+        entry: Option<Data<'_>>,
+    ) -> Result<(), OpenError> {
+        let mut builder = RecordBuilder::default();
+        let entry_bytes = entry.map_or(0, |data| ENTRY_HEADER_BYTES + data.bytes.len());
+        let mut memory = vec![0; builder.padded_length(entry_bytes)];
+        if let Some(data) = entry {
+            builder.data(&mut memory, data, std::iter::once(data.bytes));
         }
-        self.sequence += 1;
+
+        // The tail stays at the first record, because all records are needed.
+        self.last_sequence += 1;
         let generation = self.superblock.generation;
-        let sequence = self.sequence;
-        let length = record.finish(&mut memory, RecordHeader { generation, sequence, tail: 1 });
+        let header = RecordHeader { generation, sequence: self.last_sequence, tail: 1 };
+        let length = builder.finish(&mut memory, header);
         files.write(self.file, Position(self.superblock.length.0), memory.into())?;
         self.superblock.length += byte_count(length);
         Ok(())
     }
 
+    /// Completes the file, syncs it and gives it its final name.
     fn finish(mut self, files: &mut Files<'_>) -> Result<(), OpenError> {
-        // Without a record after it, damage to the last entry would pass for a torn write.
-        self.append(files, None)?;
-        let at = Position(self.superblock.block() * u64_of(BLOCK_BYTES));
-        files.write(self.file, at, self.superblock.encode().to_vec().into())?;
-        files.step(Step::Sync { file: self.file })?;
-        files.close(self.file)?;
-        files.rename(&format!("{}{TEMPORARY_SUFFIX}", self.name), &self.name)
+        // An empty record comes last. Without it, damage to the last entry would pass for a torn
+        // write.
+        self.append_record(files, None)?;
+        write_superblock_and_close(files, self.file, &self.superblock)?;
+        files.rename(&temporary_name(&self.name), &self.name)
     }
 }
 
-/// Ends a conflict in favour of the folder. The kept batches move to a quarantine file there, which
-/// the next recovery reports as a loss. Returns that file's name. `owner` is a number that no log
-/// of the disk has.
+/// Ends a conflict in favour of the folder. The conflict file's batches move to a quarantine file
+/// in the folder, which the next recovery reports as a loss. Returns the name of the quarantine
+/// file.
+///
+/// `owner` is a number that no log on the disk has.
 ///
 /// # Errors
-/// [`JournalError`]; the conflict remains then.
+/// [`JournalError`], after which the conflict remains.
 ///
 /// # Panics
-/// When the conflict has no folder.
+/// If the conflict has no folder.
 pub fn quarantine(
     disk: &mut dyn Disk,
     owner: u32,
@@ -219,38 +256,57 @@ pub fn quarantine(
 ) -> Result<String, JournalError> {
     let root: Arc<Path> = conflict.file.parent().expect("it lies in a directory").into();
     let mut files = Files::new(disk, root, owner);
-    let moved = move_to_folder(&mut files, conflict);
+    let result = move_to_quarantine_file(&mut files, conflict);
     files.abandon();
-    moved
+    result
 }
 
-fn move_to_folder(files: &mut Files<'_>, conflict: &Conflict) -> Result<String, JournalError> {
+fn move_to_quarantine_file(
+    files: &mut Files<'_>,
+    conflict: &Conflict,
+) -> Result<String, JournalError> {
     let folder = conflict.folder.as_deref().expect("only a folder can be decided for");
-    let failed = |error| JournalError::replay(&conflict.file, folder, error);
-    let file_name = conflict.file.file_name().unwrap_or_default().to_string_lossy();
-    let Kept { mut source, mut first, .. } = Kept::open(files, &file_name)?;
-    // The folder has the entries before the one with the conflict's offset.
-    source.each_part(files, |_, entries| {
-        let firsts = entries.into_values().flatten().map(|it| it.first);
-        first = firsts.filter(|it| *it <= conflict.offset).fold(first, Offset::max);
-        Ok(())
-    })?;
-    let root = std::mem::replace(&mut files.directory, folder.into());
-    let listed = files.list().map_err(failed)?;
-    let name = free_quarantine_name(first, |name| listed.iter().any(|it| it.name == name));
-    let file = files.create(&name).map_err(failed)?;
-    let journal = source.journal.file;
-    let mut end = Position(0);
-    source.each_part(files, |files, entries| {
-        for entry in entries.into_values().flatten().filter(|it| first <= it.first) {
-            let batches = entry.batches(files, journal).map_err(failed)?;
-            files.write(file, end, batches).map_err(failed)?;
-            end += entry.length;
+    let folder_error = |error| JournalError::replay(&conflict.file, folder, error);
+    let conflict_file_name = conflict.file.file_name().unwrap_or_default().to_string_lossy();
+    let ConflictFile { mut source, first_offset, .. } =
+        ConflictFile::open(files, &conflict_file_name)?;
+
+    // The quarantine begins with the entry that contains the conflict's offset. The folder already
+    // has the entries before that one.
+    let mut start_offset = first_offset;
+    source.for_each_part(files, |_, entries| {
+        for entry in entries.into_values().flatten() {
+            if entry.first <= conflict.offset {
+                start_offset = start_offset.max(entry.first);
+            }
         }
         Ok(())
     })?;
-    files.step(Step::Sync { file }).and_then(|()| files.sync_directory()).map_err(failed)?;
+
+    let root = std::mem::replace(&mut files.directory, folder.into());
+    let listing = files.list().map_err(folder_error)?;
+    let quarantine_name =
+        free_quarantine_name(start_offset, |name| listing.iter().any(|entry| entry.name == name));
+    let file = files.create(&quarantine_name).map_err(folder_error)?;
+
+    let journal = source.journal.file;
+    let mut end = Position(0);
+    source.for_each_part(files, |files, entries| {
+        for entry in entries.into_values().flatten() {
+            if entry.first >= start_offset {
+                let batches = entry.batches(files, journal).map_err(folder_error)?;
+                files.write(file, end, batches).map_err(folder_error)?;
+                end += entry.length;
+            }
+        }
+        Ok(())
+    })?;
+    files.step(Step::Sync { file }).map_err(folder_error)?;
+    files.sync_directory().map_err(folder_error)?;
+
+    // The conflict file is removed only now that the quarantine file is durable.
     files.directory = root;
-    files.remove(&file_name).and_then(|()| files.sync_directory()).map_err(failed)?;
-    Ok(name)
+    files.remove(&conflict_file_name).map_err(folder_error)?;
+    files.sync_directory().map_err(folder_error)?;
+    Ok(quarantine_name)
 }

@@ -1,7 +1,7 @@
-//! Which directory is the partition that entries name by its topic's id.
+//! Finds the folder of a partition, which journal entries name only by topic id and number.
 //!
-//! Entries of a partition that is nowhere count as deleted. So a directory that may be theirs and
-//! can't be read, on a disk that is not mounted for one, stops the replay.
+//! Entries whose partition has no folder count as deleted. The replay therefore stops if a folder
+//! that may be theirs cannot be read, for example because its disk is not mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,129 +15,200 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::{OpenError, has_records, is_bare};
 use crate::units::{PartitionId, Position, TopicId};
 
+/// At most this much of a `partition.metadata` is read.
 const METADATA_BYTES_MAX: u64 = 1 << 10;
+/// At most this much of the checkpoint of recovery points is read.
 const CHECKPOINT_BYTES_MAX: u64 = 1 << 28;
 
-/// The directories that are named as partitions in use.
+/// The folders whose names are those of live partitions.
 #[derive(Default)]
 pub(super) struct Folders {
-    /// A copy under another name has the same id; with each, whether the last server had it.
-    by_id: BTreeMap<PartitionName, Vec<(PathBuf, bool)>>,
-    /// Those whose topic can't be told, and why.
-    unread: BTreeMap<PartitionId, (PathBuf, String)>,
-    /// How each `partition.metadata` begins, for an id that a wrong byte hides.
-    heads: Vec<(PartitionId, Box<[u8]>, PathBuf)>,
+    /// The folders of each partition. There are several if a folder was copied to another name.
+    by_name: BTreeMap<PartitionName, Vec<Folder>>,
+    /// For each partition number, the last folder whose topic id could not be read.
+    unreadable: BTreeMap<PartitionId, UnreadableFolder>,
+    /// The samples are searched for a topic id that a wrong byte has damaged.
+    samples: Vec<MetadataSample>,
+}
+
+struct Folder {
+    path: PathBuf,
+    /// Whether the last server served a folder of this name.
+    was_served: bool,
+}
+
+struct UnreadableFolder {
+    path: PathBuf,
+    /// The reason, as the part of an error message that follows the path.
+    why: String,
+}
+
+/// The first bytes of a folder's `partition.metadata`.
+struct MetadataSample {
+    folder: PathBuf,
+    partition: PartitionId,
+    bytes: Box<[u8]>,
 }
 
 impl Folders {
-    /// Looks into those with these partition numbers only.
-    pub fn of(files: &mut Files<'_>, wanted: &BTreeSet<PartitionId>) -> Result<Folders, OpenError> {
+    /// Reads the topic ids of the folders whose partition number is among `partitions`.
+    pub fn read(
+        files: &mut Files<'_>,
+        partitions: &BTreeSet<PartitionId>,
+    ) -> Result<Folders, OpenError> {
         let root = files.directory.clone();
-        let listed = files.list()?;
-        let served = served(files, &listed)?;
+        let listing = files.list()?;
+        let served = served_partitions(files, &listing)?;
+
+        let mut candidates = Vec::new();
+        for entry in listing.iter().filter(|entry| !entry.is_file) {
+            let Ok(directory) = PartitionDirectory::parse(&entry.name) else { continue };
+            if directory.state == DirectoryState::Live && partitions.contains(&directory.partition)
+            {
+                candidates.push((entry.name.as_str(), directory));
+            }
+        }
+        let samples = sample_metadata(files, candidates.iter().map(|&(name, _)| name));
+
         let mut folders = Folders::default();
-        let named = listed.iter().filter(|entry| !entry.is_file).filter_map(|entry| {
-            let named = PartitionDirectory::parse(&entry.name).ok()?;
-            let is_wanted =
-                named.state == DirectoryState::Live && wanted.contains(&named.partition);
-            is_wanted.then_some((&entry.name, named))
-        });
-        let named = Vec::from_iter(named);
-        let glimpsed = glimpse(files, named.iter().map(|(name, _)| name.as_str()));
-        for ((name, named), head) in named.into_iter().zip(glimpsed) {
-            let path = root.join(name);
-            let was_served = served.contains(&named);
-            let glimpsed = head.as_ref().and_then(|it| partition_metadata::parse(it).ok());
-            folders.heads.extend(head.map(|it| (named.partition, it, path.clone())));
-            files.directory = path.as_path().into();
-            let topic = glimpsed.map_or_else(|| topic_id(files, was_served), |it| Ok(Some(it)));
-            files.directory = root.clone();
+        for ((folder_name, directory), sample) in candidates.into_iter().zip(samples) {
+            let path = root.join(folder_name);
+            let partition = directory.partition;
+            let was_served = served.contains(&directory);
+
+            let mut sampled_topic = None;
+            if let Some(bytes) = sample {
+                sampled_topic = partition_metadata::parse(&bytes).ok();
+                folders.samples.push(MetadataSample { folder: path.clone(), partition, bytes });
+            }
+            let topic = if sampled_topic.is_some() {
+                Ok(sampled_topic)
+            } else {
+                files.directory = path.as_path().into();
+                let result = read_topic_id(files, was_served);
+                files.directory = root.clone();
+                result
+            };
+
             match topic {
                 Ok(Some(topic)) => {
-                    let name = PartitionName { topic, partition: named.partition };
-                    folders.by_id.entry(name).or_default().push((path, was_served));
+                    let name = PartitionName { topic, partition };
+                    folders.by_name.entry(name).or_default().push(Folder { path, was_served });
                 }
                 Ok(None) => {}
-                Err(why) => drop(folders.unread.insert(named.partition, (path, why))),
+                Err(why) => {
+                    folders.unreadable.insert(partition, UnreadableFolder { path, why });
+                }
             }
         }
         Ok(folders)
     }
 
-    /// The partition's directory; `None` when it was deleted.
+    /// Returns a partition's folder, or `None` if the partition was deleted. Fails if the folder is
+    /// in doubt. `journal` is only for the error message.
     pub fn find(&self, name: PartitionName, journal: &Path) -> Result<Option<&Path>, JournalError> {
-        let unplaced = |partition: &Path, why| {
-            let journal = journal.to_owned();
-            let partition = partition.to_owned();
-            Err(JournalError::Unplaced { journal, partition, why })
+        let unplaced = |folder: &Path, why| JournalError::Unplaced {
+            journal: journal.to_owned(),
+            partition: folder.to_owned(),
+            why,
         };
-        let all = self.by_id.get(&name).map_or(&[][..], Vec::as_slice);
-        let served: Vec<_> = all.iter().filter(|(_, was_served)| *was_served).collect();
-        match (all, served.as_slice()) {
-            ([(only, _)], _) | (_, &[(only, _)]) => Ok(Some(only)),
-            ([(one, _), (other, _), ..], _) => {
-                unplaced(one, format!("is a copy of {other:?}, or the other way round"))
-            }
-            ([], _) => match (self.nearly(name), self.unread.get(&name.partition)) {
-                (None, Some((path, why))) => {
-                    let id = id::encode(name.topic.0);
-                    unplaced(path, format!("{why} (wanted is topic_id {id})"))
+        let folders = self.by_name.get(&name).map(Vec::as_slice).unwrap_or_default();
+        match folders {
+            [only] => Ok(Some(&only.path)),
+            [first, second, ..] => {
+                // Among copies, the original is the one that the last server served.
+                let served: Vec<_> = folders.iter().filter(|folder| folder.was_served).collect();
+                if let [original] = served[..] {
+                    return Ok(Some(&original.path));
                 }
-                (found, _) => Ok(found),
-            },
+                let why = format!("is a copy of {:?}, or the other way round", second.path);
+                Err(unplaced(&first.path, why))
+            }
+            [] => {
+                if let Some(path) = self.find_with_damaged_id(name) {
+                    return Ok(Some(path));
+                }
+                let Some(UnreadableFolder { path, why }) = self.unreadable.get(&name.partition)
+                else {
+                    return Ok(None);
+                };
+                let id = id::encode(name.topic.0);
+                Err(unplaced(path, format!("{why} (wanted is topic_id {id})")))
+            }
         }
     }
 
-    /// The directory whose topic id is this one but for a byte. Its recovery puts that right.
-    fn nearly(&self, name: PartitionName) -> Option<&Path> {
-        let text = partition_metadata::print(name.topic);
-        let mut heads = self.heads.iter().filter(|(partition, ..)| *partition == name.partition);
-        let found = heads.find(|(_, head, _)| flipped_bit::is_within_a_byte(head, text.as_bytes()));
-        found.map(|(.., path)| path.as_path())
+    /// Returns a folder whose `partition.metadata` names this topic except for one wrong byte. The
+    /// partition's recovery repairs that byte.
+    fn find_with_damaged_id(&self, name: PartitionName) -> Option<&Path> {
+        let expected_text = partition_metadata::print(name.topic);
+        let sample = self.samples.iter().find(|sample| {
+            sample.partition == name.partition
+                && flipped_bit::is_within_a_byte(&sample.bytes, expected_text.as_bytes())
+        })?;
+        Some(&sample.folder)
     }
 }
 
-/// The partitions that the last checkpoint names, but for those that were deleted since.
-fn served(
+/// Returns the partitions that the last checkpoint names, except those that were deleted since.
+fn served_partitions(
     files: &mut Files<'_>,
-    listed: &[Listed],
+    listing: &[Listed],
 ) -> Result<BTreeSet<PartitionDirectory>, OpenError> {
     let name = checkpoint::RECOVERY_POINTS;
-    let length = listed.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.length.0);
-    let bytes = files.read_range(name, 0, length.min(CHECKPOINT_BYTES_MAX))?;
-    let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default().into_iter();
-    let mut served: BTreeSet<_> =
-        lines.map(|it| PartitionDirectory::live(it.topic, it.partition)).collect();
-    for named in listed.iter().filter_map(|entry| PartitionDirectory::parse(&entry.name).ok()) {
-        if matches!(named.state, DirectoryState::Deleted(_)) {
-            served.remove(&PartitionDirectory::live(named.topic, named.partition));
+    let length = listed_length(listing, name).min(CHECKPOINT_BYTES_MAX);
+    let bytes = files.read_range(name, 0, length)?;
+    let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default();
+    let mut served: BTreeSet<_> = lines
+        .into_iter()
+        .map(|line| PartitionDirectory::live(line.topic, line.partition))
+        .collect();
+
+    for entry in listing {
+        let Ok(directory) = PartitionDirectory::parse(&entry.name) else { continue };
+        if matches!(directory.state, DirectoryState::Deleted(_)) {
+            served.remove(&PartitionDirectory::live(directory.topic, directory.partition));
         }
     }
     Ok(served)
 }
 
-/// As much of each directory's `partition.metadata` as a server writes, without a listing.
-fn glimpse<'a>(
+/// Reads the start of each folder's `partition.metadata`, without listing the folders. The samples
+/// are as long as the file that a server writes.
+fn sample_metadata<'a>(
     files: &mut Files<'_>,
-    names: impl Iterator<Item = &'a str>,
+    folder_names: impl Iterator<Item = &'a str>,
 ) -> Vec<Option<Box<[u8]>>> {
-    let place = |name| (format!("{name}/{}", partition_metadata::FILE_NAME), Position(0));
+    let places: Vec<_> = folder_names
+        .map(|folder| (format!("{folder}/{}", partition_metadata::FILE_NAME), Position(0)))
+        .collect();
     let length = partition_metadata::print(TopicId([0; 16])).len();
-    files.disk.sample(&files.directory, &Vec::from_iter(names.map(place)), length)
+    files.disk.sample(&files.directory, &places, length)
 }
 
-/// `None` for what a kill in the making of a partition leaves.
-fn topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, String> {
-    let unread = |error: OpenError| format!("can't be read ({error})");
-    let name = partition_metadata::FILE_NAME;
-    let listed = files.list().map_err(unread)?;
-    if was_served && is_bare(&listed) {
+/// Reads the topic id of the folder that `files` points at.
+///
+/// Returns `None` for a folder without an id and without records, which a kill during the creation
+/// of a partition leaves. An error is the text for [`UnreadableFolder::why`].
+fn read_topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, String> {
+    let unreadable = |error: OpenError| format!("can't be read ({error})");
+    let listing = files.list().map_err(unreadable)?;
+    if was_served && is_bare(&listing) {
         return Err("is empty of segments, as a mount point without its disk is".to_owned());
     }
-    let length = listed.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.length.0);
-    let bytes = files.read_range(name, 0, length.min(METADATA_BYTES_MAX)).map_err(unread)?;
+
+    let name = partition_metadata::FILE_NAME;
+    let length = listed_length(&listing, name).min(METADATA_BYTES_MAX);
+    let bytes = files.read_range(name, 0, length).map_err(unreadable)?;
     match partition_metadata::parse(&bytes) {
-        Err(_) if has_records(&listed) => Err(format!("has no {name} that says its topic")),
-        parsed => Ok(parsed.ok()),
+        Ok(topic) => Ok(Some(topic)),
+        Err(_) if has_records(&listing) => Err(format!("has no {name} that says its topic")),
+        Err(_) => Ok(None),
     }
+}
+
+/// Returns the length of a file, or 0 if the listing does not have it.
+fn listed_length(listing: &[Listed], name: &str) -> u64 {
+    let entry = listing.iter().find(|entry| entry.name == name);
+    entry.map_or(0, |entry| entry.length.0)
 }

@@ -1,4 +1,4 @@
-//! Which journals a directory has, by their first blocks.
+//! Finds the journals of a data directory, and checks their first blocks.
 
 use crate::disk::Step;
 use crate::format::journal::{
@@ -12,83 +12,105 @@ use crate::logger;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 
-/// All journals, in the order of their shards.
+/// The files of a data directory that concern a replay.
 pub(super) struct JournalFiles {
-    pub journals: Vec<Head>,
-    /// Files with a journal's name that are none, and that hold nothing by all that is known.
-    pub others: Vec<String>,
-    /// The files that keep the entries of conflicts.
+    /// The journals, in the order of their shards.
+    pub journals: Vec<JournalFile>,
+    /// The files that have a journal's name but are not that journal. As far as is known, they hold
+    /// no acknowledged records.
+    pub invalid: Vec<String>,
+    /// The files that keep the entries of earlier conflicts.
     pub conflicts: Vec<String>,
-    /// Whether the journals may hold what is nowhere else. If not, the last stop was in order, or
-    /// somebody has decided to do without them.
+    /// Whether `commit-journals` exists, which means that acknowledged records may be only in the
+    /// journals. Otherwise the last stop was clean, or the operator has decided to do without them.
     pub is_counted: bool,
 }
 
-/// What a journal begins with.
-#[derive(Clone, Copy)]
-pub(super) struct Head {
+/// One shard's journal, before it is opened for the replay.
+pub(super) struct JournalFile {
     pub superblock: Superblock,
-    /// The length of the journal's file.
+    /// The length of the file.
     pub length: ByteCount,
-    /// Whether it is not counted and its round has no first record: the rest need not be read.
+    /// Whether the journal is not counted and has no records. Its other blocks need not be read.
     pub is_retired: bool,
 }
 
+/// The content of a journal's first blocks.
+struct Head {
+    superblock: Superblock,
+    /// Whether the superblock's generation has no records.
+    is_unwritten: bool,
+}
+
 impl JournalFiles {
-    /// Refuses a directory where a journal is missing, or another's. Changes nothing.
-    pub fn of(files: &mut Files<'_>, own: DirectoryId) -> Result<JournalFiles, JournalError> {
-        let listed =
+    /// Finds the files without changing anything. Fails if a journal is missing, or belongs to
+    /// another directory or shard.
+    pub fn find(
+        files: &mut Files<'_>,
+        directory_id: DirectoryId,
+    ) -> Result<JournalFiles, JournalError> {
+        let listing =
             files.list_journals().map_err(|error| JournalError::disk(&files.directory, error))?;
-        let mut shards: Vec<(u32, ByteCount)> = listed
-            .iter()
-            .filter(|entry| entry.is_file)
-            .filter_map(|entry| Some((shard_of(&entry.name)?, entry.length)))
-            .collect();
-        shards.dyn_sort();
-        let counted = listed.iter().find(|entry| entry.name == journal_count::FILE_NAME);
-        let count = match counted {
-            Some(entry) => count(files, entry.length, own, &shards)?,
+        let mut shards_and_lengths = Vec::new();
+        let mut conflicts = Vec::new();
+        for entry in &listing {
+            if entry.is_file
+                && let Some(shard) = shard_of(&entry.name)
+            {
+                shards_and_lengths.push((shard, entry.length));
+            }
+            if is_conflict(&entry.name) {
+                conflicts.push(entry.name.clone());
+            }
+        }
+        shards_and_lengths.dyn_sort();
+
+        let count_file = listing.iter().find(|entry| entry.name == journal_count::FILE_NAME);
+        let is_counted = count_file.is_some();
+        let count = match count_file {
+            Some(entry) => read_count(files, entry.length, directory_id, &shards_and_lengths)?,
             None => 0,
         };
-        let is_there = |shard: &u32| shards.iter().any(|(it, _)| it == shard);
-        if let Some(shard) = (0..count).find(|shard| !is_there(shard)) {
-            let directory = files.directory.to_path_buf();
-            return Err(JournalError::Missing { directory, shard, shards: count });
+        for shard in 0..count {
+            let exists = shards_and_lengths.iter().any(|&(listed_shard, _)| listed_shard == shard);
+            if !exists {
+                let directory = files.directory.to_path_buf();
+                return Err(JournalError::Missing { directory, shard, shards: count });
+            }
         }
-        let is_counted = counted.is_some();
-        let conflicts =
-            listed.iter().map(|it| it.name.clone()).filter(|it| is_conflict(it)).collect();
-        let mut found =
-            JournalFiles { journals: Vec::new(), others: Vec::new(), conflicts, is_counted };
-        for (shard, length) in shards {
-            match head(files, own, shard, length) {
-                Ok((superblock, is_unwritten)) => {
+
+        let mut journals = Vec::new();
+        let mut invalid = Vec::new();
+        for (shard, length) in shards_and_lengths {
+            match read_head(files, directory_id, shard, length) {
+                Ok(Head { superblock, is_unwritten }) => {
                     let is_retired = is_unwritten && !is_counted;
-                    found.journals.push(Head { superblock, length, is_retired });
+                    journals.push(JournalFile { superblock, length, is_retired });
                 }
-                Err(error) if !is_counted && error.is_no_journal() => {
-                    found.others.push(file_name(shard));
+                Err(error) if !is_counted && error.is_not_a_journal() => {
+                    invalid.push(file_name(shard));
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(found)
+        Ok(JournalFiles { journals, invalid, conflicts, is_counted })
     }
 }
 
-impl Head {
-    /// Waits until no write of a former process is in flight, to the journal or to a segment.
+impl JournalFile {
+    /// Waits until no write of an earlier process is in flight, to the journal or to a segment.
     ///
-    /// A direct write that a ring has submitted outlives its process, and with it the directory's
-    /// lock. Held back by a write limit or a stalled disk, it would land on the records of the next
-    /// round, or on a segment that was recovered since. No other write outlives a process: buffered
-    /// ones run on its own threads.
+    /// A direct write that was submitted to an io_uring can outlive its process, and with the
+    /// process the lock on the directory. If a write limit or a stalled disk delays that write, it
+    /// could land on the next generation's records, or on a segment that was recovered since. No
+    /// other write outlives a process, because buffered writes run on the process's own threads.
     ///
     /// A ring that writes segments directly holds a lock on its journal until its last write has
-    /// landed. Other rings hold none, so the file also grows by a byte and is cut back: a file
-    /// system lets direct writes end before it shortens a file.
+    /// landed, so this function waits for that lock. Other rings hold no lock. For their sake the
+    /// file is also extended by a byte and truncated again: a file system waits for the direct
+    /// writes to a file before it shortens the file.
     pub fn await_late_writes(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
-        let Superblock { directory, shard, .. } = self.superblock;
+        let Superblock { directory: directory_id, shard, .. } = self.superblock;
         let file = files.new_file();
         let place = files.place(&file_name(shard));
         let steps = [
@@ -98,61 +120,81 @@ impl Head {
             Step::Truncate { file, length: self.length },
             Step::Close { file },
         ];
-        let waited = files.run(steps.into_iter().collect());
-        waited.map_err(|error| JournalError::disk(&files.directory, error))?;
-        // The late write may have been a superblock.
-        (self.superblock, _) = head(files, directory, shard, self.length)?;
+        files
+            .run(steps.into_iter().collect())
+            .map_err(|error| JournalError::disk(&files.directory, error))?;
+
+        // A late write may have replaced the superblock.
+        self.superblock = read_head(files, directory_id, shard, self.length)?.superblock;
         Ok(())
     }
 }
 
-/// The superblock, and whether its round has no first record.
-fn head(
+/// Reads the first blocks of a shard's journal, and checks that the journal belongs to this
+/// directory and shard.
+fn read_head(
     files: &mut Files<'_>,
-    own: DirectoryId,
+    directory_id: DirectoryId,
     shard: u32,
-    length: ByteCount,
-) -> Result<(Superblock, bool), JournalError> {
+    file_length: ByteCount,
+) -> Result<Head, JournalError> {
     let name = file_name(shard);
     let path = files.directory.join(&name);
-    let head =
-        files.read_range(&name, 0, length.0.min(RECORDS_START + u64_of(RECORD_HEADER_BYTES)));
-    let mut head = head.map_err(|error| JournalError::disk(&files.directory, error))?;
-    if Superblock::correct(&mut head) {
+    let head_bytes = file_length.0.min(RECORDS_START + u64_of(RECORD_HEADER_BYTES));
+    let mut head = files
+        .read_range(&name, 0, head_bytes)
+        .map_err(|error| JournalError::disk(&files.directory, error))?;
+
+    let was_corrected = Superblock::correct(&mut head);
+    if was_corrected {
         logger::warn!("{}: a superblock has a flipped bit, which is corrected", path.display());
     }
     let superblock = Superblock::newest(&head)
         .map_err(|error| JournalError::Superblock { path: path.clone(), error })?;
-    if superblock.directory != own {
-        return Err(JournalError::OtherDirectory { path, found: superblock.directory, own });
+    if superblock.directory != directory_id {
+        return Err(JournalError::OtherDirectory {
+            path,
+            found: superblock.directory,
+            own: directory_id,
+        });
     }
     if superblock.shard != shard {
         return Err(JournalError::OtherShard { path, found: superblock.shard });
     }
-    Ok((superblock, superblock.is_unwritten(&head)))
+    Ok(Head { superblock, is_unwritten: superblock.is_unwritten(&head) })
 }
 
-/// How many journals there were while the last program ran, if it was cut short.
-fn count(
+/// Reads `commit-journals`, and returns the number of journals that the interrupted process had.
+/// `shards_and_lengths` describes the journals that exist now.
+fn read_count(
     files: &mut Files<'_>,
-    length: ByteCount,
-    own: DirectoryId,
-    journals: &[(u32, ByteCount)],
+    file_length: ByteCount,
+    directory_id: DirectoryId,
+    shards_and_lengths: &[(u32, ByteCount)],
 ) -> Result<u32, JournalError> {
     let name = journal_count::FILE_NAME;
-    let bytes = files.read_range(name, 0, length.0.min(journal_count::BYTES_MAX));
-    let bytes = bytes.map_err(|error| JournalError::disk(&files.directory, error))?;
     let path = files.directory.join(name);
+    let bytes = files
+        .read_range(name, 0, file_length.0.min(journal_count::BYTES_MAX))
+        .map_err(|error| JournalError::disk(&files.directory, error))?;
     let count = journal_count::parse(&bytes);
-    // The file has no checksum, so a superblock is asked before it stops a start.
-    if count.is_none_or(|it| u64_of(journals.len()) < u64::from(it))
-        && let Some(&(shard, length)) = journals.first()
-        && let Ok((Superblock { shards: shards @ 1.., .. }, _)) = head(files, own, shard, length)
-        && count != Some(shards)
-        && flipped_bit::is_within_a_bit(&bytes, journal_count::print(shards).as_bytes())
+
+    // The file has no checksum. Before its content stops a start, it is compared with the number
+    // that the first journal's superblock repeats.
+    let existing_count = u64_of(shards_and_lengths.len());
+    let would_stop_start = count.is_none_or(|count| u64::from(count) > existing_count);
+    if would_stop_start
+        && let Some(&(shard, length)) = shards_and_lengths.first()
+        && let Ok(head) = read_head(files, directory_id, shard, length)
     {
-        logger::warn!("{} has a flipped bit; there were {shards} journals", path.display());
-        return Ok(shards);
+        // The superblocks of earlier releases have 0 here.
+        let shards = head.superblock.shards;
+        let disagrees = shards != 0 && count != Some(shards);
+        let expected_text = journal_count::print(shards);
+        if disagrees && flipped_bit::is_within_a_bit(&bytes, expected_text.as_bytes()) {
+            logger::warn!("{} has a flipped bit; there were {shards} journals", path.display());
+            return Ok(shards);
+        }
     }
     count.ok_or(JournalError::Count(path))
 }

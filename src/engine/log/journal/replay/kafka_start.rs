@@ -1,14 +1,14 @@
-//! Undoes what a mistaken start of Kafka has appended to the metadata log.
+//! Undoes the appends that a mistaken start of Kafka has made to the metadata log.
 //!
-//! Kafka's controller elects itself and registers the node before its broker looks at the folders
-//! and refuses the directory. After a power cut those records take the place of changes that only
-//! the journal has. No client was told of Kafka's records, so they make way for the journal's. They
-//! are kept in `.foreign` files.
+//! Kafka's controller elects itself and registers the node before Kafka's broker finds the guard
+//! folder and refuses the directory. After a power cut, the controller's records take the place of
+//! changes that only the journal has. No client was told of Kafka's records, so the replay moves
+//! them to `.foreign` files and writes the journal's records instead.
 
 use std::path::Path;
 
-use super::place::Foreign;
-use crate::format::batch::Codec;
+use super::place::ForeignBatch;
+use crate::format::batch::{BatchHeader, Codec};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::metadata_log::{SnapshotId, is_lifecycle_record};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -20,104 +20,144 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::strangers::FOREIGN_SUFFIX;
 use crate::units::{ByteCount, Offset, Position};
 
-/// More than this of one segment is not the work of a start alone.
+/// A mere start of Kafka appends no more than this to one segment.
 const APPENDED_BYTES_MAX: u64 = 4 << 20;
 
-/// The bytes of a segment from a position to its end.
+/// The bytes that Kafka has appended to one segment. They reach to the end of its `.log`.
 #[derive(Clone, Copy)]
-struct Tail {
+struct ForeignTail {
     segment: Offset,
     from: Position,
     end: Position,
 }
 
-/// Takes the foreign batches out of the metadata log, durably. `false` if a client may have been
-/// told of one: nothing is changed then. `files` is at the root of the data directory.
+impl ForeignTail {
+    fn log_name(self) -> String {
+        SegmentFile::new(self.segment, FileKind::Log).to_string()
+    }
+
+    /// Returns the name of the `.foreign` file that the bytes move to.
+    fn foreign_name(self) -> String {
+        format!("{:020}-{}{FOREIGN_SUFFIX}", self.segment.0, self.from.0)
+    }
+}
+
+/// Durably removes the batches from `foreign` on from the metadata log in `folder`. `files` must
+/// point at the root of the data directory.
+///
+/// Returns `false`, and changes nothing, if a client may have been told of one of these batches.
 pub(super) fn undo(
     files: &mut Files<'_>,
     folder: &Path,
-    foreign: Foreign,
+    foreign: ForeignBatch,
 ) -> Result<bool, OpenError> {
-    let was_refused = files.list()?.iter().any(|it| it.name == journal_count::KAFKA_GUARD_NAME);
+    let listing = files.list()?;
+    let has_guard = listing.iter().any(|entry| entry.name == journal_count::KAFKA_GUARD_NAME);
+
     let root = std::mem::replace(&mut files.directory, folder.into());
-    let undone = undo_in_folder(files, foreign, was_refused);
+    let result = undo_in_folder(files, foreign, has_guard);
     files.directory = root;
-    undone
+    result
 }
 
+/// If the data directory `has_guard`, Kafka has refused it and cannot have served any client.
 fn undo_in_folder(
     files: &mut Files<'_>,
-    Foreign { segment, at, offset }: Foreign,
-    was_refused: bool,
+    foreign: ForeignBatch,
+    has_guard: bool,
 ) -> Result<bool, OpenError> {
-    let Some(at) = at else { return Ok(false) };
-    let listed = files.list()?;
-    let named = listed.iter().filter_map(|it| Some((SegmentFile::parse(&it.name)?, it.length)));
-    let named = Vec::from_iter(named.filter(|(it, _)| it.suffix == Suffix::None));
-    let logs = named.iter().filter(|(it, _)| it.kind == FileKind::Log && segment <= it.base);
-    let tails = Vec::from_iter(logs.map(|(it, length)| {
-        let from = if it.base == segment { at } else { Position(0) };
-        Tail { segment: it.base, from, end: Position(length.0) }
-    }));
-    for tail in &tails {
-        if !was_refused && !has_only_lifecycle_records(files, *tail)? {
-            return Ok(false);
+    let Some(foreign_start) = foreign.at else { return Ok(false) };
+    let listing = files.list()?;
+
+    // Kafka has written to the segment of the foreign batch, and has created all later segments.
+    let mut tails = Vec::new();
+    let mut derived_files = Vec::new();
+    for entry in &listing {
+        let Some(file) = SegmentFile::parse(&entry.name) else { continue };
+        if file.suffix != Suffix::None || file.base < foreign.segment {
+            continue;
+        }
+        if file.kind == FileKind::Log {
+            let from = if file.base == foreign.segment { foreign_start } else { Position(0) };
+            tails.push(ForeignTail { segment: file.base, from, end: Position(entry.length.0) });
+        } else {
+            derived_files.push(file);
         }
     }
-    // Everything that describes the foreign batches goes first, so that a crash leaves the conflict
-    // for the next replay to find. Recovery rebuilds what is needed.
-    for it in
-        listed.iter().filter(|it| SnapshotId::parse(&it.name).is_some_and(|it| offset < it.end))
-    {
-        files.rename(&it.name, &format!("{}{FOREIGN_SUFFIX}", it.name))?;
+
+    // Without the guard, only the records themselves can show that no client has changed anything.
+    if !has_guard {
+        for &tail in &tails {
+            if !has_only_lifecycle_records(files, tail)? {
+                return Ok(false);
+            }
+        }
     }
-    for (file, _) in named.iter().filter(|(it, _)| it.kind != FileKind::Log && segment <= it.base) {
+
+    // The files that describe the foreign batches go first, so that after a crash the next replay
+    // still finds the conflict. Recovery rebuilds those that are needed.
+    for entry in &listing {
+        let Some(snapshot) = SnapshotId::parse(&entry.name) else { continue };
+        if snapshot.end > foreign.offset {
+            files.rename(&entry.name, &format!("{}{FOREIGN_SUFFIX}", entry.name))?;
+        }
+    }
+    for file in derived_files {
         files.remove(&file.to_string())?;
     }
     files.remove(EPOCHS_NAME)?;
     files.sync_directory()?;
+
     for tail in tails.into_iter().rev() {
-        set_aside(files, tail, tail.segment == segment)?;
+        if tail.segment == foreign.segment {
+            split_off_tail(files, tail)?;
+        } else {
+            files.rename(&tail.log_name(), &tail.foreign_name())?;
+            files.sync_directory()?;
+        }
     }
     Ok(true)
 }
 
-fn set_aside(files: &mut Files<'_>, tail: Tail, keeps_segment: bool) -> Result<(), OpenError> {
-    let name = SegmentFile::new(tail.segment, FileKind::Log).to_string();
-    let aside = format!("{:020}-{}{FOREIGN_SUFFIX}", tail.segment.0, tail.from.0);
-    if !keeps_segment {
-        files.rename(&name, &aside)?;
-        return files.sync_directory();
-    }
-    let file = files.create(&name)?;
-    files.copy(file, tail.from, tail.end, &aside)?;
+/// Copies a tail to its `.foreign` file, and then truncates the segment before the tail.
+fn split_off_tail(files: &mut Files<'_>, tail: ForeignTail) -> Result<(), OpenError> {
+    let file = files.create(&tail.log_name())?;
+    files.copy(file, tail.from, tail.end, &tail.foreign_name())?;
     files.sync_directory()?;
     files.truncate(file, ByteCount(tail.from.0))?;
     files.close(file)
 }
 
-/// Whether a tail has only what a controller writes unasked. Without the folder that makes Kafka
-/// refuse the directory, nothing else shows that no client has changed anything.
-fn has_only_lifecycle_records(files: &mut Files<'_>, tail: Tail) -> Result<bool, OpenError> {
+/// Whether a tail consists of whole batches that a controller writes without a client's request.
+fn has_only_lifecycle_records(files: &mut Files<'_>, tail: ForeignTail) -> Result<bool, OpenError> {
     let length = (tail.end - tail.from).0;
-    if APPENDED_BYTES_MAX < length {
+    if length > APPENDED_BYTES_MAX {
         return Ok(false);
     }
-    let name = SegmentFile::new(tail.segment, FileKind::Log).to_string();
-    let bytes = files.read_range(&name, tail.from.0, length)?;
+    let bytes = files.read_range(&tail.log_name(), tail.from.0, length)?;
     let window = Window { bytes: &bytes, at: tail.from };
+
     let mut at = tail.from;
     while let Scan::Batch { header, next, .. } = scan::batch_at(window, at, tail.end) {
-        let payload = scan::bytes_of(window, at, &header).get(batch::HEADER_BYTES..);
-        let mut records = RecordsIter::new(&header, payload.unwrap_or_default());
-        let is_unasked = header.is_control()
-            || (header.codec() == Ok(Codec::None)
-                && records
-                    .all(|it| it.ok().and_then(|it| it.value).is_some_and(is_lifecycle_record)));
-        if !is_unasked {
+        if !is_lifecycle_batch(&header, scan::bytes_of(window, at, &header)) {
             return Ok(false);
         }
         at = next;
     }
     Ok(at == tail.end)
+}
+
+/// Whether a batch is a control batch, or is uncompressed and has only lifecycle records.
+fn is_lifecycle_batch(header: &BatchHeader, batch_bytes: &[u8]) -> bool {
+    if header.is_control() {
+        return true;
+    }
+    if header.codec() != Ok(Codec::None) {
+        return false;
+    }
+    let payload = batch_bytes.get(batch::HEADER_BYTES..).unwrap_or_default();
+    RecordsIter::new(header, payload).all(|record| match record {
+        Ok(record) => record.value.is_some_and(is_lifecycle_record),
+        Err(_) => false,
+    })
 }

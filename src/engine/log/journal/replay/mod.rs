@@ -1,13 +1,13 @@
-//! After a crash: what the journals have and the files may lack is put where it belongs.
+//! Replays the journals after a crash: writes their entries to the segments, which may lack them.
 //!
-//! Runs before any log is opened, over all journals in the directory, however many shards wrote
-//! them. Entries name segment and position, so writing them again changes nothing: a crash during
-//! the replay is only another crash. When every file that an entry names is synced, the journal is
-//! begun anew, and its records mean nothing from then on. The recovery of each log follows; it
-//! brings the indexes up to date and cuts off what stands behind the last whole batch.
+//! The replay runs before any log is opened. It covers all journals in the directory, however many
+//! shards wrote them. Each entry names its segment and position, so writing it twice is harmless,
+//! and a crash during the replay is just another crash. When all files that the entries name are
+//! synced, the journal begins a new generation, which invalidates its records. The recovery of each
+//! log follows. It updates the indexes, and cuts off the bytes after the last whole batch.
 //!
-//! A folder that has other batches in the place of entries is a [`Conflict`] of that partition
-//! alone.
+//! If a partition's folder has other batches in the place of entries, that partition has a
+//! [`Conflict`]. The other partitions are not affected.
 
 mod conflicts;
 mod folders;
@@ -24,7 +24,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::file::{JournalError, forget_count, write_superblock};
+use super::file::{JournalError, remove_count_and_guard, write_superblock};
 use crate::disk::{Disk, FileId, Listed};
 use crate::format::journal::{Generation, SUFFIX, Superblock, SuperblockError, file_name};
 use crate::format::names::PartitionDirectory;
@@ -35,46 +35,48 @@ use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::logger;
 use crate::units::{ByteCount, Offset};
-use conflicts::Kept;
+use conflicts::ConflictFile;
 pub(super) use conflicts::advice;
 pub use conflicts::{Conflict, quarantine};
 use folders::Folders;
-use found::{Head, JournalFiles};
+use found::{JournalFile, JournalFiles};
 pub use parts::REPLAY_PART_BYTES_MIN;
 use place::OpenJournal;
-use placing::Attempt;
-use source::ScannedJournal;
+use placing::{Attempt, place_entries};
+use source::{ScannedJournal, ShortFile};
 
-/// Holes that a report names one by one.
+/// The report of a journal lists this many holes, and only counts the others.
 const HOLES_NAMED_MAX: usize = 8;
 
-/// What became of one journal.
+/// The outcome of replaying one journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
     /// The shard that wrote the journal.
     pub shard: u32,
-    /// Records that a replay had to look at.
+    /// The number of records that were replayed.
     pub records: u64,
-    /// Bytes of batches that were not in place.
+    /// The bytes of batches that the segments lacked.
     pub written: ByteCount,
-    /// Bytes of batches that were, as the page cache has it; they are written again.
+    /// The bytes of batches that the segments already had, as far as the page cache shows. They are
+    /// written again nevertheless.
     pub present: ByteCount,
-    /// Entries that were taken back by later records.
+    /// The number of entries that later records cancelled.
     pub rolled_back: u64,
-    /// Entries whose partition or segment was deleted.
+    /// The number of entries whose partition or segment was deleted.
     pub deleted: u64,
-    /// Entries that don't fit their segment: directory and first offset. They were not put in
-    /// place.
+    /// The *holes*: entries that do not fit their segment, and were not written. Each is given by
+    /// the partition's directory and the entry's first offset.
     pub holes: Vec<(PathBuf, Offset)>,
-    /// First record that is damaged, when one is: it and all behind it were not put in place, but
-    /// what they take back was.
+    /// The sequence number of the first damaged record. No data was written from that record on,
+    /// but the entries that later records cancel were left out.
     pub damaged: Option<u64>,
-    /// The name under which the journal was kept, when not all of it could be used.
+    /// The name under which the journal was kept, if not all of it could be replayed.
     pub kept: Option<String>,
 }
 
 impl Replayed {
-    fn nothing(shard: u32) -> Replayed {
+    /// Returns the outcome for a journal without records.
+    fn empty(shard: u32) -> Replayed {
         Replayed {
             shard,
             records: 0,
@@ -91,77 +93,92 @@ impl Replayed {
     fn is_uneventful(&self) -> bool {
         self.records == 0 && self.damaged.is_none()
     }
-}
 
-/// What the replay of a directory did.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JournalReplay {
-    /// One for each journal that was there.
-    pub journals: Vec<Replayed>,
-    /// The partitions that must not be served.
-    pub conflicts: Vec<Conflict>,
-    /// The folders that have got the entries which an earlier conflict kept from them.
-    pub resolved: Vec<PathBuf>,
-}
-
-impl JournalReplay {
-    /// Whether something that was acknowledged may be missing.
-    pub fn is_lossy(&self) -> bool {
-        self.journals.iter().any(|it| it.kept.is_some())
-    }
-
-    /// Whether there was nothing to do: no journal had records.
-    pub fn is_uneventful(&self) -> bool {
-        self.journals.iter().all(Replayed::is_uneventful)
-            && self.resolved.is_empty()
-            && self.conflicts.iter().all(|it| it.folder.is_none())
-    }
-}
-
-impl fmt::Display for JournalReplay {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, it) in self.journals.iter().enumerate() {
-            let Replayed { shard, records, written, present, .. } = it;
-            let separator = if number == 0 { "" } else { "; " };
-            write!(f, "{separator}{}: {records} records, ", file_name(*shard))?;
-            write!(f, "{written} bytes written, {present} bytes were in place")?;
-            if 0 < it.rolled_back {
-                write!(f, ", {} entries taken back", it.rolled_back)?;
-            }
-            if 0 < it.deleted {
-                write!(f, ", {} entries of what was deleted since", it.deleted)?;
-            }
-            for (partition, offset) in it.holes.iter().take(HOLES_NAMED_MAX) {
-                let partition = partition.display();
-                write!(f, ", offset {offset} of {partition} has no place: records are missing")?;
-            }
-            if let more @ 1.. = it.holes.len().saturating_sub(HOLES_NAMED_MAX) {
-                write!(f, ", and {more} more places like these")?;
-            }
-            if let Some(record) = &it.damaged {
-                write!(f, ", damaged from record {record} on: what was acknowledged last may be ")?;
-                write!(f, "missing")?;
-            }
-            if let Some(kept) = &it.kept {
-                write!(f, "; the journal is kept as {kept}")?;
-            }
+    /// Writes this journal's part of the report.
+    fn describe(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} records, ", file_name(self.shard), self.records)?;
+        write!(f, "{} bytes written, {} bytes were in place", self.written, self.present)?;
+        if self.rolled_back > 0 {
+            write!(f, ", {} entries taken back", self.rolled_back)?;
         }
-        let resolved =
-            self.resolved.iter().map(|it| format!("{} has its kept records", it.display()));
-        let more = resolved.chain(self.conflicts.iter().map(Conflict::to_string));
-        for (number, text) in (self.journals.len()..).zip(more) {
-            write!(f, "{}{text}", if number == 0 { "" } else { "; " })?;
+        if self.deleted > 0 {
+            write!(f, ", {} entries of what was deleted since", self.deleted)?;
+        }
+
+        for (partition, offset) in self.holes.iter().take(HOLES_NAMED_MAX) {
+            let partition = partition.display();
+            write!(f, ", offset {offset} of {partition} has no place: records are missing")?;
+        }
+        let unlisted_holes = self.holes.len().saturating_sub(HOLES_NAMED_MAX);
+        if unlisted_holes > 0 {
+            write!(f, ", and {unlisted_holes} more places like these")?;
+        }
+
+        if let Some(record) = &self.damaged {
+            write!(f, ", damaged from record {record} on: what was acknowledged last may be ")?;
+            write!(f, "missing")?;
+        }
+        if let Some(kept) = &self.kept {
+            write!(f, "; the journal is kept as {kept}")?;
         }
         Ok(())
     }
 }
 
-/// Replays every journal in a data directory and leaves them empty. `shards` is how many there will
-/// be: journals of further ones are removed. `nonce` is a random number, `owner` a number that no
-/// log of the disk has. The clean-shutdown marker goes before a partition's file is written to.
+/// The outcome of replaying all journals of a data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JournalReplay {
+    /// The outcome for each journal.
+    pub journals: Vec<Replayed>,
+    /// The partitions that must not be served.
+    pub conflicts: Vec<Conflict>,
+    /// The folders whose earlier conflict has ended, because its entries could be written now.
+    pub resolved: Vec<PathBuf>,
+}
+
+impl JournalReplay {
+    /// Whether acknowledged records may be missing.
+    pub fn is_lossy(&self) -> bool {
+        self.journals.iter().any(|journal| journal.kept.is_some())
+    }
+
+    /// Whether there was nothing to do: no journal had records, no conflict has ended, and no
+    /// remaining conflict has a folder.
+    pub fn is_uneventful(&self) -> bool {
+        self.journals.iter().all(Replayed::is_uneventful)
+            && self.resolved.is_empty()
+            && self.conflicts.iter().all(|conflict| conflict.folder.is_none())
+    }
+}
+
+impl fmt::Display for JournalReplay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        for journal in &self.journals {
+            f.write_str(separator)?;
+            journal.describe(f)?;
+            separator = "; ";
+        }
+        for folder in &self.resolved {
+            write!(f, "{separator}{} has its kept records", folder.display())?;
+            separator = "; ";
+        }
+        for conflict in &self.conflicts {
+            write!(f, "{separator}{conflict}")?;
+            separator = "; ";
+        }
+        Ok(())
+    }
+}
+
+/// Replays all journals in a data directory and leaves them empty. The clean-shutdown marker is
+/// removed before any file of a partition is written.
+///
+/// `shards` is the number of shards from now on; the journals of higher shards are removed. `nonce`
+/// is a random number. `owner` is a number that no log on the disk has.
 ///
 /// # Errors
-/// [`JournalError`]. Nothing is lost by it: replaying again begins anew.
+/// [`JournalError`]. An error loses nothing, because the next replay starts over.
 pub fn replay(
     disk: &mut dyn Disk,
     owner: u32,
@@ -171,14 +188,15 @@ pub fn replay(
     nonce: u64,
 ) -> Result<JournalReplay, JournalError> {
     let part_bytes_max = REPLAY_PART_BYTES_MIN;
-    Replay { root: root.clone(), directory, shards, nonce, part_bytes_max }.run(disk, owner)
+    let replay = Replay { root: root.clone(), directory, shards, nonce, part_bytes_max };
+    replay.run(disk, owner)
 }
 
-/// Whether the journals are as a stop in order leaves them, so that [`replay`] would find nothing.
-/// Reads their first blocks and changes nothing.
+/// Whether the journals are as a clean stop leaves them, so that [`replay`] would find nothing to
+/// do. This reads only their first blocks, and changes nothing.
 ///
 /// # Errors
-/// As [`replay`]'s: one is missing, or another's.
+/// The errors of [`replay`] for a journal that is missing or belongs elsewhere.
 pub fn are_retired(
     disk: &mut dyn Disk,
     owner: u32,
@@ -186,220 +204,270 @@ pub fn are_retired(
     directory: DirectoryId,
 ) -> Result<bool, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
-    let found = JournalFiles::of(&mut files, directory);
+    let result = JournalFiles::find(&mut files, directory);
     files.abandon();
-    found.map(|found| found.conflicts.is_empty() && found.journals.iter().all(|it| it.is_retired))
+
+    let JournalFiles { journals, conflicts, .. } = result?;
+    Ok(conflicts.is_empty() && journals.iter().all(|journal| journal.is_retired))
 }
 
-/// The arguments of a [`replay`], and the memory that it may take.
+/// The arguments of a [`replay`], together with a limit on its memory.
 pub struct Replay {
     /// The data directory.
     pub root: Arc<Path>,
-    /// The id that its journals must have.
+    /// The directory id that the journals must have.
     pub directory: DirectoryId,
-    /// How many journals there will be.
+    /// The number of shards from now on.
     pub shards: u32,
-    /// A random number.
+    /// A random number for the journals' next generation.
     pub nonce: u64,
-    /// More entries are put in place in several parts, each of which syncs all its files.
+    /// The memory for entries. A journal with more is replayed in several parts, each of which
+    /// syncs all its files.
     pub part_bytes_max: usize,
 }
 
 impl Replay {
-    /// Carries the replay out.
+    /// Runs the replay.
     ///
     /// # Errors
-    /// As [`replay`].
+    /// The errors of [`replay`].
     pub fn run(&self, disk: &mut dyn Disk, owner: u32) -> Result<JournalReplay, JournalError> {
         let mut files = Files::new(disk, self.root.clone(), owner);
-        let replayed = self.all(&mut files);
-        if replayed.is_err() {
+        let result = self.replay_directory(&mut files);
+        if result.is_err() {
             files.abandon();
         }
-        replayed
+        result
     }
 
-    fn all(&self, files: &mut Files<'_>) -> Result<JournalReplay, JournalError> {
-        let failed = |error| JournalError::disk(&self.root, error);
-        let mut found = JournalFiles::of(files, self.directory)?;
+    fn replay_directory(&self, files: &mut Files<'_>) -> Result<JournalReplay, JournalError> {
+        let disk_error = |error| JournalError::disk(&self.root, error);
+        let mut journal_files = JournalFiles::find(files, self.directory)?;
         let mut report = JournalReplay::default();
-        for name in &found.conflicts {
-            self.retry(files, name, &mut report)?;
+        for name in &journal_files.conflicts {
+            self.retry_conflict(files, name, &mut report)?;
         }
-        for head in &mut found.journals {
-            if head.is_retired {
-                report.journals.push(Replayed::nothing(head.superblock.shard));
+
+        // Without `commit-journals`, no acknowledged record depends on the journals.
+        let short_file =
+            if journal_files.is_counted { ShortFile::IsDamage } else { ShortFile::IsAccepted };
+        for journal in &mut journal_files.journals {
+            if journal.is_retired {
+                report.journals.push(Replayed::empty(journal.superblock.shard));
                 continue;
             }
-            head.await_late_writes(files)?;
-            let file = files.open(&file_name(head.superblock.shard)).map_err(failed)?;
-            let one = self.one(files, file, *head, found.is_counted, &mut report.conflicts)?;
-            report.journals.push(one);
-            files.close(file).map_err(failed)?;
+            journal.await_late_writes(files)?;
+            let file = files.open(&file_name(journal.superblock.shard)).map_err(disk_error)?;
+            let replayed =
+                self.replay_journal(files, file, journal, short_file, &mut report.conflicts)?;
+            report.journals.push(replayed);
+            files.close(file).map_err(disk_error)?;
         }
-        self.refuse_swapped(&report)?;
-        Replay::name_kept(files, &mut report).map_err(failed)?;
-        self.clear(files, &found, &report).map_err(failed)?;
+
+        self.refuse_swapped_folders(&report)?;
+        name_kept_journals(files, &mut report).map_err(disk_error)?;
+        self.clean_up(files, &journal_files, &report).map_err(disk_error)?;
         Ok(report)
     }
 
-    /// When two folders are swapped, the longer has a conflict, and the shorter ends before its
-    /// entries. Going on would give those entries up, although swapping back would place them.
-    fn refuse_swapped(&self, report: &JournalReplay) -> Result<(), JournalError> {
-        let topic =
-            |it: &Path| Some(PartitionDirectory::parse(it.file_name()?.to_str()?).ok()?.topic);
-        for one in &report.journals {
-            for (folder, _) in &one.holes {
-                let mut others = report.conflicts.iter().filter_map(|it| it.folder.as_deref());
-                if let Some(other) = others.find(|it| it != folder && topic(it) == topic(folder)) {
-                    let journal = self.root.join(file_name(one.shard));
-                    let why = format!("ends too early, and may have been swapped with {other:?}");
-                    return Err(JournalError::Unplaced { journal, partition: folder.clone(), why });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Everything is in place and durable: journals begin anew, and may go from then on. One that
-    /// is kept is moved away when the others are done with.
-    fn clear(
-        &self,
-        files: &mut Files<'_>,
-        found: &JournalFiles,
-        report: &JournalReplay,
-    ) -> Result<(), OpenError> {
-        for (head, one) in found.journals.iter().zip(&report.journals) {
-            if one.kept.is_none() && !head.is_retired {
-                self.empty(files, head.superblock)?;
-            }
-        }
-        forget_count(files)?;
-        for name in &found.others {
-            let kept = free_name(&files.list_journals()?, name);
-            files.rename(name, &kept)?;
-        }
-        // What a start that was cut short has left takes space for nothing.
-        for entry in files.list_journals()?.iter().filter(|entry| is_temporary(&entry.name)) {
-            files.remove(&entry.name)?;
-        }
-        for one in &report.journals {
-            match &one.kept {
-                Some(kept) => {
-                    files.rename(&file_name(one.shard), kept)?;
-                    files.sync_directory()?;
-                }
-                None if self.shards <= one.shard => files.remove(&file_name(one.shard))?,
-                None => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// A journal whose newer superblock can't be read is refused: which of its records count is
-    /// not known then.
-    fn one(
-        &self,
-        files: &mut Files<'_>,
-        file: FileId,
-        Head { superblock, length, .. }: Head,
-        is_counted: bool,
-        all_conflicts: &mut Vec<Conflict>,
-    ) -> Result<Replayed, JournalError> {
-        let failed = |error| JournalError::disk(&self.root, error);
-        let path = self.root.join(file_name(superblock.shard));
-        let journal = OpenJournal { file, path: path.clone() };
-        let source = ScannedJournal::scan(
-            files,
-            journal,
-            superblock,
-            length,
-            is_counted,
-            self.part_bytes_max,
-        );
-        let mut source = source.map_err(failed)?;
-        if source.scanned.is_superseded {
-            return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
-        }
-        if source.scanned.is_corrected {
-            logger::warn!("{}: a record has a flipped bit, which is corrected", path.display());
-        }
-        let ScannedJournal { records, damaged, .. } = source;
-        let mut report = Replayed { records, damaged, ..Replayed::nothing(superblock.shard) };
-        if !report.is_uneventful() {
-            remove_clean_marker(files).map_err(failed)?;
-        }
-        let mut found = placing::all(files, &mut source, &mut report, Attempt::First)?;
-        conflicts::keep(files, &mut source, &mut found)?;
-        all_conflicts.retain(|old| found.iter().all(|it| it.file != old.file));
-        all_conflicts.append(&mut found);
-        Ok(report)
-    }
-
-    /// Tries the entries of an earlier conflict again, and removes their file if they fit.
-    fn retry(
+    /// Tries to write the entries of an earlier conflict again, and removes their file if they fit.
+    fn retry_conflict(
         &self,
         files: &mut Files<'_>,
         file_name: &str,
         report: &mut JournalReplay,
     ) -> Result<(), JournalError> {
-        let failed = |error| JournalError::disk(&self.root, error);
-        let Kept { mut source, name, first, count } = Kept::open(files, file_name)?;
+        let disk_error = |error| JournalError::disk(&self.root, error);
+        let ConflictFile { mut source, name, first_offset, entry_count } =
+            ConflictFile::open(files, file_name)?;
         let OpenJournal { file, path } = source.journal.clone();
-        let folders = Folders::of(files, &[name.partition].into()).map_err(failed)?;
+        let folders = Folders::read(files, &[name.partition].into()).map_err(disk_error)?;
         let folder = folders.find(name, &path)?.map(Path::to_owned);
         if folder.is_some() {
-            remove_clean_marker(files).map_err(failed)?;
+            remove_clean_marker(files).map_err(disk_error)?;
         }
-        let mut placed = Replayed::nothing(0);
-        let foreign = placing::all(files, &mut source, &mut placed, Attempt::Again)?.pop();
-        files.close(file).map_err(failed)?;
-        // The partition was out of service, so no retention of ours has deleted the last segment.
-        let gone = (placed.deleted == count).then_some(first);
-        match foreign.map(|it| it.offset).or(placed.holes.first().map(|it| it.1)).or(gone) {
-            Some(offset) => report.conflicts.push(Conflict { name, file: path, folder, offset }),
-            None => {
-                files.remove(file_name).map_err(failed)?;
-                report.resolved.extend(folder);
+
+        let mut replayed = Replayed::empty(0);
+        let conflicts = place_entries(files, &mut source, &mut replayed, Attempt::Retry)?;
+        files.close(file).map_err(disk_error)?;
+
+        let offset = if let Some(conflict) = conflicts.last() {
+            conflict.offset
+        } else if let Some(&(_, hole_offset)) = replayed.holes.first() {
+            hole_offset
+        } else if replayed.deleted == entry_count {
+            // The partition was out of service, so this program's retention cannot have deleted
+            // the last segment. The entries are still needed.
+            first_offset
+        } else {
+            // The entries fit, so the conflict has ended.
+            files.remove(file_name).map_err(disk_error)?;
+            if let Some(folder) = folder {
+                report.resolved.push(folder);
+            }
+            return Ok(());
+        };
+        report.conflicts.push(Conflict { name, file: path, folder, offset });
+        Ok(())
+    }
+
+    /// Replays the journal that is open as `file`, and adds its conflicts to `all_conflicts`.
+    fn replay_journal(
+        &self,
+        files: &mut Files<'_>,
+        file: FileId,
+        journal_file: &JournalFile,
+        short_file: ShortFile,
+        all_conflicts: &mut Vec<Conflict>,
+    ) -> Result<Replayed, JournalError> {
+        let disk_error = |error| JournalError::disk(&self.root, error);
+        let JournalFile { superblock, length, .. } = *journal_file;
+        let path = self.root.join(file_name(superblock.shard));
+        let journal = OpenJournal { file, path: path.clone() };
+        let mut source = ScannedJournal::scan(
+            files,
+            journal,
+            superblock,
+            length,
+            short_file,
+            self.part_bytes_max,
+        )
+        .map_err(disk_error)?;
+
+        // Without the newer superblock, there is no way to tell which records are valid.
+        if source.records.has_newer_generation {
+            return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
+        }
+        if source.records.is_corrected {
+            logger::warn!("{}: a record has a flipped bit, which is corrected", path.display());
+        }
+        let mut replayed = Replayed {
+            records: source.usable_count,
+            damaged: source.first_damaged,
+            ..Replayed::empty(superblock.shard)
+        };
+        if !replayed.is_uneventful() {
+            remove_clean_marker(files).map_err(disk_error)?;
+        }
+
+        let mut new_conflicts = place_entries(files, &mut source, &mut replayed, Attempt::First)?;
+        conflicts::write_conflict_files(files, &mut source, &mut new_conflicts)?;
+        // An interrupted replay may have written the same conflict files before.
+        all_conflicts.retain(|old| new_conflicts.iter().all(|new| new.file != old.file));
+        all_conflicts.append(&mut new_conflicts);
+        Ok(replayed)
+    }
+
+    /// Stops the replay if two folders of one topic seem to have been swapped.
+    ///
+    /// After a swap, the longer log has a conflict, and the shorter log has a hole because it ends
+    /// before its entries. Continuing would give those entries up, although they would fit once the
+    /// folders are swapped back.
+    fn refuse_swapped_folders(&self, report: &JournalReplay) -> Result<(), JournalError> {
+        let topic_of = |folder: &Path| {
+            let name = folder.file_name()?.to_str()?;
+            let directory = PartitionDirectory::parse(name).ok()?;
+            Some(directory.topic)
+        };
+        for replayed in &report.journals {
+            for (folder, _) in &replayed.holes {
+                for conflict in &report.conflicts {
+                    let Some(other) = conflict.folder.as_deref() else { continue };
+                    if other == folder || topic_of(other) != topic_of(folder) {
+                        continue;
+                    }
+                    return Err(JournalError::Unplaced {
+                        journal: self.root.join(file_name(replayed.shard)),
+                        partition: folder.clone(),
+                        why: format!("ends too early, and may have been swapped with {other:?}"),
+                    });
+                }
             }
         }
         Ok(())
     }
 
-    /// Those that could not be used up are kept for whoever wants to look.
-    fn name_kept(files: &mut Files<'_>, report: &mut JournalReplay) -> Result<(), OpenError> {
-        let listed = files.list_journals()?;
-        for one in &mut report.journals {
-            let is_used_up = one.damaged.is_none() && one.holes.is_empty();
-            one.kept = (!is_used_up).then(|| free_name(&listed, &file_name(one.shard)));
+    /// Empties, renames or removes the journals, after all their entries have become durable in the
+    /// segments.
+    fn clean_up(
+        &self,
+        files: &mut Files<'_>,
+        journal_files: &JournalFiles,
+        report: &JournalReplay,
+    ) -> Result<(), OpenError> {
+        for (journal, replayed) in journal_files.journals.iter().zip(&report.journals) {
+            if replayed.kept.is_none() && !journal.is_retired {
+                self.begin_new_generation(files, journal.superblock)?;
+            }
+        }
+        // Only after this may a journal be missing, so no journal is renamed or removed earlier.
+        remove_count_and_guard(files)?;
+
+        for name in &journal_files.invalid {
+            let listing = files.list_journals()?;
+            files.rename(name, &unused_damaged_name(&listing, name))?;
+        }
+        // The temporary files of an interrupted start would only waste space.
+        for entry in files.list_journals()? {
+            if is_temporary(&entry.name) {
+                files.remove(&entry.name)?;
+            }
+        }
+        for replayed in &report.journals {
+            if let Some(kept_name) = &replayed.kept {
+                files.rename(&file_name(replayed.shard), kept_name)?;
+                files.sync_directory()?;
+            } else if replayed.shard >= self.shards {
+                files.remove(&file_name(replayed.shard))?;
+            }
         }
         Ok(())
     }
 
-    /// Everything is in place and durable: begins the journal anew.
-    fn empty(&self, files: &mut Files<'_>, superblock: Superblock) -> Result<(), OpenError> {
-        let number = superblock.generation.number + 1;
-        let generation = Generation { number, nonce: self.nonce };
-        let next = Superblock { generation, ..superblock };
-        write_superblock(files, &file_name(superblock.shard), &next)
+    /// Empties a journal by writing the superblock that follows `current`.
+    fn begin_new_generation(
+        &self,
+        files: &mut Files<'_>,
+        current: Superblock,
+    ) -> Result<(), OpenError> {
+        let generation = Generation { number: current.generation.number + 1, nonce: self.nonce };
+        let next = Superblock { generation, ..current };
+        write_superblock(files, &file_name(current.shard), &next)
     }
 }
 
-/// The partitions are as after a crash until they have been recovered.
+/// Chooses a new name for each journal that could not be replayed completely. Such a journal is
+/// kept for inspection.
+fn name_kept_journals(files: &mut Files<'_>, report: &mut JournalReplay) -> Result<(), OpenError> {
+    let listing = files.list_journals()?;
+    for replayed in &mut report.journals {
+        if replayed.damaged.is_some() || !replayed.holes.is_empty() {
+            replayed.kept = Some(unused_damaged_name(&listing, &file_name(replayed.shard)));
+        }
+    }
+    Ok(())
+}
+
+/// Durably removes the clean-shutdown marker. A partition that the replay writes to needs the same
+/// recovery as after a crash.
 fn remove_clean_marker(files: &mut Files<'_>) -> Result<(), OpenError> {
     files.remove(clean_shutdown::FILE_NAME)?;
     files.sync_directory()
 }
 
-/// A name that nothing has, for a journal that is no longer one.
-fn free_name(listed: &[Listed], name: &str) -> String {
-    let is_free = |kept: &String| listed.iter().all(|entry| entry.name != *kept);
-    let mut names = (1_u64..).map(|number| format!("{name}.damaged-{number}"));
-    names.find(is_free).expect("there are more numbers than files")
+/// Returns the first of `NAME.damaged-1`, `NAME.damaged-2` and so on that is not in the listing.
+fn unused_damaged_name(listing: &[Listed], name: &str) -> String {
+    let is_unused = |candidate: &String| listing.iter().all(|entry| entry.name != *candidate);
+    let mut candidates = (1_u64..).map(|number| format!("{name}.damaged-{number}"));
+    candidates.find(is_unused).expect("there are more numbers than files")
 }
 
+/// Whether `name` is the temporary name of a journal, a conflict file or `commit-journals`.
 fn is_temporary(name: &str) -> bool {
-    let written = name.strip_suffix(TEMPORARY_SUFFIX);
-    let written = written.filter(|_| name != journal_count::SETTINGS_MARKER_NAME);
-    written.is_some_and(|it| it.ends_with(SUFFIX) || it == journal_count::FILE_NAME)
+    // The marker's name imitates that of a temporary journal, but the marker must stay.
+    if name == journal_count::SETTINGS_MARKER_NAME {
+        return false;
+    }
+    let Some(final_name) = name.strip_suffix(TEMPORARY_SUFFIX) else { return false };
+    final_name.ends_with(SUFFIX) || final_name == journal_count::FILE_NAME
 }

@@ -1,43 +1,46 @@
-//! Replays a journal in parts when its entries don't fit into memory together.
+//! Replays a journal in parts if its entries do not fit into memory together.
 //!
-//! The run that wrote the journal may have had far more memory than this one. Beyond a limit the
-//! scan *abridges* its records: it keeps only their abort entries, and where they stand. Runs of
-//! records are then read again and put in place, oldest first. Every part sees all abort entries,
-//! so the outcome is that of a replay in one piece.
+//! The process that wrote the journal may have had far more memory than this one. When the entries
+//! exceed a limit, the scan *abridges* the records: it keeps only their abort entries and their
+//! positions in the file. The records are then read again and replayed in *parts*, which are runs
+//! of consecutive records, oldest first. Every part sees all abort entries, so the outcome is the
+//! same as that of a replay in one piece.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::scan::{Noted, Scanned, WINDOW_BYTES, notes_of};
-use crate::disk::errors;
+use super::scan::{OwnedEntry, ScannedRecords, WINDOW_BYTES, changed_bytes_error, owned_entries};
 use crate::format::journal::{AbortEntry, Record};
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
 use crate::units::{Position, usize_of};
 
-/// The memory for the entries of one part, unless the caller knows that there is more.
+/// The memory for the entries of one part, unless the caller knows that more is available.
 pub const REPLAY_PART_BYTES_MIN: usize = 16 << 20;
 
 /// The sequence numbers of a part's records.
 pub(super) type Part = RangeInclusive<u64>;
 
-/// Where the scanned records can be read again, and how much memory their entries take.
+/// Tracks where the scanned records can be read again, and how much memory their entries take.
 #[derive(Default)]
 pub(super) struct Origins {
     by_sequence: BTreeMap<u64, Origin>,
-    notes_bytes: usize,
+    /// The memory that the entries of all records take if they are not abridged.
+    memory_bytes: usize,
     part_bytes_max: usize,
     is_abridged: bool,
-    /// The part of an abridged journal whose entries are in memory.
-    loaded: Option<Part>,
+    /// The part of an abridged journal whose data entries are in memory.
+    loaded_part: Option<Part>,
 }
 
+/// The place of one record in the journal's file.
 struct Origin {
     at: Position,
     length: u64,
-    notes_bytes: usize,
-    /// The bytes of a record that has a flipped bit in the file.
+    /// The memory that the record's entries take if the record is not abridged.
+    memory_bytes: usize,
+    /// The corrected bytes of a record that has a flipped bit in the file.
     corrected: Option<Box<[u8]>>,
 }
 
@@ -48,62 +51,77 @@ impl Origins {
 
     /// Forgets a record that the journal's tail has passed.
     pub fn remove(&mut self, sequence: u64) {
-        self.notes_bytes -= self.by_sequence.remove(&sequence).map_or(0, |it| it.notes_bytes);
+        if let Some(origin) = self.by_sequence.remove(&sequence) {
+            self.memory_bytes -= origin.memory_bytes;
+        }
+    }
+
+    /// Notes a record's origin, in place of an earlier one with the same sequence number.
+    fn insert(&mut self, sequence: u64, origin: Origin) {
+        self.remove(sequence);
+        self.memory_bytes += origin.memory_bytes;
+        self.by_sequence.insert(sequence, origin);
     }
 }
 
-impl Scanned {
-    /// Counts the memory of the record that was just taken in, and keeps within the limit.
-    pub(super) fn account(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
+impl ScannedRecords {
+    /// Notes the origin and the memory of the record that was just added. If the entries exceed the
+    /// limit, abridges all records.
+    pub(super) fn account_for_memory(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
         let sequence = record.header.sequence;
         let length = record.padded_length();
-        let notes = self.records.get_mut(&sequence).expect("it was just taken in");
-        let notes_bytes = notes.iter().map(Noted::memory_bytes).sum();
-        let corrected =
-            self.is_corrected.then(|| bytes[..bytes.len().min(usize_of(length))].into());
-        let origins = &mut self.origins;
-        origins.remove(sequence);
-        origins.by_sequence.insert(sequence, Origin { at, length, notes_bytes, corrected });
-        origins.notes_bytes += notes_bytes;
-        if origins.is_abridged {
-            abridge(notes);
-        } else if origins.part_bytes_max < origins.notes_bytes {
-            origins.is_abridged = true;
-            self.records.values_mut().for_each(abridge);
+        let entries = self.by_sequence.get_mut(&sequence).expect("it was just taken in");
+        let memory_bytes = entries.iter().map(OwnedEntry::memory_bytes).sum();
+        let corrected = if self.is_corrected {
+            let end = bytes.len().min(usize_of(length));
+            Some(Box::from(&bytes[..end]))
+        } else {
+            None
+        };
+        self.origins.insert(sequence, Origin { at, length, memory_bytes, corrected });
+
+        if self.origins.is_abridged {
+            abridge(entries);
+        } else if self.origins.memory_bytes > self.origins.part_bytes_max {
+            self.origins.is_abridged = true;
+            for entries in self.by_sequence.values_mut() {
+                abridge(entries);
+            }
         }
     }
 
     /// Divides the records before the first damaged one into parts, oldest first.
-    pub fn parts(
+    pub fn split_into_parts(
         &mut self,
         files: &mut Files<'_>,
         journal: &mut Window,
-        damaged: Option<u64>,
+        first_damaged: Option<u64>,
     ) -> Result<Vec<Part>, OpenError> {
         if !self.origins.is_abridged {
-            return Ok(vec![0..=u64::MAX]);
+            let all_records = 0..=u64::MAX;
+            return Ok(vec![all_records]);
         }
-        let end = damaged.unwrap_or(u64::MAX);
-        self.note_taken_back(files, journal, end)?;
+        let end = first_damaged.unwrap_or(u64::MAX);
+        self.add_aborts_for_data_after_gap(files, journal, end)?;
+
         let mut parts = Vec::<Part>::new();
-        let mut bytes = 0;
+        let mut part_bytes = 0;
         for (&sequence, origin) in self.origins.by_sequence.range(..end) {
-            bytes += origin.notes_bytes;
-            match parts.last_mut() {
-                Some(last) if bytes <= self.origins.part_bytes_max => {
-                    *last = *last.start()..=sequence
-                }
-                Some(_) | None => {
-                    parts.push(sequence..=sequence);
-                    bytes = origin.notes_bytes;
-                }
+            part_bytes += origin.memory_bytes;
+            if let Some(part) = parts.last_mut()
+                && part_bytes <= self.origins.part_bytes_max
+            {
+                *part = *part.start()..=sequence;
+            } else {
+                parts.push(sequence..=sequence);
+                part_bytes = origin.memory_bytes;
             }
         }
         Ok(parts)
     }
 
-    /// Brings the data entries of one part into memory, in place of those of the part before.
-    pub fn load(
+    /// Loads the data entries of one part into memory, and drops those of the previous part.
+    pub fn load_part(
         &mut self,
         files: &mut Files<'_>,
         journal: &mut Window,
@@ -112,61 +130,74 @@ impl Scanned {
         if !self.origins.is_abridged {
             return Ok(());
         }
-        if let Some(before) = self.origins.loaded.replace(part.clone()) {
-            self.records.range_mut(before).for_each(|(_, notes)| abridge(notes));
+        if let Some(previous_part) = self.origins.loaded_part.replace(part.clone()) {
+            for (_, entries) in self.by_sequence.range_mut(previous_part) {
+                abridge(entries);
+            }
         }
         for sequence in part {
-            let notes = self.read_again(files, journal, sequence)?;
-            self.records.insert(sequence, notes);
+            let entries = self.read_again(files, journal, sequence)?;
+            self.by_sequence.insert(sequence, entries);
         }
         Ok(())
     }
 
-    /// A data entry after the damage takes back earlier entries at its offset, as an abort entry
-    /// does. One abort entry for each partition stands in for all of them.
-    fn note_taken_back(
+    /// Adds abort entries that stand in for the abridged data entries after a damaged record.
+    ///
+    /// Such a data entry cancels the earlier entries from its offset on, as an abort entry does.
+    /// One abort entry at each partition's lowest offset has the effect of them all.
+    fn add_aborts_for_data_after_gap(
         &mut self,
         files: &mut Files<'_>,
         journal: &mut Window,
-        damaged: u64,
+        first_damaged: u64,
     ) -> Result<(), OpenError> {
-        let mut lowest = BTreeMap::new();
-        for (&sequence, _) in self.records.range(damaged..) {
-            for noted in self.read_again(files, journal, sequence)? {
-                let Noted::Data(data) = noted else { continue };
-                let from = lowest.entry(data.name).or_insert(data.first);
-                *from = data.first.min(*from);
+        let mut lowest_offsets = BTreeMap::new();
+        for (&sequence, _) in self.by_sequence.range(first_damaged..) {
+            for entry in self.read_again(files, journal, sequence)? {
+                let OwnedEntry::Data(data) = entry else { continue };
+                let lowest = lowest_offsets.entry(data.name).or_insert(data.first);
+                *lowest = data.first.min(*lowest);
             }
         }
-        if let Some((_, notes)) = self.records.range_mut(damaged..).next() {
-            let aborts = lowest.into_iter().map(|(name, from)| AbortEntry { name, from });
-            notes.extend(aborts.map(Noted::Abort));
+
+        let first_after_gap = self.by_sequence.range_mut(first_damaged..).next();
+        if let Some((_, entries)) = first_after_gap {
+            for (name, from) in lowest_offsets {
+                entries.push(OwnedEntry::Abort(AbortEntry { name, from }));
+            }
         }
         Ok(())
     }
 
+    /// Returns all entries of an abridged record.
     fn read_again(
         &self,
         files: &mut Files<'_>,
         journal: &mut Window,
         sequence: u64,
-    ) -> Result<Vec<Noted>, OpenError> {
-        let Origin { at, length, corrected, .. } = &self.origins.by_sequence[&sequence];
-        let (bytes, stands_at) = match corrected {
-            Some(bytes) => (&bytes[..], None),
-            None => (journal.get(files, *at, *length, WINDOW_BYTES)?, Some(*at)),
+    ) -> Result<Vec<OwnedEntry>, OpenError> {
+        let origin = &self.origins.by_sequence[&sequence];
+        let bytes = match &origin.corrected {
+            Some(corrected) => &corrected[..],
+            None => journal.get(files, origin.at, origin.length, WINDOW_BYTES)?,
         };
-        let record = self.newest.and_then(|it| Record::parse(bytes, it.generation));
-        let Some(record) = record.filter(|it| it.header.sequence == sequence) else {
-            let what = format!("read the same bytes at {at} again");
-            return Err(OpenError::Disk { what, error: errors::input_output() });
-        };
-        Ok(notes_of(record, bytes, stands_at))
+        let readable_at = if origin.corrected.is_some() { None } else { Some(origin.at) };
+
+        let record = self.newest.and_then(|newest| Record::parse(bytes, newest.generation));
+        match record {
+            Some(record) if record.header.sequence == sequence => {
+                Ok(owned_entries(record, bytes, readable_at))
+            }
+            Some(_) | None => Err(changed_bytes_error(origin.at)),
+        }
     }
 }
 
-fn abridge(notes: &mut Vec<Noted>) {
-    // A vector that shrinks in place would split the freed memory that the next record needs.
-    let aborts = notes.drain(..).filter(|it| matches!(it, Noted::Abort(_)));
-    *notes = aborts.collect();
+/// Drops a record's data entries.
+fn abridge(entries: &mut Vec<OwnedEntry>) {
+    // The abort entries move to a new vector. Shrinking the old one in place would fragment the
+    // freed memory, which the next record needs.
+    let aborts = entries.drain(..).filter(|entry| matches!(entry, OwnedEntry::Abort(_)));
+    *entries = aborts.collect();
 }

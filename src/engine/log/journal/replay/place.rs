@@ -1,13 +1,18 @@
-//! Where entries go: the segments of the partitions that are in use.
+//! Writes a journal's entries to the segments of one partition.
+//!
+//! Before it writes, the replay looks at the bytes that the segment has in an entry's place. Zeros,
+//! stale bytes and torn batches are the traces of a power cut, and are overwritten. An intact batch
+//! that is not the journal's is *foreign*: another program wrote it, or the folder belongs to
+//! another partition. A foreign batch is never overwritten.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, btree_map};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::Replayed;
-use super::scan::Stored;
+use super::scan::DataEntry;
 use crate::disk::{DiskError, FileId, Finished, Listed, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -18,405 +23,525 @@ use crate::log::recovery::walk::Window;
 use crate::log::recovery::{OpenError, QUARANTINE_SUFFIX, strangers};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
-/// Longest piece that is read and written at a time, but for a single entry.
+/// The maximum length of a [`Piece`], unless it consists of a single entry.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
-/// How many files are written before they are synced; as many again are being synced meanwhile.
+/// This many files are written before their syncs start. Meanwhile, the syncs of the previous group
+/// of files are in flight.
 const OPEN_LOGS_MAX: usize = 128;
-/// So many zeros are the room of a preallocated file, and no part of a batch.
+/// A run of this many zeros is the unused space of a preallocated file, and not part of a batch.
 const UNWRITTEN_BYTES: u64 = 1 << 20;
+/// The read-ahead of a walk over a segment's batch headers.
 const HEADERS_AHEAD_BYTES: u64 = 16 << 10;
 
-/// A partition's directory.
+/// A partition that entries are written to.
 pub(super) struct Partition {
     pub directory: Arc<Path>,
 }
 
-/// The open journal that entries come from.
+/// The open journal that the entries come from.
 #[derive(Clone)]
 pub(super) struct OpenJournal {
     pub file: FileId,
     pub path: PathBuf,
 }
 
-/// A batch that is not the journal's, and has the place or the offsets of an entry.
+impl OpenJournal {
+    fn read_batches(
+        &self,
+        files: &mut Files<'_>,
+        entry: &DataEntry,
+    ) -> Result<Bytes, JournalError> {
+        entry.batches(files, self.file).map_err(|error| JournalError::disk(&self.path, error))
+    }
+}
+
+/// A batch that is not the journal's, but has the position or the offsets of an entry.
 #[derive(Clone, Copy)]
-pub(super) struct Foreign {
+pub(super) struct ForeignBatch {
     /// The segment that the entry belongs in.
     pub segment: Offset,
-    /// Where the two logs diverge in that segment; `None` if they may have diverged earlier.
+    /// The position in that segment at which the folder and the journal diverge. It is `None` if
+    /// they may have diverged earlier.
     pub at: Option<Position>,
     /// The first of the entry's offsets that is known to be affected.
     pub offset: Offset,
 }
 
-/// A `.log` that entries go to.
+/// An open `.log` that entries are written to.
 struct OpenLog {
     path: PathBuf,
     file: FileId,
     length: u64,
-    /// Whether an entry has had its place in it, so that it is no other partition's file.
-    is_own: bool,
+    /// Whether an entry has been checked against this file without finding a foreign batch. That
+    /// shows that the file does not belong to another partition.
+    has_matched_entry: bool,
 }
 
-/// Files that were written to, to be synced. Many are written before the first is synced: where a
-/// sync commits a transaction of the file system, that one brings most of the others along.
-pub(super) struct Written {
+/// The files that have been written and must still be synced.
+///
+/// Many files are written before the first is synced. If a sync commits a transaction of the file
+/// system, that transaction then covers most of the other files too.
+pub(super) struct PendingSyncs {
     /// The journal that the written entries came from.
     journal: OpenJournal,
-    logs: Vec<OpenLog>,
-    syncing: Vec<OpenLog>,
-    /// The files whose sync has failed.
-    failed: Vec<(PathBuf, DiskError)>,
+    /// The files whose sync has not started.
+    waiting: Vec<OpenLog>,
+    /// The files whose sync is in flight. The sync's plan number is the file's index plus one.
+    in_flight: Vec<OpenLog>,
+    failures: Vec<SyncFailure>,
 }
 
-impl Written {
-    pub fn new(journal: OpenJournal) -> Written {
-        Written { journal, logs: Vec::new(), syncing: Vec::new(), failed: Vec::new() }
+/// A file whose sync has failed.
+pub(super) struct SyncFailure {
+    pub path: PathBuf,
+    pub error: DiskError,
+}
+
+impl PendingSyncs {
+    pub fn new(journal: OpenJournal) -> PendingSyncs {
+        PendingSyncs { journal, waiting: Vec::new(), in_flight: Vec::new(), failures: Vec::new() }
     }
 
-    /// Everything is durable afterwards, except the files that are returned: their syncs failed.
-    pub fn sync(
-        &mut self,
-        files: &mut Files<'_>,
-    ) -> Result<Vec<(PathBuf, DiskError)>, JournalError> {
+    /// Syncs and closes all files. Afterwards they are durable, except those that are returned.
+    pub fn sync_all(&mut self, files: &mut Files<'_>) -> Result<Vec<SyncFailure>, JournalError> {
         self.start_syncs(files)?;
         self.finish_syncs(files)?;
-        Ok(std::mem::take(&mut self.failed))
+        Ok(std::mem::take(&mut self.failures))
     }
 
+    /// Waits for the syncs in flight, and then starts those of the waiting files.
     fn start_syncs(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
         self.finish_syncs(files)?;
-        // All at once: a disk that runs them side by side shares the device's flushes.
-        self.syncing = std::mem::take(&mut self.logs);
-        for (number, log) in (1..).zip(&self.syncing) {
-            files.start(number, Step::Sync { file: log.file });
+        // All syncs start together, so that they can share the device's cache flushes.
+        self.in_flight = std::mem::take(&mut self.waiting);
+        for (plan_number, log) in (1..).zip(&self.in_flight) {
+            files.start(plan_number, Step::Sync { file: log.file });
         }
         Ok(())
     }
 
+    /// Waits for the syncs in flight, and closes their files.
     fn finish_syncs(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
-        let logs = std::mem::take(&mut self.syncing);
+        let logs = std::mem::take(&mut self.in_flight);
         for Finished { plan, result } in files.finish_started() {
             let log = &logs[usize_of(plan.tag.number - 1)];
-            self.failed.extend(result.err().map(|it| (log.path.clone(), it.error)));
-            let closed = files.close(log.file);
-            closed.map_err(|error| JournalError::replay(&self.journal.path, &log.path, error))?;
+            if let Err(failure) = result {
+                self.failures.push(SyncFailure { path: log.path.clone(), error: failure.error });
+            }
+            files
+                .close(log.file)
+                .map_err(|error| JournalError::replay(&self.journal.path, &log.path, error))?;
         }
         Ok(())
     }
 }
 
-/// Entries that stand one behind the other in one segment: read and written in one go.
+/// One or more entries that are contiguous in one segment. They are written with a single write.
 struct Piece<'a> {
-    entries: &'a [&'a Stored],
+    entries: &'a [&'a DataEntry],
+    /// The length of all entries' batches together.
     bytes: u64,
 }
 
 impl Piece<'_> {
-    /// Whether one of its batches begins at this offset or later.
+    fn segment(&self) -> Offset {
+        self.entries[0].segment
+    }
+
+    /// Returns the position of the piece in its segment.
+    fn start(&self) -> Position {
+        self.entries[0].at
+    }
+
+    /// Returns the position after the piece in its segment.
+    fn end(&self) -> u64 {
+        self.start().0 + self.bytes
+    }
+
+    /// Whether one of the piece's batches begins at or after `offset`.
     fn reaches(
         &self,
         files: &mut Files<'_>,
         journal: &OpenJournal,
         offset: Offset,
     ) -> Result<bool, JournalError> {
-        let last = self.entries.last().expect("a piece has entries");
-        let batches = last
-            .batches(files, journal.file)
-            .map_err(|it| JournalError::disk(&journal.path, it))?;
+        let last_entry = self.entries.last().expect("a piece has entries");
+        let batches = journal.read_batches(files, last_entry)?;
         let mut at = 0;
-        let mut base = None;
-        while let Some(header) = header_at(&batches, at, Position(last.length.0)) {
-            at = at + usize_of(header.size.0);
-            base = header.base();
+        let mut last_base_offset = None;
+        while let Some(header) = header_at(&batches, at, Position(last_entry.length.0)) {
+            at += usize_of(header.size.0);
+            last_base_offset = header.base();
         }
-        Ok(Some(offset) <= base)
+        Ok(last_base_offset.is_some_and(|base_offset| base_offset >= offset))
     }
 }
 
-/// Bases of the segments with records.
-fn filled_segments(listed: &[Listed]) -> BTreeSet<Offset> {
-    let filled = listed.iter().filter(|it| 0 < it.length.0);
-    let named = filled.filter_map(|it| SegmentFile::parse(&it.name));
-    let logs = named.filter(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None));
-    logs.map(|it| it.base).collect()
-}
-
-/// Entries in pieces; one that is longer than a piece may be is a piece of its own.
-fn pieces<'a>(entries: &'a [&'a Stored]) -> Vec<Piece<'a>> {
+/// Groups entries into pieces. An entry that exceeds [`PIECE_BYTES_MAX`] is a piece of its own.
+fn split_into_pieces<'a>(entries: &'a [&'a DataEntry]) -> Vec<Piece<'a>> {
     let mut pieces = Vec::new();
-    let mut rest = entries;
-    while let Some(first) = rest.first() {
+    let mut remaining = entries;
+    while let Some(first) = remaining.first() {
         let mut bytes = first.length.0;
         let mut count = 1;
-        for next in &rest[1..] {
-            let is_behind = next.segment == first.segment && next.at.0 == first.at.0 + bytes;
-            let longer = bytes + next.length.0;
-            if !is_behind || PIECE_BYTES_MAX < longer {
+        for next in &remaining[1..] {
+            let is_contiguous = next.segment == first.segment && next.at.0 == first.at.0 + bytes;
+            if !is_contiguous || bytes + next.length.0 > PIECE_BYTES_MAX {
                 break;
             }
-            bytes = longer;
-            count = count + 1;
+            bytes += next.length.0;
+            count += 1;
         }
-        let (entries, behind) = rest.split_at(count);
-        pieces.push(Piece { entries, bytes });
-        rest = behind;
+        pieces.push(Piece { entries: &remaining[..count], bytes });
+        remaining = &remaining[count..];
     }
     pieces
 }
 
+/// A summary of the files in a partition's folder, from before any entry was written.
+#[derive(Default)]
+struct FolderContents<'a> {
+    lengths_by_name: HashMap<&'a str, u64>,
+    /// The highest base offset of a `.log`, including those with a suffix such as `.deleted`.
+    newest_segment: Option<Offset>,
+    /// The base offsets of the live segments that are not empty.
+    nonempty_segments: BTreeSet<Offset>,
+    /// Whether a repair has left a quarantine file.
+    was_repaired: bool,
+}
+
+impl<'a> FolderContents<'a> {
+    fn new(listing: &'a [Listed]) -> FolderContents<'a> {
+        let mut contents = FolderContents::default();
+        for entry in listing {
+            contents.lengths_by_name.insert(&entry.name, entry.length.0);
+            if entry.name.ends_with(QUARANTINE_SUFFIX) {
+                contents.was_repaired = true;
+            }
+            if let Some(file) = SegmentFile::parse(&entry.name)
+                && file.kind == FileKind::Log
+            {
+                contents.newest_segment = contents.newest_segment.max(Some(file.base));
+                if file.suffix == Suffix::None && entry.length.0 > 0 {
+                    contents.nonempty_segments.insert(file.base);
+                }
+            }
+        }
+        contents
+    }
+}
+
 impl Partition {
-    /// Puts entries where they belong, up to the first whose place a foreign batch has. Their files
-    /// are synced with others, later.
-    pub fn apply(
+    /// Writes entries to their segments, and adds the files to `syncs`. If a foreign batch is in an
+    /// entry's place, stops and returns that batch.
+    pub fn write_entries(
         &self,
         files: &mut Files<'_>,
-        entries: &[&Stored],
+        entries: &[&DataEntry],
         report: &mut Replayed,
-        written: &mut Written,
-    ) -> Result<Option<Foreign>, JournalError> {
+        syncs: &mut PendingSyncs,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
+        let mut open_logs = BTreeMap::new();
         let root = std::mem::replace(&mut files.directory, self.directory.clone());
-        let put = self.put_all(files, entries, report, &written.journal);
+        let result = self.write_in_folder(files, entries, report, &syncs.journal, &mut open_logs);
         files.directory = root;
-        let (logs, foreign) = put?;
-        written.logs.extend(logs);
-        if OPEN_LOGS_MAX <= written.logs.len() {
-            written.start_syncs(files)?;
+        let foreign = result?;
+
+        syncs.waiting.extend(open_logs.into_values());
+        if syncs.waiting.len() >= OPEN_LOGS_MAX {
+            syncs.start_syncs(files)?;
         }
         Ok(foreign)
     }
 
-    fn put_all(
+    /// Does the writing, while `files` points at the partition's folder. The files that it opens
+    /// are left in `open_logs`, by their segment's base offset.
+    fn write_in_folder(
         &self,
         files: &mut Files<'_>,
-        entries: &[&Stored],
+        entries: &[&DataEntry],
         report: &mut Replayed,
         journal: &OpenJournal,
-    ) -> Result<(Vec<OpenLog>, Option<Foreign>), JournalError> {
-        let failed = |error| JournalError::replay(&journal.path, &self.directory, error);
-        let listed = files.list().map_err(failed)?;
-        if let Err(error) = strangers::among(&listed) {
-            let journal = journal.path.clone();
-            let partition = self.directory.to_path_buf();
-            let why = format!("can't be opened ({error})");
-            return Err(JournalError::Unplaced { journal, partition, why });
+        open_logs: &mut BTreeMap<Offset, OpenLog>,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
+        let folder_error = |error| JournalError::replay(&journal.path, &self.directory, error);
+        let listing = files.list().map_err(folder_error)?;
+        if let Err(error) = strangers::among(&listing) {
+            return Err(JournalError::Unplaced {
+                journal: journal.path.clone(),
+                partition: self.directory.to_path_buf(),
+                why: format!("can't be opened ({error})"),
+            });
         }
-        let lengths: HashMap<&str, u64> =
-            listed.iter().map(|entry| (entry.name.as_str(), entry.length.0)).collect();
-        let named = listed.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
-        let newest = named.filter(|it| it.kind == FileKind::Log).map(|it| it.base).max();
-        let filled = filled_segments(&listed);
-        let was_repaired = listed.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX));
-        let mut open: BTreeMap<Offset, OpenLog> = BTreeMap::new();
-        for piece in pieces(entries) {
-            let segment = piece.entries[0].segment;
-            let name = SegmentFile::new(segment, FileKind::Log).to_string();
-            let known = lengths.get(name.as_str()).copied();
-            let log = match open.entry(segment) {
-                btree_map::Entry::Occupied(entry) => entry.into_mut(),
-                btree_map::Entry::Vacant(entry) => {
-                    // Its name was durable before it was named here.
-                    let Some(length) = known else {
-                        // Whatever deletes a segment leaves a later one.
-                        match Some(segment) < newest {
-                            true => report.deleted += u64_of(piece.entries.len()),
-                            false => report.holes.push(self.hole(&piece)),
-                        }
+        let contents = FolderContents::new(&listing);
+
+        for piece in split_into_pieces(entries) {
+            let log = match open_logs.entry(piece.segment()) {
+                btree_map::Entry::Occupied(occupied) => occupied.into_mut(),
+                btree_map::Entry::Vacant(vacant) => {
+                    let name = SegmentFile::new(piece.segment(), FileKind::Log).to_string();
+                    let Some(&length) = contents.lengths_by_name.get(name.as_str()) else {
+                        self.report_missing_segment(&piece, &contents, report);
                         continue;
                     };
                     let path = self.directory.join(&name);
-                    let file = files.create(&name);
-                    entry.insert(OpenLog {
-                        path,
-                        file: file.map_err(failed)?,
-                        length,
-                        is_own: false,
-                    })
+                    let file = files.create(&name).map_err(folder_error)?;
+                    vacant.insert(OpenLog { path, file, length, has_matched_entry: false })
                 }
             };
-            let foreign = match log.overtaken(files, journal, &piece, &filled)? {
-                // A repair without the journal has split the segment: it must not grow back.
-                Some(_) if was_repaired => {
-                    report.holes.push(self.hole(&piece));
-                    continue;
+
+            let nonempty_segments = &contents.nonempty_segments;
+            let foreign = match log.find_early_roll(files, journal, &piece, nonempty_segments)? {
+                None if log.length < piece.start().0 => {
+                    // The segment ends before the piece.
+                    self.report_hole(&piece, report);
+                    None
                 }
-                None => self.put(files, log, &piece, report, journal)?,
-                rolled => log.first_other(files, journal, &piece)?.or(rolled),
+                None => log.write_piece(files, journal, &piece, report)?,
+                Some(_) if contents.was_repaired => {
+                    // A repair without the journal has split the segment, which must not grow back.
+                    self.report_hole(&piece, report);
+                    None
+                }
+                Some(after_roll) => {
+                    let before_roll = log.find_foreign_in_piece(files, journal, &piece)?;
+                    Some(before_roll.unwrap_or(after_roll))
+                }
             };
             if foreign.is_some() {
-                return Ok((open.into_values().collect(), foreign));
+                return Ok(foreign);
             }
         }
-        Ok((open.into_values().collect(), None))
-    }
-
-    fn hole(&self, piece: &Piece<'_>) -> (PathBuf, Offset) {
-        (self.directory.to_path_buf(), piece.entries[0].first)
-    }
-
-    fn put(
-        &self,
-        files: &mut Files<'_>,
-        log: &mut OpenLog,
-        piece: &Piece<'_>,
-        report: &mut Replayed,
-        journal: &OpenJournal,
-    ) -> Result<Option<Foreign>, JournalError> {
-        let at = piece.entries[0].at;
-        if log.length < at.0 {
-            report.holes.push(self.hole(piece));
-            return Ok(None);
-        }
-        let have = (log.length - at.0).min(piece.bytes);
-        let mut found = BytesMut::zeroed(usize_of(have));
-        if 0 < have {
-            let read = files.read(log.file, at, found);
-            found = read.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
-        }
-        // Written again even where it is there: after a failed sync the page cache shows what the
-        // device may lack, and no later sync would bring it there.
-        let mut whole = BytesMut::with_capacity(usize_of(piece.bytes));
-        for data in piece.entries {
-            let batches = data.batches(files, journal.file);
-            let batches = batches.map_err(|error| JournalError::disk(&journal.path, error))?;
-            let old = &found[whole.len().min(found.len())..];
-            let other = log.other_batch(files, old, &batches, data);
-            let other =
-                other.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
-            if other.is_some() {
-                return Ok(other);
-            }
-            log.is_own = true;
-            match old.starts_with(&batches) {
-                true => report.present += data.length,
-                false => report.written += data.length,
-            }
-            whole.extend_from_slice(&batches);
-        }
-        let put = files.write(log.file, at, whole.freeze());
-        put.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
-        log.length = log.length.max(at.0 + piece.bytes);
         Ok(None)
+    }
+
+    /// Reports a piece whose segment does not exist.
+    ///
+    /// A segment's name is durable before an entry names it, so the segment was removed later. A
+    /// regular deletion always leaves a later segment. Without one, records are missing.
+    fn report_missing_segment(
+        &self,
+        piece: &Piece<'_>,
+        contents: &FolderContents<'_>,
+        report: &mut Replayed,
+    ) {
+        let has_later_segment = contents.newest_segment.is_some_and(|base| base > piece.segment());
+        if has_later_segment {
+            report.deleted += u64_of(piece.entries.len());
+        } else {
+            self.report_hole(piece, report);
+        }
+    }
+
+    /// Reports a piece that is not written because it fits nowhere.
+    fn report_hole(&self, piece: &Piece<'_>, report: &mut Replayed) {
+        report.holes.push((self.directory.to_path_buf(), piece.entries[0].first));
     }
 }
 
 impl OpenLog {
-    /// The later segment that has offsets of a piece which this file lacks: the log has rolled
-    /// without it. `filled` are the bases of the segments with records.
-    fn overtaken(
-        &self,
-        files: &mut Files<'_>,
-        journal: &OpenJournal,
-        piece: &Piece<'_>,
-        filled: &BTreeSet<Offset>,
-    ) -> Result<Option<Foreign>, JournalError> {
-        let Stored { segment, at, .. } = *piece.entries[0];
-        let later = filled.range(segment..).find(|it| segment < **it);
-        let Some(&offset) = later.filter(|_| self.length < at.0 + piece.bytes) else {
-            return Ok(None);
-        };
-        let at = Some(at).filter(|it| it.0 <= self.length);
-        Ok(piece.reaches(files, journal, offset)?.then_some(Foreign { segment, at, offset }))
-    }
-
-    /// The first batch of another program in the place of a piece. It may lie before a roll.
-    fn first_other(
+    /// Writes a piece that starts within this file or at its end. If a foreign batch is in the
+    /// piece's place, writes nothing and returns that batch.
+    fn write_piece(
         &mut self,
         files: &mut Files<'_>,
         journal: &OpenJournal,
         piece: &Piece<'_>,
-    ) -> Result<Option<Foreign>, JournalError> {
-        let length = self.length;
-        let path = self.path.clone();
-        let failed = |error| JournalError::replay(&journal.path, &path, error);
-        for data in piece.entries.iter().filter(|it| it.at.0 < length) {
-            let batches = data.batches(files, journal.file);
-            let batches = batches.map_err(|error| JournalError::disk(&journal.path, error))?;
-            let found = BytesMut::zeroed(batches.len().min(usize_of(length - data.at.0)));
-            let found = files.read(self.file, data.at, found).map_err(failed)?;
-            let other = self.other_batch(files, &found, &batches, data).map_err(failed)?;
-            if other.is_some() {
-                return Ok(other);
+        report: &mut Replayed,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
+        let log_error = |error| JournalError::replay(&journal.path, &self.path, error);
+        let at = piece.start();
+        let existing_length = (self.length - at.0).min(piece.bytes);
+        let mut existing = BytesMut::zeroed(usize_of(existing_length));
+        if existing_length > 0 {
+            existing = files.read(self.file, at, existing).map_err(log_error)?;
+        }
+
+        let mut piece_bytes = BytesMut::with_capacity(usize_of(piece.bytes));
+        for entry in piece.entries {
+            let batches = journal.read_batches(files, entry)?;
+            let in_file = existing.get(piece_bytes.len()..).unwrap_or_default();
+            let foreign = self.find_foreign(files, entry, &batches, in_file).map_err(log_error)?;
+            if foreign.is_some() {
+                return Ok(foreign);
             }
-            self.is_own = true;
+            self.has_matched_entry = true;
+
+            if in_file.starts_with(&batches) {
+                report.present += entry.length;
+            } else {
+                report.written += entry.length;
+            }
+            piece_bytes.extend_from_slice(&batches);
+        }
+
+        // The piece is written even if the file seems to have it. After a failed sync, the page
+        // cache shows bytes that the device may lack, and no later sync would write them.
+        files.write(self.file, at, piece_bytes.freeze()).map_err(log_error)?;
+        self.length = self.length.max(piece.end());
+        Ok(None)
+    }
+
+    /// Detects that the log has rolled without a piece: this file ends before the piece does, and a
+    /// later segment has some of the piece's offsets. Returns the first batch of that segment.
+    fn find_early_roll(
+        &self,
+        files: &mut Files<'_>,
+        journal: &OpenJournal,
+        piece: &Piece<'_>,
+        nonempty_segments: &BTreeSet<Offset>,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
+        if self.length >= piece.end() {
+            return Ok(None);
+        }
+        let segment = piece.segment();
+        let next_segment = nonempty_segments.range(segment..).find(|&&base| base > segment);
+        let Some(&next_base) = next_segment else { return Ok(None) };
+        if !piece.reaches(files, journal, next_base)? {
+            return Ok(None);
+        }
+
+        let at = if piece.start().0 <= self.length { Some(piece.start()) } else { None };
+        Ok(Some(ForeignBatch { segment, at, offset: next_base }))
+    }
+
+    /// Returns the first foreign batch that this file has in the place of a piece. It writes
+    /// nothing.
+    fn find_foreign_in_piece(
+        &mut self,
+        files: &mut Files<'_>,
+        journal: &OpenJournal,
+        piece: &Piece<'_>,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
+        let log_error = |error| JournalError::replay(&journal.path, &self.path, error);
+        for entry in piece.entries {
+            if entry.at.0 >= self.length {
+                continue;
+            }
+            let batches = journal.read_batches(files, entry)?;
+            let length_in_file = batches.len().min(usize_of(self.length - entry.at.0));
+            let buffer = BytesMut::zeroed(length_in_file);
+            let in_file = files.read(self.file, entry.at, buffer).map_err(log_error)?;
+            let foreign = self.find_foreign(files, entry, &batches, &in_file).map_err(log_error)?;
+            if foreign.is_some() {
+                return Ok(foreign);
+            }
+            self.has_matched_entry = true;
         }
         Ok(None)
     }
 
-    /// Another program's batch in the place of an entry; `found` is what stands there,
-    /// and behind it as far as the piece goes.
-    fn other_batch(
+    /// Returns the foreign batch in the place of one entry, if there is one.
+    ///
+    /// `in_journal` are the entry's batches. `in_file` are this file's bytes from the entry's
+    /// position on, at most to the end of the piece.
+    fn find_foreign(
         &self,
         files: &mut Files<'_>,
-        found: &[u8],
-        wanted: &[u8],
-        data: &Stored,
-    ) -> Result<Option<Foreign>, OpenError> {
-        let segment = data.segment;
-        let has_header = found.get(..HEADER_BYTES).is_some_and(|it| wanted.starts_with(it));
-        let is_ours = self.is_own || found.is_empty() || has_header;
-        if !is_ours && self.batch_across(files, data.at)?.is_some() {
-            return Ok(Some(Foreign { segment, at: None, offset: data.first }));
+        entry: &DataEntry,
+        in_journal: &[u8],
+        in_file: &[u8],
+    ) -> Result<Option<ForeignBatch>, OpenError> {
+        let segment = entry.segment;
+
+        // A foreign batch may begin before the entry and reach into its place. The search is slow,
+        // so it is skipped if something shows that the entry starts at a batch boundary.
+        let has_same_header =
+            in_file.get(..HEADER_BYTES).is_some_and(|header| in_journal.starts_with(header));
+        let starts_at_boundary = self.has_matched_entry || in_file.is_empty() || has_same_header;
+        if !starts_at_boundary && self.has_batch_across(files, entry.at)? {
+            return Ok(Some(ForeignBatch { segment, at: None, offset: entry.first }));
         }
-        let end = Position(self.length.saturating_sub(data.at.0));
-        let Some((at, other)) = other_header(found, wanted, end) else { return Ok(None) };
-        // It may be longer than what has its place here.
-        let batch = BytesMut::zeroed(usize_of(other.size.0));
-        let position = data.at + ByteCount(u64_of(at));
-        let batch = files.read(self.file, position, batch)?;
-        let is_whole = batch::check_crc(&other, &batch).is_ok();
-        let own = header_at(wanted, at, Position(u64_of(wanted.len()))).and_then(|it| it.base());
-        let at = Some(position).filter(|_| own == other.base());
-        Ok(is_whole.then(|| Foreign { segment, at, offset: own.unwrap_or(data.first) }))
+
+        let file_end = Position(self.length.saturating_sub(entry.at.0));
+        let Some(mismatch) = first_mismatch(in_journal, in_file, file_end) else { return Ok(None) };
+
+        // The file's batch is foreign only if it is intact. It is read separately, because it may
+        // be longer than `in_file`.
+        let position = entry.at + ByteCount(u64_of(mismatch.at));
+        let buffer = BytesMut::zeroed(usize_of(mismatch.file_header.size.0));
+        let file_batch = files.read(self.file, position, buffer)?;
+        if batch::check_crc(&mismatch.file_header, &file_batch).is_err() {
+            return Ok(None);
+        }
+
+        // If the base offsets differ, the folder and the journal have diverged earlier.
+        let base_offset = mismatch.journal_header.base();
+        let at = if base_offset == mismatch.file_header.base() { Some(position) } else { None };
+        Ok(Some(ForeignBatch { segment, at, offset: base_offset.unwrap_or(entry.first) }))
     }
 
-    /// Offset of a whole batch that begins before a position and ends behind it. Only the headers
-    /// from the file's start can tell: a record may hold what looks like a batch.
-    fn batch_across(
+    /// Whether an intact batch begins before `position` and ends after it.
+    ///
+    /// Only a walk over the headers from the start of the file can tell, because the value of a
+    /// Kafka record may look like a batch.
+    fn has_batch_across(
         &self,
         files: &mut Files<'_>,
         position: Position,
-    ) -> Result<Option<Offset>, OpenError> {
+    ) -> Result<bool, OpenError> {
         let mut window = Window::new(self.file, ByteCount(self.length));
-        let mut at = Position(0);
-        let behind = window.get(files, position, UNWRITTEN_BYTES, 0)?;
-        if u64_of(behind.len()) == UNWRITTEN_BYTES && are_zeros(behind) {
-            return Ok(None);
+        let following = window.get(files, position, UNWRITTEN_BYTES, 0)?;
+        if u64_of(following.len()) == UNWRITTEN_BYTES && are_zeros(following) {
+            return Ok(false);
         }
+
+        let mut at = Position(0);
         while at < position {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), HEADERS_AHEAD_BYTES)?;
             match scan::header_at(scan::Window { bytes, at }, at, Position(self.length)) {
                 Scan::Batch { next, .. } if next <= position => at = next,
-                _ => return Ok(window.whole_batch(files, at)?.map(|(first, ..)| first)),
+                _ => return Ok(window.whole_batch(files, at)?.is_some()),
             }
         }
-        Ok(None)
+        Ok(false)
     }
 }
 
-/// The header of another batch than the one that stands in `wanted` at that place, and where it
-/// begins: of the first batch that differs, if there is one. It is another program's if the whole
-/// batch is right: a power cut leaves zeros, old bytes or torn ones there. The checksum doesn't
-/// cover the first bytes, the offset among them: with the same checksum it is our own batch, torn
-/// there. `end` is where the file ends.
-fn other_header(found: &[u8], wanted: &[u8], end: Position) -> Option<(usize, BatchHeader)> {
+/// A place at which the journal and the file have the headers of different batches.
+struct Mismatch {
+    /// The distance of both batches from the start of the entry.
+    at: usize,
+    journal_header: BatchHeader,
+    file_header: BatchHeader,
+}
+
+/// Compares an entry's batches with the file's bytes in their place. If the file has the header of
+/// another batch at the first difference, returns that mismatch. `file_end` is relative to the
+/// start of `in_file`.
+///
+/// The mismatch alone does not prove that the file's batch is foreign, because a power cut can
+/// leave zeros, stale bytes or torn bytes. The caller must check that batch's checksum.
+fn first_mismatch(in_journal: &[u8], in_file: &[u8], file_end: Position) -> Option<Mismatch> {
+    let journal_end = Position(u64_of(in_journal.len()));
     let mut at = 0;
-    while let Some(header) = header_at(wanted, at, Position(u64_of(wanted.len()))) {
-        let next = at + usize_of(header.size.0);
-        let is_same = found.get(at..next).is_some_and(|it| it == &wanted[at..next]);
-        if !is_same {
-            let other = header_at(found, at, end)?;
-            return (other.crc != header.crc).then_some((at, other));
+    while let Some(journal_header) = header_at(in_journal, at, journal_end) {
+        let next = at + usize_of(journal_header.size.0);
+        let is_same = in_file.get(at..next).is_some_and(|bytes| bytes == &in_journal[at..next]);
+        if is_same {
+            at = next;
+            continue;
         }
-        at = next;
+
+        // A batch's checksum does not cover its first bytes, which include the base offset. With
+        // an equal checksum field, the file has a torn copy of the journal's batch.
+        let file_header = header_at(in_file, at, file_end)?;
+        if file_header.crc == journal_header.crc {
+            return None;
+        }
+        return Some(Mismatch { at, journal_header, file_header });
     }
     None
 }
 
-/// The header at `at`, if all of it is there and the batch ends before `end`.
+/// Returns the batch header at index `at`, if `bytes` contain the whole header and the batch does
+/// not extend past `end`.
 fn header_at(bytes: &[u8], at: usize, end: Position) -> Option<BatchHeader> {
+    let rest = bytes.get(at..)?;
+    if rest.len() < HEADER_BYTES {
+        return None;
+    }
     let window = scan::Window { bytes, at: Position(0) };
-    bytes.get(at..).filter(|rest| HEADER_BYTES <= rest.len())?;
     match scan::header_at(window, Position(u64_of(at)), end) {
         Scan::Batch { header, .. } => Some(header),
         Scan::End | Scan::Invalid(_) | Scan::NeedMore { .. } => None,

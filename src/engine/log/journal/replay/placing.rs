@@ -1,115 +1,148 @@
-//! Puts the entries of one journal into the folders of all their partitions, durably.
+//! Writes the entries of one journal to the folders of all their partitions, and syncs them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::conflicts::Conflict;
 use super::folders::Folders;
-use super::place::{Foreign, OpenJournal, Partition, Written};
-use super::records::Entries;
-use super::scan::Stored;
+use super::place::{ForeignBatch, OpenJournal, Partition, PendingSyncs};
+use super::records::EntriesByPartition;
+use super::scan::DataEntry;
 use super::source::ScannedJournal;
 use super::{Replayed, kafka_start};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::logger;
-use crate::units::{Offset, u64_of};
+use crate::units::u64_of;
 
-/// Whether entries are those of a shard's journal, or of an earlier conflict.
+/// Says whether a replay has tried to write the entries before.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
+    /// The entries come from a shard's journal.
     First,
-    /// A start since the conflict has made the folder that keeps Kafka out, so that folder no
-    /// longer shows whether Kafka has served.
-    Again,
+    /// The entries come from the file of an earlier conflict. A start since then has created the
+    /// guard folder that keeps Kafka out, so that folder no longer shows whether Kafka has served.
+    Retry,
 }
 
-struct Placing {
+/// The state that is carried from one part of a journal to the next.
+struct Placer {
     journal: OpenJournal,
     attempt: Attempt,
     conflicts: Vec<Conflict>,
 }
 
-/// Returns the conflicts, whose entries are in this journal still.
-pub(super) fn all(
+/// Durably writes all live entries of `source` to their segments, and counts them in `report`.
+///
+/// Returns the conflicts. Their entries are still only in `source`.
+pub(super) fn place_entries(
     files: &mut Files<'_>,
     source: &mut ScannedJournal,
     report: &mut Replayed,
     attempt: Attempt,
 ) -> Result<Vec<Conflict>, JournalError> {
-    let mut placing = Placing { journal: source.journal.clone(), attempt, conflicts: Vec::new() };
-    report.rolled_back = source.each_part(files, |files, it| placing.part(files, it, report))?;
-    // All entries of a conflict are kept, so those that fit nowhere are not lost.
-    for Conflict { folder, offset, .. } in &mut placing.conflicts {
-        let holes = report.holes.extract_if(.., |(it, _)| folder.as_ref() == Some(it));
-        *offset = holes.map(|(_, first)| first).fold(*offset, Offset::min);
+    let mut placer = Placer { journal: source.journal.clone(), attempt, conflicts: Vec::new() };
+    let cancelled_count =
+        source.for_each_part(files, |files, entries| placer.place_part(files, entries, report))?;
+    report.rolled_back = cancelled_count;
+
+    // All entries of a partition with a conflict are kept, so its holes lose nothing. They are
+    // removed from the report, and the conflict begins at the first of them at the latest.
+    for conflict in &mut placer.conflicts {
+        let Some(conflict_folder) = &conflict.folder else { continue };
+        let holes = report.holes.extract_if(.., |(folder, _)| folder == conflict_folder);
+        for (_, hole_offset) in holes {
+            conflict.offset = conflict.offset.min(hole_offset);
+        }
     }
-    Ok(placing.conflicts)
+    Ok(placer.conflicts)
 }
 
-impl Placing {
-    fn part(
+impl Placer {
+    /// Writes and syncs the entries of one part of the journal.
+    fn place_part(
         &mut self,
         files: &mut Files<'_>,
-        mut entries: Entries<'_>,
+        mut by_partition: EntriesByPartition<'_>,
         report: &mut Replayed,
     ) -> Result<(), JournalError> {
-        let mut written = Written::new(self.journal.clone());
-        let journal = &self.journal.path;
+        // A partition that had a conflict in an earlier part gets no further entries.
         for conflict in &self.conflicts {
-            entries.remove(&conflict.name);
+            by_partition.remove(&conflict.name);
         }
-        let numbers = entries.keys().map(|name| name.partition).collect();
-        let folders = Folders::of(files, &numbers);
-        let folders = folders.map_err(|error| JournalError::disk(&files.directory, error))?;
+        let partition_numbers = by_partition.keys().map(|name| name.partition).collect();
+        let folders = Folders::read(files, &partition_numbers)
+            .map_err(|error| JournalError::disk(&files.directory, error))?;
+
+        let mut syncs = PendingSyncs::new(self.journal.clone());
         let mut placed = Vec::new();
-        for (&name, entries) in &entries {
-            let Some(folder) = folders.find(name, journal)? else {
+        for (&name, entries) in &by_partition {
+            let Some(folder) = folders.find(name, &self.journal.path)? else {
                 report.deleted += u64_of(entries.len());
                 continue;
             };
-            match self.one(files, folder, entries, report, &mut written)? {
+            match self.place_partition(files, folder, entries, report, &mut syncs)? {
                 None => placed.push((folder, entries)),
-                Some(Foreign { offset, .. }) => {
-                    let file = journal.clone();
-                    let folder = Some(folder.to_owned());
-                    self.conflicts.push(Conflict { name, file, folder, offset });
-                }
+                Some(foreign) => self.conflicts.push(Conflict {
+                    name,
+                    file: self.journal.path.clone(),
+                    folder: Some(folder.to_owned()),
+                    offset: foreign.offset,
+                }),
             }
         }
-        // A sync also reports a writeback that failed before this process began, and that nobody
-        // has heard of. Writing the entries again makes their pages dirty, so a second sync counts.
-        let failed = written.sync(files)?;
-        let again = BTreeSet::from_iter(failed.iter().filter_map(|(path, _)| path.parent()));
-        for (folder, entries) in placed.into_iter().filter(|(it, _)| again.contains(it)) {
+
+        // A sync also reports a writeback error from before this process, if nobody has seen it
+        // yet. Writing the entries again makes their pages dirty, so a second sync is conclusive.
+        let failures = syncs.sync_all(files)?;
+        let failed_folders: BTreeSet<&Path> =
+            failures.iter().filter_map(|failure| failure.path.parent()).collect();
+        for (folder, entries) in placed {
+            if !failed_folders.contains(folder) {
+                continue;
+            }
             logger::warn!("{}: a sync has failed; the records are written again", folder.display());
-            self.one(files, folder, entries, &mut Replayed::nothing(0), &mut written)?;
+            // The first write has already counted these entries in `report`.
+            let mut ignored_report = Replayed::empty(0);
+            self.place_partition(files, folder, entries, &mut ignored_report, &mut syncs)?;
         }
-        let Some((log, error)) = written.sync(files)?.pop() else { return Ok(()) };
-        let journal = journal.clone();
-        let what = "sync a file".to_owned();
-        Err(JournalError::Replay { journal, log, what, error })
+
+        let mut repeated_failures = syncs.sync_all(files)?;
+        match repeated_failures.pop() {
+            None => Ok(()),
+            Some(failure) => Err(JournalError::Replay {
+                journal: self.journal.path.clone(),
+                log: failure.path,
+                what: "sync a file".to_owned(),
+                error: failure.error,
+            }),
+        }
     }
 
-    fn one(
+    /// Writes one partition's entries. Returns the foreign batch that is in their way, if any.
+    fn place_partition(
         &self,
         files: &mut Files<'_>,
         folder: &Path,
-        entries: &[&Stored],
+        entries: &[&DataEntry],
         report: &mut Replayed,
-        written: &mut Written,
-    ) -> Result<Option<Foreign>, JournalError> {
+        syncs: &mut PendingSyncs,
+    ) -> Result<Option<ForeignBatch>, JournalError> {
         let partition = Partition { directory: folder.into() };
-        let holes = report.holes.len();
-        let Some(foreign) = partition.apply(files, entries, report, written)? else {
+        let holes_before = report.holes.len();
+        let Some(foreign) = partition.write_entries(files, entries, report, syncs)? else {
             return Ok(None);
         };
-        let failed = |error| JournalError::replay(&self.journal.path, folder, error);
-        if self.attempt == Attempt::Again
-            || entries[0].name.topic != CLUSTER_METADATA_ID
-            || !kafka_start::undo(files, folder, foreign).map_err(failed)?
-        {
+
+        // In the metadata log, a mistaken start of Kafka may have written the foreign batch.
+        let is_metadata_log = entries[0].name.topic == CLUSTER_METADATA_ID;
+        if self.attempt == Attempt::Retry || !is_metadata_log {
+            return Ok(Some(foreign));
+        }
+        let is_undone = kafka_start::undo(files, folder, foreign)
+            .map_err(|error| JournalError::replay(&self.journal.path, folder, error))?;
+        if !is_undone {
             return Ok(Some(foreign));
         }
         logger::warn!(
@@ -118,7 +151,9 @@ impl Placing {
             folder.display(),
             foreign.offset
         );
-        report.holes.truncate(holes);
-        partition.apply(files, entries, report, written)
+
+        // The second pass finds again whichever holes remain.
+        report.holes.truncate(holes_before);
+        partition.write_entries(files, entries, report, syncs)
     }
 }

@@ -1,71 +1,92 @@
-//! Which records of a journal count, and what they say is to be there.
+//! Decides which records of a journal can be replayed, and which of their entries are *live*, that
+//! is, not cancelled by a later record.
 
 use std::collections::BTreeMap;
 
-use super::scan::{Noted, Scanned, Stored};
+use super::scan::{DataEntry, OwnedEntry, ScannedRecords};
 use crate::format::journal::{AbortEntry, PartitionName};
 use crate::units::u64_of;
 
-/// The records that count, oldest first.
+/// The data entries of each partition, oldest first.
+pub(super) type EntriesByPartition<'a> = BTreeMap<PartitionName, Vec<&'a DataEntry>>;
+
+/// The records that can be replayed: those from the newest record's tail up to the first gap.
 #[derive(Default)]
-pub(super) struct Usable<'a> {
-    pub records: Vec<&'a [Noted]>,
-    /// The first damaged one.
-    pub damaged: Option<u64>,
-    /// Whole ones behind it. What they carry is not put in place, since what was in the gap would
-    /// be missing in front of it; but what they take back, or give another place, must not come
-    /// back.
-    behind: Vec<&'a [Noted]>,
+pub(super) struct UsableRecords<'a> {
+    /// The entries of each record, oldest first.
+    pub records: Vec<&'a [OwnedEntry]>,
+    /// The sequence number of the first damaged record, which leaves the gap.
+    pub first_damaged: Option<u64>,
+    /// The intact records after the gap. Their data is not replayed, because the data of the gap
+    /// would be missing before it. But earlier entries that they cancel, or whose offsets they
+    /// reuse, must not be replayed either.
+    after_gap: Vec<&'a [OwnedEntry]>,
 }
 
-/// Finds the run of records from the newest one's tail on. `is_cut`: the file is shorter than it
-/// was made.
-pub(super) fn usable(scanned: &Scanned, is_cut: bool) -> Usable<'_> {
-    let Some(newest) = scanned.newest else {
-        return Usable { damaged: is_cut.then_some(0), ..Usable::default() };
-    };
-    let mut usable = Usable::default();
-    for sequence in newest.tail..=newest.sequence {
-        let Some(record) = scanned.records.get(&sequence) else {
-            usable.damaged = Some(sequence);
-            usable.behind = scanned.records.range(sequence..).map(|it| &it.1[..]).collect();
+/// The data entries that must be written to the segments.
+#[derive(Default)]
+pub(super) struct LiveEntries<'a> {
+    pub by_partition: EntriesByPartition<'a>,
+    /// The number of entries that were left out because later records cancel them.
+    pub cancelled_count: u64,
+}
+
+impl<'a> UsableRecords<'a> {
+    /// Finds the usable records. If the file `is_truncated`, the record after the newest may have
+    /// been lost with the file's end, and counts as damaged.
+    pub fn find(scanned: &'a ScannedRecords, is_truncated: bool) -> UsableRecords<'a> {
+        let mut usable = UsableRecords::default();
+        let Some(newest) = scanned.newest else {
+            usable.first_damaged = is_truncated.then_some(0);
             return usable;
         };
-        usable.records.push(record);
+        for sequence in newest.tail..=newest.sequence {
+            let Some(entries) = scanned.by_sequence.get(&sequence) else {
+                usable.first_damaged = Some(sequence);
+                let later_records = scanned.by_sequence.range(sequence..);
+                usable.after_gap = later_records.map(|(_, entries)| entries.as_slice()).collect();
+                return usable;
+            };
+            usable.records.push(entries);
+        }
+        usable.first_damaged = is_truncated.then_some(newest.sequence + 1);
+        usable
     }
-    usable.damaged = is_cut.then_some(newest.sequence + 1);
-    usable
+
+    /// Returns the data entries that no later record cancels.
+    pub fn live_entries(&self) -> LiveEntries<'a> {
+        let mut live = LiveEntries::default();
+        for entry in self.records.iter().copied().flatten() {
+            match entry {
+                OwnedEntry::Data(data) => live.add(data),
+                OwnedEntry::Abort(abort) => live.cancel(*abort),
+            }
+        }
+        for entry in self.after_gap.iter().copied().flatten() {
+            let abort = match entry {
+                OwnedEntry::Abort(abort) => *abort,
+                // An offset is reused only after an abort entry. If this entry reuses one, that
+                // abort entry was lost in the gap.
+                OwnedEntry::Data(data) => AbortEntry { name: data.name, from: data.first },
+            };
+            live.cancel(abort);
+        }
+        live.by_partition.retain(|_, entries| !entries.is_empty());
+        live
+    }
 }
 
-pub(super) type Entries<'a> = BTreeMap<PartitionName, Vec<&'a Stored>>;
+impl<'a> LiveEntries<'a> {
+    fn add(&mut self, data: &'a DataEntry) {
+        self.by_partition.entry(data.name).or_default().push(data);
+    }
 
-/// What the records say is to be there, by partition, in order, and how many entries were taken
-/// back.
-pub(super) fn live_entries<'a>(usable: &Usable<'a>) -> (Entries<'a>, u64) {
-    let mut live = Entries::new();
-    let mut rolled_back = 0;
-    let mut roll_back = |live: &mut Entries<'a>, AbortEntry { name, from }| {
-        let Some(entries) = live.get_mut(&name) else { return };
-        let before = entries.len();
-        entries.retain(|data| data.first < from);
-        rolled_back += u64_of(before - entries.len());
-    };
-    for entry in usable.records.iter().copied().flatten() {
-        match entry {
-            Noted::Data(data) => live.entry(data.name).or_default().push(data),
-            Noted::Abort(abort) => roll_back(&mut live, *abort),
-        }
+    fn cancel(&mut self, abort: AbortEntry) {
+        let Some(entries) = self.by_partition.get_mut(&abort.name) else { return };
+        let count_before = entries.len();
+        entries.retain(|data| data.first < abort.from);
+        self.cancelled_count += u64_of(count_before - entries.len());
     }
-    for entry in usable.behind.iter().copied().flatten() {
-        let abort = match entry {
-            Noted::Abort(abort) => *abort,
-            // Offsets are given again only after an abort entry, which is in the gap then.
-            Noted::Data(data) => AbortEntry { name: data.name, from: data.first },
-        };
-        roll_back(&mut live, abort);
-    }
-    live.retain(|_, entries| !entries.is_empty());
-    (live, rolled_back)
 }
 
 #[cfg(test)]
@@ -74,7 +95,6 @@ mod tests {
     use crate::format::journal::{
         BLOCK_BYTES, Data, Entry, Generation, Record, RecordBuilder, RecordHeader,
     };
-    use crate::log::journal::replay::parts::Origins;
     use crate::units::{LeaderEpoch, Offset, PartitionId, Position, TopicId};
 
     const GENERATION: Generation = Generation { number: 3, nonce: 7 };
@@ -99,9 +119,9 @@ mod tests {
         Entry::Abort(AbortEntry { name: name(partition), from: Offset(from) })
     }
 
-    /// A journal of these records, all of them needed, some damaged.
-    fn journal(records: &[&[Entry<'static>]], damaged: &[usize]) -> Scanned {
-        let mut scanned = Scanned { origins: Origins::new(usize::MAX), ..Scanned::default() };
+    /// Scans a journal in which all `records` are needed. `damaged` has indexes into `records`.
+    fn journal(records: &[&[Entry<'static>]], damaged: &[usize]) -> ScannedRecords {
+        let mut scanned = ScannedRecords::new(usize::MAX);
         for (number, entries) in records.iter().enumerate() {
             let mut memory = vec![0; BLOCK_BYTES];
             let mut builder = RecordBuilder::default();
@@ -120,24 +140,27 @@ mod tests {
                 memory[60] ^= 1;
             }
             if let Some(record) = Record::parse(&memory, GENERATION) {
-                scanned.take(record, &memory, Position(0));
+                scanned.add(record, &memory, Position(0));
             }
         }
         scanned
     }
 
-    /// What is to be put in place: partition and first offset; and how many entries are not.
+    /// Returns the partition and first offset of each live entry, the number of cancelled entries,
+    /// and the index of the first damaged record.
     fn check(
         records: &[&[Entry<'static>]],
         damaged: &[usize],
     ) -> (Vec<(u32, u64)>, u64, Option<u64>) {
         let journal = journal(records, damaged);
-        let usable = usable(&journal, false);
-        let (live, rolled_back) = live_entries(&usable);
-        let entries = live.into_values().flatten();
-        let mut found: Vec<_> = entries.map(|it| (it.name.partition.0, it.first.0)).collect();
-        found.sort_unstable();
-        (found, rolled_back, usable.damaged.map(|sequence| sequence - FIRST_SEQUENCE))
+        let usable = UsableRecords::find(&journal, false);
+        let live = usable.live_entries();
+        let entries = live.by_partition.into_values().flatten();
+        let mut starts: Vec<_> =
+            entries.map(|data| (data.name.partition.0, data.first.0)).collect();
+        starts.sort_unstable();
+        let first_damaged = usable.first_damaged.map(|sequence| sequence - FIRST_SEQUENCE);
+        (starts, live.cancelled_count, first_damaged)
     }
 
     #[test]
@@ -153,7 +176,7 @@ mod tests {
         assert_eq!(check(records, &[1]), (vec![(1, 5), (2, 5)], 0, Some(1)));
         let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[data(3, 1)], &[abort(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
-        // The abort entry itself is damaged: what has its offset now tells.
+        // The abort entry itself is damaged, but a later entry reuses its offset.
         let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[abort(1, 6)], &[data(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
         assert_eq!(check(records, &[0]), (vec![], 0, Some(0)));

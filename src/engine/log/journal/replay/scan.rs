@@ -1,5 +1,7 @@
-//! One pass over a journal, through a small window. Fresh memory is slow to come by, and a journal
-//! may be large: of long entries only the place is noted.
+//! Finds the records of a journal in one pass over its file.
+//!
+//! A journal may be large, and fresh memory is slow to allocate. The scan therefore reads through a
+//! small window. It copies only the batches of short entries, and notes where the others are.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use super::parts::Origins;
 use crate::disk::{FileId, errors};
 use crate::format::journal::{
-    AbortEntry, BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START,
-    Record, RecordHeader, Superblock,
+    AbortEntry, BLOCK_BYTES, Data, Entry, Generation, PartitionName, RECORD_HEADER_BYTES,
+    RECORDS_START, Record, RecordHeader, Superblock,
 };
 use crate::format::stored;
 use crate::log::journal::RECORD_BYTES_MAX;
@@ -18,180 +20,242 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
-/// What one read brings in, unless a record is longer.
+/// The size of one read, unless a record is longer.
 pub(super) const WINDOW_BYTES: u64 = 1 << 20;
-/// Shorter entries are kept: a read for each would cost more than their memory.
+/// Batches up to this size stay in memory, since reading each again would cost more than that.
 const KEPT_BYTES_MAX: usize = 2048;
-/// Records of one journal that are searched for a flipped bit.
+/// At most this many damaged records of one journal are searched for a flipped bit.
 const CORRECTIONS_MAX: usize = 4;
 
-/// What a journal holds.
+/// The records that a scan has found in a journal.
 #[derive(Default)]
-pub(super) struct Scanned {
-    /// The whole records of its round by their sequence, from the newest one's tail on.
-    pub records: BTreeMap<u64, Vec<Noted>>,
+pub(super) struct ScannedRecords {
+    /// The entries of each intact record, by sequence number. Only the current generation's records
+    /// from the newest record's tail on are included.
+    pub by_sequence: BTreeMap<u64, Vec<OwnedEntry>>,
+    /// The header of the record with the highest sequence number.
     pub newest: Option<RecordHeader>,
-    /// Whether one of its superblocks can't be read, and a record shows that it was the newer one.
-    pub is_superseded: bool,
-    /// Whether the newest record had a flipped bit. Its entries can't be read again then.
+    /// Whether a record has a later generation than the valid superblock. That shows that the
+    /// other superblock, which is damaged, was the newer one.
+    pub has_newer_generation: bool,
+    /// Whether the newest record had a flipped bit. Its entries then cannot be read from the file
+    /// again.
     pub is_corrected: bool,
     pub origins: Origins,
 }
 
-/// An [`Entry`] that has outlived the window.
-pub(super) enum Noted {
-    Data(Stored),
+/// An [`Entry`] that does not borrow from the scan's window.
+pub(super) enum OwnedEntry {
+    Data(DataEntry),
     Abort(AbortEntry),
 }
 
-/// A [`Data`] likewise.
-pub(super) struct Stored {
+/// A [`Data`] entry that does not borrow from the scan's window.
+pub(super) struct DataEntry {
     pub name: PartitionName,
+    /// The base offset of the first batch.
     pub first: Offset,
+    /// The base offset of the segment.
     pub segment: Offset,
+    /// The position of the first batch in the segment's `.log`.
     pub at: Position,
+    /// The length of all batches together.
     pub length: ByteCount,
     batches: Batches,
 }
 
 enum Batches {
-    Kept(Bytes),
-    /// With their checksum: the second read may come from the device, and be wrong.
-    InJournal(Position, u32),
+    InMemory(Bytes),
+    /// The batches must be read from the journal again. That read may come from the device and
+    /// return other bytes, which the checksum detects.
+    InJournal {
+        at: Position,
+        crc: u32,
+    },
 }
 
-/// Reads the first `length` bytes of an open journal.
+/// Scans the first `length` bytes of an open journal.
 pub(super) fn scan(
     files: &mut Files<'_>,
     file: FileId,
     length: ByteCount,
-    Superblock { generation: own, .. }: Superblock,
+    superblock: Superblock,
     part_bytes_max: usize,
-) -> Result<Scanned, OpenError> {
-    let mut scanned = Scanned { origins: Origins::new(part_bytes_max), ..Scanned::default() };
+) -> Result<ScannedRecords, OpenError> {
+    let current = superblock.generation;
+    let mut scanned = ScannedRecords::new(part_bytes_max);
     let mut window = Window::new(file, length);
-    let is_doubtful = Superblock::is_doubtful(window.get(files, Position(0), RECORDS_START, 0)?);
+    let superblocks = window.get(files, Position(0), RECORDS_START, 0)?;
+    let has_damaged_superblock = Superblock::is_doubtful(superblocks);
+    // A damaged superblock may have been the newer one, so later generations are looked for too.
+    let is_relevant = |generation: Generation| {
+        generation == current || (has_damaged_superblock && generation.number > current.number)
+    };
+
+    let mut damaged_positions = Vec::new();
     let mut at = Position(RECORDS_START);
-    let mut broken = Vec::new();
     while at < window.length {
-        let head = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
-        let is_nearly_own = Record::is_nearly_of(head, own);
-        let claim = Record::claim(head)
-            .filter(|(it, _)| *it == own || (is_doubtful && own.number < it.number));
-        let record = match claim {
-            Some((generation, length)) => {
-                let bytes = window.get(files, at, length, WINDOW_BYTES)?;
-                Record::parse(bytes, generation).map(|record| (record, bytes))
-            }
-            None => None,
-        };
-        let Some((record, bytes)) = record else {
-            broken.extend((is_nearly_own && broken.len() < CORRECTIONS_MAX).then_some(at));
-            at += byte_count(BLOCK_BYTES);
-            continue;
-        };
-        if record.header.generation != own {
-            return Ok(Scanned { is_superseded: true, ..scanned });
-        }
-        scanned.take(record, bytes, at);
-        at += ByteCount(record.padded_length());
-    }
-    // A damaged record leaves a gap, which is reported. The newest one would pass for a torn write.
-    for at in broken {
-        let bytes = window.get(files, at, u64_of(RECORD_BYTES_MAX), 0)?;
-        let mut bytes = bytes[..bytes.len().min(RECORD_BYTES_MAX)].to_vec();
-        if Record::correct(&mut bytes, own)
-            && let Some(record) = Record::parse(&bytes, own)
-            && scanned.newest.is_none_or(|it| it.sequence < record.header.sequence)
-            && record.entries().all(has_whole_batches)
+        let header = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
+        let resembles_record = Record::is_nearly_of(header, current);
+        if let Some((generation, record_bytes)) = Record::claim(header)
+            && is_relevant(generation)
         {
-            scanned.is_corrected = true;
-            scanned.take(record, &bytes, at);
+            let bytes = window.get(files, at, record_bytes, WINDOW_BYTES)?;
+            if let Some(record) = Record::parse(bytes, generation) {
+                if generation != current {
+                    scanned.has_newer_generation = true;
+                    return Ok(scanned);
+                }
+                scanned.add(record, bytes, at);
+                at += ByteCount(record.padded_length());
+                continue;
+            }
         }
+
+        // No valid record starts in this block.
+        if resembles_record && damaged_positions.len() < CORRECTIONS_MAX {
+            damaged_positions.push(at);
+        }
+        at += byte_count(BLOCK_BYTES);
+    }
+
+    for at in damaged_positions {
+        let bytes = window.get(files, at, u64_of(RECORD_BYTES_MAX), 0)?;
+        scanned.try_to_correct(bytes, at, current);
     }
     Ok(scanned)
 }
 
-/// Whether an entry's batches are intact. In a long torn record, flipping some bit may satisfy the
-/// record's checksum by chance, but not the batches' own checksums.
-fn has_whole_batches(entry: Entry<'_>) -> bool {
-    let Entry::Data(Data { mut bytes, .. }) = entry else { return true };
-    while let Ok(header) = stored::header(bytes) {
-        match bytes.split_at_checked(usize_of(header.size.0)) {
-            Some((batch, rest)) if stored::check_crc(&header, batch).is_ok() => bytes = rest,
-            Some(_) | None => return false,
-        }
+impl ScannedRecords {
+    pub fn new(part_bytes_max: usize) -> ScannedRecords {
+        ScannedRecords { origins: Origins::new(part_bytes_max), ..ScannedRecords::default() }
     }
-    bytes.is_empty()
-}
 
-impl Scanned {
-    /// Takes in the record that `bytes` begin with, and that stands at `at`.
-    pub fn take(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
+    /// Adds a record that was parsed from the start of `bytes`, and is at `at` in the journal.
+    pub fn add(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
         let header = record.header;
         if self.newest.is_none_or(|newest| newest.sequence <= header.sequence) {
             self.newest = Some(header);
-            while let Some(dead) = self.records.first_entry().filter(|it| *it.key() < header.tail) {
-                self.origins.remove(dead.remove_entry().0);
-            }
+            self.remove_records_before(header.tail);
         }
         if self.newest.is_some_and(|newest| header.sequence < newest.tail) {
             return;
         }
-        let stands_at = (!self.is_corrected).then_some(at);
-        self.records.insert(header.sequence, notes_of(record, bytes, stands_at));
-        self.account(record, bytes, at);
+
+        let readable_at = if self.is_corrected { None } else { Some(at) };
+        self.by_sequence.insert(header.sequence, owned_entries(record, bytes, readable_at));
+        self.account_for_memory(record, bytes, at);
+    }
+
+    fn remove_records_before(&mut self, tail: u64) {
+        while let Some(oldest) = self.by_sequence.first_entry()
+            && *oldest.key() < tail
+        {
+            let (sequence, _) = oldest.remove_entry();
+            self.origins.remove(sequence);
+        }
+    }
+
+    /// Adds the damaged record at the start of `bytes`, if it has a single flipped bit and is newer
+    /// than all others.
+    ///
+    /// Only the newest record needs this. Damage to an older record leaves a gap, which is
+    /// reported, but damage to the newest would pass for a torn write.
+    fn try_to_correct(&mut self, bytes: &[u8], at: Position, generation: Generation) {
+        let length = bytes.len().min(RECORD_BYTES_MAX);
+        let mut corrected = bytes[..length].to_vec();
+        if !Record::correct(&mut corrected, generation) {
+            return;
+        }
+        let Some(record) = Record::parse(&corrected, generation) else { return };
+        let is_newest = self.newest.is_none_or(|newest| newest.sequence < record.header.sequence);
+        if is_newest && record.entries().all(has_intact_batches) {
+            self.is_corrected = true;
+            self.add(record, &corrected, at);
+        }
     }
 }
 
-/// The entries of the record that `bytes` begin with. Without its position in the journal, all of
-/// its batches are kept.
-pub(super) fn notes_of(record: Record<'_>, bytes: &[u8], at: Option<Position>) -> Vec<Noted> {
-    let mut notes = Vec::with_capacity(record.entries().count());
-    notes.extend(record.entries().map(|entry| match entry {
-        Entry::Abort(abort) => Noted::Abort(abort),
-        Entry::Data(data) => {
-            let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
-            Noted::Data(Stored::of(data, at.map(|at| at + byte_count(distance))))
-        }
-    }));
-    notes
-}
-
-impl Noted {
-    /// The memory that it takes.
-    pub fn memory_bytes(&self) -> usize {
-        match self {
-            Noted::Data(Stored { batches: Batches::Kept(bytes), .. }) => {
-                size_of::<Noted>() + bytes.len()
-            }
-            Noted::Data(_) | Noted::Abort(_) => size_of::<Noted>(),
-        }
-    }
-}
-
-impl Stored {
-    fn of(
-        Data { name, first, segment, at, bytes, .. }: Data<'_>,
-        from: Option<Position>,
-    ) -> Stored {
-        let batches = match from.filter(|_| KEPT_BYTES_MAX < bytes.len()) {
-            None => Batches::Kept(Bytes::copy_from_slice(bytes)),
-            Some(from) => Batches::InJournal(from, crc32c::crc32c(bytes)),
+/// Whether an entry's batches are intact. In a long torn record, flipping some bit may satisfy the
+/// record's checksum by chance, but not the batches' own checksums.
+fn has_intact_batches(entry: Entry<'_>) -> bool {
+    let Entry::Data(data) = entry else { return true };
+    let mut remaining = data.bytes;
+    while let Ok(header) = stored::header(remaining) {
+        let Some((batch, rest)) = remaining.split_at_checked(usize_of(header.size.0)) else {
+            return false;
         };
-        Stored { name, first, segment, at, length: byte_count(bytes.len()), batches }
+        if stored::check_crc(&header, batch).is_err() {
+            return false;
+        }
+        remaining = rest;
+    }
+    remaining.is_empty()
+}
+
+/// Returns the entries of a record that was parsed from the start of `bytes`.
+///
+/// `readable_at` is the position in the journal at which the record can be read again. If it is
+/// `None`, all batches are copied to memory.
+pub(super) fn owned_entries(
+    record: Record<'_>,
+    bytes: &[u8],
+    readable_at: Option<Position>,
+) -> Vec<OwnedEntry> {
+    let mut entries = Vec::with_capacity(record.entries().count());
+    for entry in record.entries() {
+        match entry {
+            Entry::Abort(abort) => entries.push(OwnedEntry::Abort(abort)),
+            Entry::Data(data) => {
+                // `data.bytes` is a subslice of `bytes`.
+                let bytes_into_record = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
+                let batches_at = readable_at.map(|at| at + byte_count(bytes_into_record));
+                entries.push(OwnedEntry::Data(DataEntry::new(data, batches_at)));
+            }
+        }
+    }
+    entries
+}
+
+/// Returns the error for a second read of the journal that returns other bytes than the scan saw.
+pub(super) fn changed_bytes_error(at: Position) -> OpenError {
+    let what = format!("read the same bytes at {at} again");
+    OpenError::Disk { what, error: errors::input_output() }
+}
+
+impl OwnedEntry {
+    /// Returns the memory that the entry takes.
+    pub fn memory_bytes(&self) -> usize {
+        let batch_bytes = match self {
+            OwnedEntry::Data(DataEntry { batches: Batches::InMemory(bytes), .. }) => bytes.len(),
+            OwnedEntry::Data(_) | OwnedEntry::Abort(_) => 0,
+        };
+        size_of::<OwnedEntry>() + batch_bytes
+    }
+}
+
+impl DataEntry {
+    /// `batches_at` is the position in the journal at which the batches can be read again, if any.
+    fn new(data: Data<'_>, batches_at: Option<Position>) -> DataEntry {
+        let Data { name, first, segment, at, bytes, .. } = data;
+        let batches = match batches_at {
+            Some(batches_at) if bytes.len() > KEPT_BYTES_MAX => {
+                Batches::InJournal { at: batches_at, crc: crc32c::crc32c(bytes) }
+            }
+            Some(_) | None => Batches::InMemory(Bytes::copy_from_slice(bytes)),
+        };
+        DataEntry { name, first, segment, at, length: byte_count(bytes.len()), batches }
     }
 
-    /// Its batches; `journal` is the file that was scanned.
+    /// Returns the entry's batches. `journal` is the file that was scanned.
     pub fn batches(&self, files: &mut Files<'_>, journal: FileId) -> Result<Bytes, OpenError> {
         match &self.batches {
-            Batches::Kept(bytes) => Ok(bytes.clone()),
-            Batches::InJournal(at, crc) => {
+            Batches::InMemory(bytes) => Ok(bytes.clone()),
+            Batches::InJournal { at, crc } => {
                 let buffer = BytesMut::zeroed(usize_of(self.length.0));
                 let bytes = files.read(journal, *at, buffer)?;
                 if crc32c::crc32c(&bytes) != *crc {
-                    let what = format!("read the same bytes at {at} again");
-                    return Err(OpenError::Disk { what, error: errors::input_output() });
+                    return Err(changed_bytes_error(*at));
                 }
                 Ok(bytes.freeze())
             }

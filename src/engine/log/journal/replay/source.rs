@@ -1,9 +1,9 @@
-//! A journal that is open and scanned, as the source of the entries that are to be put in place.
+//! An open and scanned journal, which hands out the entries that must be written to segments.
 
 use super::parts::Part;
 use super::place::OpenJournal;
-use super::records::{Entries, live_entries, usable};
-use super::scan::{Scanned, scan};
+use super::records::{EntriesByPartition, UsableRecords};
+use super::scan::{ScannedRecords, scan};
 use crate::format::journal::Superblock;
 use crate::log::journal::JournalError;
 use crate::log::recovery::OpenError;
@@ -11,58 +11,81 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, u64_of};
 
+/// Says how to treat a journal whose file is shorter than its superblock says.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShortFile {
+    /// The missing end may have held acknowledged records, so it is reported as damage.
+    IsDamage,
+    /// The missing end is ignored.
+    IsAccepted,
+}
+
 pub(super) struct ScannedJournal {
     pub journal: OpenJournal,
     pub superblock: Superblock,
-    pub scanned: Scanned,
-    /// How many records count.
-    pub records: u64,
-    /// The first damaged record.
-    pub damaged: Option<u64>,
+    pub records: ScannedRecords,
+    /// The number of records that can be replayed.
+    pub usable_count: u64,
+    /// The sequence number of the first damaged record.
+    pub first_damaged: Option<u64>,
+    /// The buffer through which records are read again.
     window: Window,
-    is_cut: bool,
+    /// Whether the file lacks its end, and that counts as damage.
+    is_truncated: bool,
+    /// The runs of records whose entries fit into memory together, oldest first.
     parts: Vec<Part>,
 }
 
 impl ScannedJournal {
-    /// Scans a file of this length. If it `must_be_whole`, a missing end counts as damage.
+    /// Scans a journal whose file has `file_length` bytes.
     pub fn scan(
         files: &mut Files<'_>,
         journal: OpenJournal,
         superblock: Superblock,
-        length: ByteCount,
-        must_be_whole: bool,
+        file_length: ByteCount,
+        short_file: ShortFile,
         part_bytes_max: usize,
     ) -> Result<ScannedJournal, OpenError> {
-        let is_cut = must_be_whole && length < superblock.length;
-        let file = journal.file;
-        let length = length.min(superblock.length);
-        let mut scanned = scan(files, file, length, superblock, part_bytes_max)?;
-        let mut window = Window::new(file, length);
-        let whole = usable(&scanned, is_cut);
-        let records = u64_of(whole.records.len());
-        let damaged = whole.damaged;
-        let parts = scanned.parts(files, &mut window, damaged)?;
-        Ok(ScannedJournal { journal, superblock, scanned, records, damaged, window, is_cut, parts })
+        let is_truncated = short_file == ShortFile::IsDamage && file_length < superblock.length;
+        let length = file_length.min(superblock.length);
+        let mut records = scan(files, journal.file, length, superblock, part_bytes_max)?;
+
+        let usable = UsableRecords::find(&records, is_truncated);
+        let usable_count = u64_of(usable.records.len());
+        let first_damaged = usable.first_damaged;
+
+        let mut window = Window::new(journal.file, length);
+        let parts = records.split_into_parts(files, &mut window, first_damaged)?;
+        Ok(ScannedJournal {
+            journal,
+            superblock,
+            records,
+            usable_count,
+            first_damaged,
+            window,
+            is_truncated,
+            parts,
+        })
     }
 
-    /// Hands out the entries in as few parts as memory allows, oldest first. Returns how many
-    /// entries were taken back.
-    pub fn each_part(
+    /// Passes the entries to `visit` in as few parts as memory allows, oldest first. Returns the
+    /// number of entries that were left out because later records cancel them.
+    pub fn for_each_part(
         &mut self,
         files: &mut Files<'_>,
-        mut take: impl FnMut(&mut Files<'_>, Entries<'_>) -> Result<(), JournalError>,
+        mut visit: impl FnMut(&mut Files<'_>, EntriesByPartition<'_>) -> Result<(), JournalError>,
     ) -> Result<u64, JournalError> {
-        let mut all_rolled_back = 0;
-        for part in self.parts.clone() {
-            let loaded = self.scanned.load(files, &mut self.window, part);
-            loaded.map_err(|error| JournalError::disk(&self.journal.path, error))?;
-            let (entries, rolled_back) = live_entries(&usable(&self.scanned, self.is_cut));
-            all_rolled_back += rolled_back;
-            if !entries.is_empty() {
-                take(files, entries)?;
+        let mut cancelled_count = 0;
+        for part in &self.parts {
+            self.records
+                .load_part(files, &mut self.window, part.clone())
+                .map_err(|error| JournalError::disk(&self.journal.path, error))?;
+            let live = UsableRecords::find(&self.records, self.is_truncated).live_entries();
+            cancelled_count += live.cancelled_count;
+            if !live.by_partition.is_empty() {
+                visit(files, live.by_partition)?;
             }
         }
-        Ok(all_rolled_back)
+        Ok(cancelled_count)
     }
 }

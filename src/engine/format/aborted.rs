@@ -5,57 +5,60 @@
 //! 26 last stable offset i64                                                       34 bytes
 //! ```
 //!
-//! Big-endian. The last offset is that of the marker, and rises from entry to entry.
+//! Numbers are big-endian. The last offset is the offset of the abort marker, and rises from entry
+//! to entry.
+
+use bytes::BufMut;
 
 use crate::format::compact::{CompactError, Reader};
 use crate::units::{ProducerId, u64_of};
 
-/// Newest version that is known.
+/// The newest known version of an entry.
 pub const VERSION: i16 = 0;
 /// Size of an entry.
 pub const ENTRY_BYTES: usize = 34;
 
-/// One aborted transaction. Offsets stand as in the file, which may be damaged.
+/// One aborted transaction. Its offsets are unchecked, because the file may be damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortedTransaction {
     /// The version of the entry's format, normally [`VERSION`].
     pub version: i16,
     /// The producer of the transaction.
     pub producer_id: ProducerId,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
-    /// Its marker.
+    /// The offset of the abort marker.
     pub last_offset: i64,
-    /// Where records were stable up to when the marker came.
+    /// The partition's last stable offset when the marker was appended.
     pub last_stable_offset: i64,
 }
 
-/// Why an index can't be read to its end.
+/// The reason why an index cannot be read to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AbortedError {
     /// An entry that a newer program wrote.
     #[error("entry {entry} of the transaction index has version {version}, above {VERSION}")]
     Version {
-        /// Its number.
+        /// The index of the entry in the file.
         entry: u64,
-        /// As found.
+        /// The entry's version.
         version: i16,
     },
-    /// Not a multiple of an entry's size.
+    /// The file's size is not a multiple of an entry's size.
     #[error("the transaction index has {0} bytes, no multiple of {ENTRY_BYTES}")]
     Length(u64),
 }
 
 impl AbortedTransaction {
-    /// The entry as it stands in the file.
+    /// Encodes the entry for the file.
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
-        out[..2].copy_from_slice(&self.version.to_be_bytes());
-        let numbers =
-            [self.producer_id.0, self.first_offset, self.last_offset, self.last_stable_offset];
-        for (place, number) in out[2..].chunks_exact_mut(size_of::<i64>()).zip(numbers) {
-            place.copy_from_slice(&number.to_be_bytes());
-        }
+        let mut unwritten = &mut out[..];
+        unwritten.put_i16(self.version);
+        unwritten.put_i64(self.producer_id.0);
+        unwritten.put_i64(self.first_offset);
+        unwritten.put_i64(self.last_offset);
+        unwritten.put_i64(self.last_stable_offset);
         out
     }
 
@@ -71,27 +74,28 @@ impl AbortedTransaction {
     }
 }
 
-/// The entries of a file whatever their versions; less than one at the end is passed over.
+/// Iterates over the entries of a file, whatever their versions. A partial entry at the end is
+/// ignored.
 pub fn whole_entries(bytes: &[u8]) -> impl Iterator<Item = AbortedTransaction> {
-    bytes.chunks_exact(ENTRY_BYTES).filter_map(|it| AbortedTransaction::decode(it).ok())
+    bytes.chunks_exact(ENTRY_BYTES).filter_map(|chunk| AbortedTransaction::decode(chunk).ok())
 }
 
-/// The entries of a file, up to the first that isn't one.
+/// Iterates over the entries of a file. The iterator ends after its first error.
 pub fn entries(bytes: &[u8]) -> impl Iterator<Item = Result<AbortedTransaction, AbortedError>> {
-    let mut is_over = false;
-    bytes.chunks(ENTRY_BYTES).enumerate().map_while(move |(number, chunk)| {
-        if is_over {
+    let mut has_failed = false;
+    bytes.chunks(ENTRY_BYTES).enumerate().map_while(move |(index, chunk)| {
+        if has_failed {
             return None;
         }
-        let read = match AbortedTransaction::decode(chunk) {
+        let result = match AbortedTransaction::decode(chunk) {
             Err(_) => Err(AbortedError::Length(u64_of(bytes.len()))),
-            Ok(entry) if VERSION < entry.version => {
-                Err(AbortedError::Version { entry: u64_of(number), version: entry.version })
+            Ok(entry) if entry.version > VERSION => {
+                Err(AbortedError::Version { entry: u64_of(index), version: entry.version })
             }
             Ok(entry) => Ok(entry),
         };
-        is_over = read.is_err();
-        Some(read)
+        has_failed = result.is_err();
+        Some(result)
     })
 }
 
@@ -118,7 +122,7 @@ mod tests {
         let read: Vec<_> = entries(&bytes[..40]).collect();
         assert_eq!(read, [Ok(ENTRY), Err(AbortedError::Length(40))]);
         assert_eq!(entries(&[]).count(), 0);
-        let versions: Vec<i16> = whole_entries(&bytes[..101]).map(|it| it.version).collect();
+        let versions: Vec<i16> = whole_entries(&bytes[..101]).map(|entry| entry.version).collect();
         assert_eq!(versions, [0, 1]);
     }
 }

@@ -9,8 +9,9 @@
 //! 21 attributes i16
 //! ```
 //!
-//! Big-endian throughout. Base offset, length, leader epoch and magic lie outside the CRC, so
-//! assigning offsets leaves it alone (Kafka's `DefaultRecordBatch`).
+//! Numbers are big-endian. The base offset, the length, the leader epoch and the magic (the
+//! format's version) lie outside the CRC, so the CRC stays valid when a broker assigns offsets.
+//! Kafka's `DefaultRecordBatch` defines the format.
 
 use bytes::{Bytes, BytesMut};
 
@@ -36,7 +37,7 @@ const RECORD_COUNT_AT: usize = BASE_SEQUENCE_AT + size_of::<i32>();
 
 /// Length of a batch header, and so of the smallest batch.
 pub const HEADER_BYTES: usize = RECORD_COUNT_AT + size_of::<i32>();
-/// What the length field doesn't count: itself and the base offset before it.
+/// The bytes that the length field does not count: the base offset and the field itself.
 pub const LENGTH_OVERHEAD_BYTES: usize = LENGTH_AT + size_of::<i32>();
 /// The only magic that clients may send to a Kafka 4 broker.
 pub const MAGIC_V2: i8 = 2;
@@ -51,7 +52,7 @@ pub(crate) const TRANSACTIONAL: i16 = 0x10;
 pub(crate) const CONTROL: i16 = 0x20;
 pub(crate) const DELETE_HORIZON: i16 = 0x40;
 
-/// The codec that a batch's records are packed with: the low three bits of its attributes.
+/// The codec that compresses a batch's records. The low three bits of the attributes name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Codec {
     /// Not compressed.
@@ -90,45 +91,45 @@ impl Codec {
     }
 }
 
-/// Why bytes are no batch that may be appended or served.
+/// The reason why bytes are not a batch that may be appended or served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
-    /// Fewer bytes than a header, or than the header's length says.
+    /// There are fewer bytes than a header has, or than the header announces.
     #[error("the batch needs {needed} bytes and has {present}")]
     Truncated {
-        /// Bytes that the batch would have.
+        /// The size of the complete batch.
         needed: u64,
-        /// Bytes at hand.
+        /// The number of available bytes.
         present: u64,
     },
-    /// The length field is below that of a header.
+    /// The length field is too small to cover the header.
     #[error("batch length {0} is below that of a header")]
     Length(i32),
-    /// Not magic 2.
+    /// The magic is not 2.
     #[error("magic {0} is not supported, only 2 is")]
     Magic(i8),
-    /// The stored CRC-32C isn't that of the bytes.
+    /// The stored CRC-32C does not match the bytes.
     #[error("CRC-32C is {stored:#010x}, the bytes have {computed:#010x}")]
     Crc {
-        /// As the header says.
+        /// The CRC in the header.
         stored: u32,
-        /// As the bytes are.
+        /// The CRC of the bytes.
         computed: u32,
     },
-    /// Codec bits 5 to 7.
+    /// The codec bits have a value from 5 to 7, which names no codec.
     #[error("unknown compression codec {0}")]
     Codec(i16),
 }
 
-/// The 61 bytes before the records, as numbers. Plain data: nothing here has been checked but the
-/// length and the magic.
+/// The decoded fields of the 61 bytes before the records. Only the length and the magic have been
+/// checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
-    /// Offset of the first record position; a client's batch has 0.
+    /// The first offset that the batch covers. A client sends 0.
     pub base_offset: i64,
-    /// Whole size of the batch in bytes, header included.
+    /// The size of the batch, including its header.
     pub size: ByteCount,
-    /// Stamped by the leader.
+    /// The epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
     /// CRC-32C as stored.
     pub crc: u32,
@@ -136,17 +137,18 @@ pub struct BatchHeader {
     pub attributes: i16,
     /// Last offset minus base offset.
     pub last_offset_delta: i32,
-    /// Timestamp that the records' deltas count from (or the delete horizon).
+    /// The timestamp that the records' deltas are relative to. It may also be the delete horizon:
+    /// the time after which compaction may remove the batch's tombstones and markers.
     pub base_timestamp: Timestamp,
     /// Largest timestamp of the batch.
     pub max_timestamp: Timestamp,
-    /// Who sent it, -1 when the producer is not idempotent.
+    /// The producer's id, or -1 if the producer is not idempotent.
     pub producer_id: ProducerId,
-    /// The sender's epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record.
     pub base_sequence: Sequence,
-    /// How many records the batch says it has.
+    /// The number of records that the batch announces.
     pub record_count: i32,
 }
 
@@ -162,8 +164,10 @@ impl BatchHeader {
             return Err(BatchError::Truncated { needed, present });
         };
         let length = i32_at(head, LENGTH_AT);
-        let size = u64::try_from(length).map_err(|_| BatchError::Length(length))?
-            + u64_of(LENGTH_OVERHEAD_BYTES);
+        let Ok(counted_bytes) = u64::try_from(length) else {
+            return Err(BatchError::Length(length));
+        };
+        let size = counted_bytes + u64_of(LENGTH_OVERHEAD_BYTES);
         if size < u64_of(HEADER_BYTES) {
             return Err(BatchError::Length(length));
         }
@@ -187,10 +191,10 @@ impl BatchHeader {
         })
     }
 
-    /// How the records are packed.
+    /// The codec that compresses the records.
     ///
     /// # Errors
-    /// [`BatchError::Codec`] for the values that no codec has.
+    /// [`BatchError::Codec`] if the attributes name no codec.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         match self.attributes & CODEC_MASK {
             0 => Ok(Codec::None),
@@ -222,19 +226,23 @@ impl BatchHeader {
         self.attributes & DELETE_HORIZON != 0
     }
 
-    /// Base offset of a stored batch; `None` when it is negative, as none on disk may be.
+    /// The base offset of a stored batch, or `None` if it is negative, which is invalid on disk.
     pub fn base(&self) -> Option<Offset> {
         Offset::from_wire(self.base_offset)
     }
 
-    /// Offset of the last record position of a stored batch; `None` when it makes no sense.
+    /// The last offset that a stored batch covers. Returns `None` if the delta or the sum is
+    /// negative, or if the sum overflows.
     pub fn last_offset(&self) -> Option<Offset> {
-        let last = self.base_offset.checked_add(i64::from(self.last_offset_delta))?;
-        if self.last_offset_delta < 0 { None } else { Offset::from_wire(last) }
+        if self.last_offset_delta < 0 {
+            return None;
+        }
+        let last_offset = self.base_offset.checked_add(i64::from(self.last_offset_delta))?;
+        Offset::from_wire(last_offset)
     }
 
-    /// Sequence number of the last record, -1 for a producer that is not idempotent. Of a damaged
-    /// header, the number that Kafka gets (`DefaultRecordBatch.lastSequence`).
+    /// The sequence number of the last record, or -1 if the producer is not idempotent. For a
+    /// damaged header, the result is the same as Kafka's (`DefaultRecordBatch.lastSequence`).
     pub fn last_sequence(&self) -> Sequence {
         match self.base_sequence {
             Sequence(-1) => Sequence(-1),
@@ -242,19 +250,24 @@ impl BatchHeader {
         }
     }
 
-    /// Sequence number so many records behind the first (`incrementSequence`): after 2^31 - 1 comes
-    /// 0. What a damaged header may hold is reckoned as in Java, where numbers wrap.
+    /// The sequence number of the record that comes `delta` records after the first one. After
+    /// 2^31 - 1 comes 0 (Kafka's `incrementSequence`).
+    ///
+    /// The arithmetic wraps as Java's does, because a damaged header may hold any number.
     pub fn sequence_at(&self, delta: i32) -> Sequence {
         let base = self.base_sequence.0;
-        match i32::MAX.wrapping_sub(delta) < base {
-            true => Sequence(delta.wrapping_sub(i32::MAX.wrapping_sub(base)).wrapping_sub(1)),
-            false => Sequence(base.wrapping_add(delta)),
+        let passes_maximum = base > i32::MAX.wrapping_sub(delta);
+        if passes_maximum {
+            let steps_to_maximum = i32::MAX.wrapping_sub(base);
+            Sequence(delta.wrapping_sub(steps_to_maximum).wrapping_sub(1))
+        } else {
+            Sequence(base.wrapping_add(delta))
         }
     }
 }
 
-/// One whole batch whose length and CRC hold; owns its bytes, which usually are a slice of the
-/// frame that they arrived in.
+/// A complete batch whose length and CRC have been checked. It owns its bytes, which are usually a
+/// slice of the network frame in which they arrived.
 #[derive(Debug)]
 pub struct RecordBatch {
     header: BatchHeader,
@@ -262,7 +275,7 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// Takes exactly one batch.
+    /// Checks that `bytes` hold exactly one batch, and takes ownership of them.
     ///
     /// # Errors
     /// Every [`BatchError`]: [`BatchError::Truncated`] also when bytes are left over.
@@ -278,27 +291,27 @@ impl RecordBatch {
         Ok(RecordBatch { header, bytes })
     }
 
-    /// The header as it stands.
+    /// The header, with all changes made so far.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// Whole size in bytes.
+    /// The size of the batch, including its header.
     pub fn size(&self) -> ByteCount {
         byte_count(self.bytes.len())
     }
 
-    /// The whole batch.
+    /// The bytes of the header and the records.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The records behind the header, packed as the codec says.
+    /// The records after the header, which are compressed if the header names a codec.
     pub fn payload(&self) -> &[u8] {
         &self.bytes[HEADER_BYTES..]
     }
 
-    /// How many offsets the batch takes.
+    /// The number of offsets that the batch covers.
     ///
     /// # Panics
     /// When the last offset delta is negative, which validation refuses.
@@ -314,8 +327,8 @@ impl RecordBatch {
         put(&mut self.bytes, LEADER_EPOCH_AT, &epoch.0.to_be_bytes());
     }
 
-    /// Sets timestamp type and max timestamp in place and computes the CRC anew; does nothing when
-    /// both stand there already (`DefaultRecordBatch.setMaxTimestamp`).
+    /// Sets the timestamp type and the max timestamp in place, and recomputes the CRC. Does nothing
+    /// if the batch already has both values (`DefaultRecordBatch.setMaxTimestamp`).
     pub fn set_max_timestamp(&mut self, is_log_append_time: bool, max_timestamp: Timestamp) {
         let header = &mut self.header;
         if header.is_log_append_time() == is_log_append_time
@@ -323,17 +336,24 @@ impl RecordBatch {
         {
             return;
         }
+
         // Only the low byte of the attributes is ever interpreted; Kafka writes the rest as zero.
-        let kept = header.attributes & 0x00ff & !LOG_APPEND_TIME;
-        header.attributes = if is_log_append_time { kept | LOG_APPEND_TIME } else { kept };
+        header.attributes &= 0x00ff;
+        if is_log_append_time {
+            header.attributes |= LOG_APPEND_TIME;
+        } else {
+            header.attributes &= !LOG_APPEND_TIME;
+        }
         header.max_timestamp = max_timestamp;
+
+        // The CRC covers both fields.
         put(&mut self.bytes, ATTRIBUTES_AT, &self.header.attributes.to_be_bytes());
         put(&mut self.bytes, MAX_TIMESTAMP_AT, &max_timestamp.0.to_be_bytes());
         self.header.crc = crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]);
         put(&mut self.bytes, CRC_AT, &self.header.crc.to_be_bytes());
     }
 
-    /// The bytes, ready to be written; no copy.
+    /// Returns the bytes for writing, without copying them.
     pub fn freeze(self) -> Bytes {
         self.bytes.freeze()
     }
@@ -357,14 +377,16 @@ pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
     }
 }
 
-/// Gives the header that `bytes` begin with this size and the magic, which no CRC covers.
+/// Overwrites the length and the magic of the header at the start of `bytes`. The CRC covers
+/// neither field.
 pub(crate) fn set_framing(bytes: &mut [u8], size: ByteCount) {
     let length = i32::try_from(size.0 - u64_of(LENGTH_OVERHEAD_BYTES)).unwrap_or(i32::MAX);
     bytes[LENGTH_AT..LEADER_EPOCH_AT].copy_from_slice(&length.to_be_bytes());
     bytes[MAGIC_AT..CRC_AT].copy_from_slice(&MAGIC_V2.to_be_bytes());
 }
 
-/// Writes a header for `payload` in front of it, length and CRC included.
+/// Encodes a batch from a header and a payload. The size and the CRC in `header` are ignored, and
+/// computed from the bytes.
 pub fn encode(header: &BatchHeader, payload: &[u8]) -> BytesMut {
     let size = HEADER_BYTES + payload.len();
     let length =
@@ -389,11 +411,11 @@ pub fn encode(header: &BatchHeader, payload: &[u8]) -> BytesMut {
     bytes
 }
 
-/// Writes a header, with length and CRC, into the first [`HEADER_BYTES`] of `bytes`. The payload
-/// already stands after that room, so it is not copied.
+/// Writes a header, with length and CRC, into the first [`HEADER_BYTES`] of `bytes`. The rest of
+/// `bytes` is the payload, which therefore need not be copied.
 ///
 /// # Panics
-/// Without that room.
+/// If `bytes` is shorter than a header.
 pub fn encode_in_place(header: &BatchHeader, bytes: &mut [u8]) {
     bytes[..HEADER_BYTES].copy_from_slice(&encode(header, &[]));
     set_framing(bytes, byte_count(bytes.len()));

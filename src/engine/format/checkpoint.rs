@@ -7,7 +7,7 @@
 //! orders 1 42         or: leader epoch, start offset  (leader-epoch-checkpoint)
 //! ```
 //!
-//! An empty file has no entries: Kafka creates these files before it has anything to say.
+//! An empty file has no entries. Kafka creates these files empty, and fills them later.
 
 use std::fmt::Write;
 
@@ -17,11 +17,11 @@ use crate::units::{LeaderEpoch, Offset, PartitionId, u64_of};
 
 /// The file at a data directory's root that names every partition, with its recovery point.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// The root's file of the log start offsets that no segment's name gives.
+/// The file at the root with the log start offsets that do not follow from a segment's name.
 pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// The root's file of high watermarks.
+/// The file at the root with the high watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// The root's file of the first offsets that the cleaner has not compacted.
+/// The file at the root with the first offsets that the cleaner has not compacted.
 pub const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
 /// The file in a partition's folder that holds its leader epochs.
 pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
@@ -36,69 +36,69 @@ pub struct PartitionOffset {
     pub topic: TopicName,
     /// The partition.
     pub partition: PartitionId,
-    /// What it means depends on the file: recovery point, log start or high watermark.
+    /// The recovery point, the log start or the high watermark, depending on the file.
     pub offset: Offset,
 }
 
-/// Where a leader epoch begins in the log.
+/// The start of a leader epoch in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochStart {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// First offset that was or will be written in it.
+    /// The first offset that was or will be written in the epoch.
     pub start: Offset,
 }
 
-/// A checkpoint file that can't be read: the line, counted from 1, and what is wrong with it.
+/// The reason why a checkpoint file cannot be read, with the number of the faulty line.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {line}: {fault}")]
 pub struct CheckpointError {
     /// Line, counted from 1.
     pub line: u64,
-    /// What is wrong there.
+    /// The fault in that line.
     #[source]
     pub fault: CheckpointFault,
 }
 
-/// What is wrong with a line of a checkpoint file. Kafka takes the directory offline for a wrong
-/// version or count, and reads the file as empty when a number doesn't parse.
+/// A fault in a line of a checkpoint file. For a wrong version or count, Kafka takes the directory
+/// offline. For a number that does not parse, it treats the file as empty.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CheckpointFault {
-    /// Not UTF-8.
+    /// The file is not UTF-8.
     #[error("the file is not text")]
     NotText,
-    /// Another version.
+    /// The version is not 0.
     #[error("version {0:?} is not supported, only 0 is")]
     Version(String),
-    /// The second line is missing or no number.
+    /// The second line is missing or is not a number.
     #[error("{0:?} is no number of entries")]
     Count(String),
-    /// Fewer lines than the count says.
+    /// The file has fewer entries than it announces.
     #[error("{expected} entries are announced, only {present} are there")]
     Missing {
-        /// As the second line says.
+        /// The number of entries that the second line announces.
         expected: u64,
-        /// As there are.
+        /// The number of entries in the file.
         present: u64,
     },
-    /// More lines than the count says.
+    /// The file has more entries than it announces.
     #[error("{expected} entries are announced, more are there")]
     Surplus {
-        /// As the second line says.
+        /// The number of entries that the second line announces.
         expected: u64,
     },
-    /// Not the right number of words.
+    /// The line has the wrong number of words.
     #[error("the line has {present} words instead of {expected}")]
     Words {
-        /// Words of an entry.
+        /// The number of words that an entry has.
         expected: usize,
-        /// Words of the line.
+        /// The number of words in the line.
         present: usize,
     },
-    /// A word that should be a number in range and isn't.
+    /// A word is not a number, or the number is out of range.
     #[error("{0:?} is no number in range")]
     Number(String),
-    /// A word that should be a topic and isn't.
+    /// A word is not a valid topic name.
     #[error(transparent)]
     Topic(#[from] TopicNameError),
 }
@@ -109,86 +109,95 @@ pub enum CheckpointFault {
 /// The first line that is wrong.
 pub fn parse_offsets(bytes: &[u8]) -> Result<Vec<PartitionOffset>, CheckpointError> {
     parse(bytes, |[topic, partition, offset]| {
-        let partition = i64::from(number::<i32>(partition)?);
+        let partition = i64::from(parse_number::<i32>(partition)?);
         Ok(PartitionOffset {
             topic: TopicName::new(topic)?,
-            partition: PartitionId(in_range(partition)?),
-            offset: Offset(in_range(number::<i64>(offset)?)?),
+            partition: PartitionId(convert_in_range(partition)?),
+            offset: parse_offset(offset)?,
         })
     })
 }
 
-/// Writes a file of partition offsets.
+/// Returns the content of a file of partition offsets.
 pub fn print_offsets(entries: &[PartitionOffset]) -> String {
     print(entries, |text, PartitionOffset { topic, partition, offset }| {
         writeln!(text, "{topic} {partition} {}", offset.to_wire())
     })
 }
 
-/// Reads a leader-epoch-checkpoint. The order of the entries is the caller's to check.
+/// Reads a leader-epoch-checkpoint. The caller must check the order of the entries.
 ///
 /// # Errors
 /// The first line that is wrong.
 pub fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochStart>, CheckpointError> {
     parse(bytes, |[epoch, start]| {
-        let epoch: i32 = in_range(i64::from(number::<i32>(epoch)?).max(-1))?;
+        let epoch = parse_number::<i32>(epoch)?;
         if epoch < 0 {
-            return Err(CheckpointFault::Number(epoch.to_string()));
+            // The error shows every negative epoch as -1.
+            return Err(CheckpointFault::Number(LeaderEpoch::NONE.to_string()));
         }
-        let start = Offset(in_range(number::<i64>(start)?)?);
-        Ok(EpochStart { epoch: LeaderEpoch(epoch), start })
+        Ok(EpochStart { epoch: LeaderEpoch(epoch), start: parse_offset(start)? })
     })
 }
 
-/// Writes a leader-epoch-checkpoint.
+/// Returns the content of a leader-epoch-checkpoint.
 pub fn print_epochs(entries: &[EpochStart]) -> String {
     print(entries, |text, EpochStart { epoch, start }| {
         writeln!(text, "{epoch} {}", start.to_wire())
     })
 }
 
+/// Parses a checkpoint file in which each entry is a line of `WORDS` words.
 fn parse<T, const WORDS: usize>(
     bytes: &[u8],
-    entry: impl Fn([&str; WORDS]) -> Result<T, CheckpointFault>,
+    parse_entry: impl Fn([&str; WORDS]) -> Result<T, CheckpointFault>,
 ) -> Result<Vec<T>, CheckpointError> {
-    let failed = |line: usize, fault| CheckpointError { line: u64_of(line), fault };
-    let text = text::of(bytes).ok_or(failed(1, CheckpointFault::NotText))?;
+    const VERSION_LINE: usize = 1;
+    const COUNT_LINE: usize = 2;
+    let error_at = |line: usize, fault| CheckpointError { line: u64_of(line), fault };
+
+    let text = text::of(bytes).ok_or(error_at(VERSION_LINE, CheckpointFault::NotText))?;
     let mut lines = text::lines(text);
     let Some((_, version)) = lines.next() else { return Ok(Vec::new()) };
     if version != VERSION {
-        return Err(failed(1, CheckpointFault::Version(shown(version))));
+        return Err(error_at(VERSION_LINE, CheckpointFault::Version(excerpt(version))));
     }
-    let (_, count) = lines.next().unwrap_or((2, ""));
-    let expected: u64 =
-        decimal(count).ok_or_else(|| failed(2, CheckpointFault::Count(shown(count))))?;
+    let count = lines.next().map_or("", |(_, line)| line);
+    let Some(expected) = parse_decimal(count) else {
+        return Err(error_at(COUNT_LINE, CheckpointFault::Count(excerpt(count))));
+    };
+
     let mut entries = Vec::new();
-    for (line, text) in lines {
-        let present = u64_of(entries.len());
-        if present == expected {
-            return Err(failed(line, CheckpointFault::Surplus { expected }));
+    for (line_number, line) in lines {
+        if u64_of(entries.len()) == expected {
+            return Err(error_at(line_number, CheckpointFault::Surplus { expected }));
         }
-        let words = words(text).map_err(|fault| failed(line, fault))?;
-        entries.push(entry(words).map_err(|fault| failed(line, fault))?);
+        let words = split_words(line).map_err(|fault| error_at(line_number, fault))?;
+        let entry = parse_entry(words).map_err(|fault| error_at(line_number, fault))?;
+        entries.push(entry);
     }
+
     let present = u64_of(entries.len());
     if present < expected {
-        return Err(failed(entries.len() + 3, CheckpointFault::Missing { expected, present }));
+        let first_missing_line = COUNT_LINE + entries.len() + 1;
+        return Err(error_at(first_missing_line, CheckpointFault::Missing { expected, present }));
     }
     Ok(entries)
 }
 
 fn print<T>(
     entries: &[T],
-    line: impl Fn(&mut String, &T) -> Result<(), std::fmt::Error>,
+    write_entry: impl Fn(&mut String, &T) -> Result<(), std::fmt::Error>,
 ) -> String {
     let mut text = format!("{VERSION}\n{}\n", entries.len());
     for entry in entries {
-        line(&mut text, entry).expect("writing to a string can't fail");
+        write_entry(&mut text, entry).expect("writing to a string can't fail");
     }
     text
 }
 
-fn words<const WORDS: usize>(line: &str) -> Result<[&str; WORDS], CheckpointFault> {
+/// Splits a line that must have exactly `WORDS` words.
+fn split_words<const WORDS: usize>(line: &str) -> Result<[&str; WORDS], CheckpointFault> {
     let mut words = [""; WORDS];
     let mut present = 0;
     for word in line.split_whitespace() {
@@ -204,20 +213,29 @@ fn words<const WORDS: usize>(line: &str) -> Result<[&str; WORDS], CheckpointFaul
     }
 }
 
-fn number<T: std::str::FromStr>(word: &str) -> Result<T, CheckpointFault> {
-    word.parse().map_err(|_| CheckpointFault::Number(shown(word)))
+fn parse_offset(word: &str) -> Result<Offset, CheckpointFault> {
+    let number = parse_number::<i64>(word)?;
+    Ok(Offset(convert_in_range(number)?))
 }
 
-fn in_range<T: TryFrom<i64>>(value: i64) -> Result<T, CheckpointFault> {
+fn parse_number<T: std::str::FromStr>(word: &str) -> Result<T, CheckpointFault> {
+    word.parse().map_err(|_| CheckpointFault::Number(excerpt(word)))
+}
+
+fn convert_in_range<T: TryFrom<i64>>(value: i64) -> Result<T, CheckpointFault> {
     T::try_from(value).map_err(|_| CheckpointFault::Number(value.to_string()))
 }
 
-fn decimal(digits: &str) -> Option<u64> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+/// Parses a number that has only digits. The standard parser would also accept a plus sign.
+fn parse_decimal(digits: &str) -> Option<u64> {
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    digits.parse().ok()
 }
 
-/// What a message shows of a word: garbage may be long.
-fn shown(word: &str) -> String {
+/// Shortens a word for an error message, because a damaged file may have very long words.
+fn excerpt(word: &str) -> String {
     const SHOWN_CHARACTERS_MAX: usize = 40;
     word.chars().take(SHOWN_CHARACTERS_MAX).collect()
 }

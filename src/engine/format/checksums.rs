@@ -1,4 +1,5 @@
-//! Our two files that vouch for Kafka's checkpoints, which have no checksum. Kafka ignores both.
+//! Two files with which uringlog detects damage in Kafka's checkpoint files, which have no
+//! checksum. Kafka ignores both.
 //!
 //! ```text
 //! uringlog-offsets, in a partition's folder     checkpoint-checksums, at the root
@@ -18,62 +19,69 @@ use crate::units::{ByteCount, Offset, TopicId, byte_count};
 pub const COPY_NAME: &str = "uringlog-offsets";
 /// Name of the [`Checksums`].
 pub const CHECKSUMS_NAME: &str = "checkpoint-checksums";
-/// A longer file is neither.
+/// The maximum size of either file.
 pub const BYTES_MAX: u64 = 4096;
 
 const VERSION: &str = "1";
-/// Eight digits and a newline.
+/// The last line has eight hexadecimal digits and a newline.
 const CRC_LINE_BYTES: usize = 9;
 
-/// A partition's lines in the checkpoints of log starts and of the cleaner, with what its segments
-/// were like. An offset of 0 stands for no line.
+/// A copy of a partition's offsets in the log start checkpoint and the cleaner's checkpoint, with a
+/// summary of its segments at that time. An offset of 0 means that the checkpoint has no line for
+/// the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct OffsetCopy {
     /// The topic that the offsets belong to.
     pub topic: TopicId,
     /// First offset still readable.
     pub log_start: Offset,
-    /// The folder had no segment before this one.
+    /// The folder had no segment with a lower base offset.
     pub first_segment: Offset,
-    /// First offset that the cleaner has not gone over.
+    /// The first offset that the cleaner has not compacted.
     pub first_dirty: Offset,
-    /// Bytes of the segments that lie wholly between the log start and the first dirty offset.
-    /// Retention and compaction only ever lower it.
+    /// The total size of the segments that lie wholly between the log start and the first dirty
+    /// offset. Retention and compaction can only lower this number.
     pub clean_bytes: ByteCount,
 }
 
-/// What a file's content is known by.
+/// The length and the CRC that identify a file's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checksum {
-    /// Its length.
+    /// The file's length.
     pub length: ByteCount,
-    /// Its CRC-32C.
+    /// The CRC-32C of the file.
     pub crc: u32,
 }
 
-/// What is known of one file. It is noted before the file is replaced, so a crash leaves either.
+/// The checksums of one checkpoint file. They are saved before the file is replaced, so after a
+/// crash the file matches either `new` or `old`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
-    /// Whether each partition with a line has its [`OffsetCopy`].
+    /// Whether each partition that the file lists has an [`OffsetCopy`].
     pub is_confirmed: bool,
-    /// What was about to be written.
+    /// The checksum of the content that was about to be written.
     pub new: Checksum,
-    /// What was there.
+    /// The checksum of the previous content.
     pub old: Checksum,
 }
 
-/// By the file's name.
+/// The checksums of each checkpoint file, by the file's name.
 pub type Checksums = BTreeMap<String, Versions>;
 
 impl OffsetCopy {
-    /// What a folder without the file says.
+    /// The value for a folder that has no such file.
     pub fn none(topic: TopicId) -> OffsetCopy {
-        let zero = Offset(0);
-        let clean_bytes = ByteCount(0);
-        OffsetCopy { topic, log_start: zero, first_segment: zero, first_dirty: zero, clean_bytes }
+        OffsetCopy {
+            topic,
+            log_start: Offset(0),
+            first_segment: Offset(0),
+            first_dirty: Offset(0),
+            clean_bytes: ByteCount(0),
+        }
     }
 
-    /// The copy of these offsets, in a folder whose segments have these bases and lengths.
+    /// Builds the copy of a partition's offsets. `segments` yields the base offset and the size of
+    /// each segment, in order.
     pub fn new(
         topic: TopicId,
         log_start: Option<Offset>,
@@ -90,34 +98,44 @@ impl OffsetCopy {
         OffsetCopy { first_segment, clean_bytes: copy.clean_bytes_of(segments), ..copy }
     }
 
-    /// Whether it needs no file.
+    /// Whether neither checkpoint lists the partition, so that its folder needs no copy.
     pub fn is_none(&self) -> bool {
-        (self.log_start, self.first_dirty) == (Offset(0), Offset(0))
+        self.log_start == Offset(0) && self.first_dirty == Offset(0)
     }
 
-    /// [`OffsetCopy::clean_bytes`] of these segments, which are in order.
+    /// Computes [`OffsetCopy::clean_bytes`] from the base offsets and sizes of segments, which must
+    /// be in order.
     pub fn clean_bytes_of(&self, segments: impl Iterator<Item = (Offset, ByteCount)>) -> ByteCount {
-        let begun = segments.take_while(|(base, _)| *base <= self.first_dirty);
-        let sizes = begun.filter(|(base, _)| self.log_start <= *base).map(|(_, size)| size.0);
-        // The last one reaches beyond it, and grows when dirty segments are merged into it.
-        let (all, last) = sizes.fold((0, 0), |(all, _), size| (all + size, size));
-        ByteCount(all - last)
+        let mut total_bytes = 0;
+        let mut last_segment_bytes = 0;
+        for (base, size) in segments {
+            if base > self.first_dirty {
+                break;
+            }
+            if base >= self.log_start {
+                total_bytes += size.0;
+                last_segment_bytes = size.0;
+            }
+        }
+        // The last of these segments does not count: it extends beyond the first dirty offset, and
+        // it grows when dirty segments are merged into it.
+        ByteCount(total_bytes - last_segment_bytes)
     }
 
-    /// Writes the file.
+    /// Returns the file's content.
     pub fn print(&self) -> String {
         let OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes } = self;
         with_crc(&format!("{topic}\n{log_start} {first_segment}\n{first_dirty} {clean_bytes}\n"))
     }
 
-    /// `None` when it is damaged or of another version.
+    /// Parses the file. Returns `None` if it is damaged or has another version.
     pub fn parse(bytes: &[u8]) -> Option<OffsetCopy> {
         let mut words = without_crc(bytes)?.split_whitespace();
         let topic = TopicId(id::decode(words.next()?).ok()?);
-        let mut offset = || Offset::from_wire(words.next()?.parse().ok()?);
-        let log_start = offset()?;
-        let first_segment = offset()?;
-        let first_dirty = offset()?;
+        let mut next_offset = || Offset::from_wire(words.next()?.parse().ok()?);
+        let log_start = next_offset()?;
+        let first_segment = next_offset()?;
+        let first_dirty = next_offset()?;
         let clean_bytes = ByteCount(words.next()?.parse().ok()?);
         Some(OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes })
     }
@@ -130,36 +148,46 @@ impl Checksum {
     }
 }
 
-/// Writes `checkpoint-checksums`.
+/// Returns the content of `checkpoint-checksums`.
 pub fn print(checksums: &Checksums) -> String {
     let lines = checksums.iter().map(|(name, Versions { is_confirmed, new, old })| {
         format!("{name} {is_confirmed} {} {} {} {}\n", new.length, new.crc, old.length, old.crc)
     });
-    with_crc(&lines.collect::<Vec<_>>().concat())
+    let lines: Vec<String> = lines.collect();
+    with_crc(&lines.concat())
 }
 
-/// Reads it; `None` when it is damaged or of another version.
+/// Parses `checkpoint-checksums`. Returns `None` if it is damaged or has another version.
 pub fn parse(bytes: &[u8]) -> Option<Checksums> {
-    let line = |line: &str| {
+    let mut checksums = Checksums::new();
+    for line in without_crc(bytes)?.lines() {
         let mut words = line.split(' ');
         let name = words.next()?.to_owned();
         let is_confirmed = words.next()?.parse().ok()?;
-        let mut checksum = || {
-            let length = ByteCount(words.next()?.parse().ok()?);
-            Some(Checksum { length, crc: words.next()?.parse().ok()? })
-        };
-        Some((name, Versions { is_confirmed, new: checksum()?, old: checksum()? }))
-    };
-    without_crc(bytes)?.lines().map(line).collect()
+        let new = take_checksum(&mut words)?;
+        let old = take_checksum(&mut words)?;
+        checksums.insert(name, Versions { is_confirmed, new, old });
+    }
+    Some(checksums)
 }
 
+fn take_checksum<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Checksum> {
+    let length = ByteCount(words.next()?.parse().ok()?);
+    let crc = words.next()?.parse().ok()?;
+    Some(Checksum { length, crc })
+}
+
+/// Puts a line with the version before `lines`, and a line with the CRC after them.
 pub(super) fn with_crc(lines: &str) -> String {
     let text = format!("{VERSION}\n{lines}");
     format!("{text}{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
+/// Undoes [`with_crc`]. Returns `None` if the version or the CRC is wrong.
 pub(super) fn without_crc(bytes: &[u8]) -> Option<&str> {
-    let text = str::from_utf8(&bytes[..bytes.len().checked_sub(CRC_LINE_BYTES)?]).ok()?;
-    let (_, lines) = text.split_once('\n')?;
-    (with_crc(lines).as_bytes() == bytes).then_some(lines)
+    let crc_line_at = bytes.len().checked_sub(CRC_LINE_BYTES)?;
+    let text = str::from_utf8(&bytes[..crc_line_at]).ok()?;
+    let (_version, lines) = text.split_once('\n')?;
+    let is_intact = with_crc(lines).as_bytes() == bytes;
+    is_intact.then_some(lines)
 }

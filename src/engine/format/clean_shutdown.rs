@@ -1,18 +1,18 @@
-//! `.kafka_cleanshutdown`: the marker whose existence says that every log was closed in order.
+//! `.kafka_cleanshutdown`: a marker file that exists only if every log was closed cleanly.
 
 /// Name of the file.
 pub const FILE_NAME: &str = ".kafka_cleanshutdown";
 
-/// What a broker that has no epoch writes.
+/// The epoch that a broker writes if it has none.
 pub const EPOCH_NONE: i64 = -1;
 
-/// Writes the marker; no newline, as Kafka.
+/// Returns the marker's content. Like Kafka's, it does not end in a newline.
 pub fn print(broker_epoch: i64) -> String {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}")
 }
 
-/// Reads the broker epoch. `None` when the content makes no sense, which is no fault: only the
-/// file's existence counts.
+/// Parses the broker epoch. Returns `None` if the content is malformed. That is not an error,
+/// because only the file's existence matters.
 pub fn parse(bytes: &[u8]) -> Option<i64> {
     let marker: serde_json::Value = serde_json::from_slice(bytes).ok()?;
     marker.get("brokerEpoch")?.as_i64()

@@ -1,7 +1,7 @@
-//! The codecs that a batch's records may be packed with.
+//! The codecs that may compress a batch's records.
 //!
-//! Unpacking stops at the caller's limit and never fills memory by a size that the bytes announce,
-//! so the limit bounds what a bomb costs.
+//! Decompression stops at the caller's limit, and never trusts a size that the input announces. The
+//! limit therefore bounds the memory that a decompression bomb can take.
 //!
 //! ```text
 //! gzip    RFC 1952
@@ -11,9 +11,9 @@
 //! zstd    Zstandard frame
 //! ```
 //!
-//! Where streams end is as Java's readers see it, so that what a Kafka broker stores is stored here
-//! and what it refuses is refused: bytes behind a gzip member that begin no other, and bytes behind
-//! the end mark of an LZ4 frame, are passed over, as is that frame's checksum of its content.
+//! The end of a stream is handled as in Java's readers, so that uringlog accepts and rejects the
+//! same batches as a Kafka broker. These are ignored: bytes after a gzip member that do not begin
+//! another member, bytes after the end mark of an LZ4 frame, and the frame's content checksum.
 
 use std::borrow::Cow;
 use std::io::{self, Read, Write};
@@ -27,25 +27,26 @@ use zstd::zstd_safe::CParameter;
 use crate::format::batch::Codec;
 use crate::units::{ByteCount, usize_of};
 
+/// The start of a snappy stream in the framing of xerial's Java library.
 const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const XERIAL_VERSION: i32 = 1;
 const XERIAL_HEADER_BYTES: usize = XERIAL_MAGIC.len() + 2 * size_of::<i32>();
-/// Bytes of a snappy block before compression, as the Java library cuts them.
+/// The size of a snappy block before compression, as in the Java library.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
-/// A snappy element of 3 bytes yields at most 64, so a block can't grow by more than this.
+/// A block grows by at most this factor, because an element of 3 bytes yields at most 64.
 const SNAPPY_GROWTH_MAX: usize = 22;
 const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-/// Version 1 with independent blocks, and what is left of the flags beside the next three: a
-/// dictionary's id and a bit that means nothing yet, which must not be set.
+/// The required value of a frame's flags, apart from the three optional flags below: version 1,
+/// independent blocks, no dictionary id, and the reserved bit clear.
 const LZ4_FLAGS: u8 = 0x60;
 const LZ4_BLOCK_CHECKSUM: u8 = 0x10;
 const LZ4_CONTENT_SIZE: u8 = 0x08;
 const LZ4_CONTENT_CHECKSUM: u8 = 0x04;
-/// A byte that continues a length counts 255 at most, so a block can't grow by more than this.
+/// A block grows by at most this factor, because each extra byte of a length adds at most 255.
 const LZ4_GROWTH_MAX: usize = 255;
 /// The bit of an LZ4 block's size that marks the block as uncompressed.
 const LZ4_PLAIN_BLOCK: u32 = 1 << 31;
-/// What a gzip member begins with: magic, and deflate as its method.
+/// The start of a gzip member: the magic, and deflate as the method.
 const GZIP_HEAD: [u8; 3] = [0x1f, 0x8b, 8];
 /// The highest level whose own window and tables are small: together they take under 4 MiB.
 const ZSTD_SMALL_LEVEL_MAX: i32 = 3;
@@ -53,34 +54,34 @@ const ZSTD_SMALL_LEVEL_MAX: i32 = 3;
 /// 640 MiB.
 const ZSTD_BOUNDS: [CParameter; 3] =
     [CParameter::WindowLog(21), CParameter::HashLog(19), CParameter::ChainLog(19)];
-/// First step of the output buffer; it doubles from there.
+/// The initial size of the output buffer, which then doubles as needed.
 const OUTPUT_BYTES_MIN: usize = 16 << 10;
 
-/// Why a batch's records can't be unpacked or packed.
+/// The reason why a batch's records cannot be decompressed or compressed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CodecError {
-    /// The unpacked records exceed the limit.
+    /// The decompressed records exceed the limit.
     #[error("the records of the batch exceed {limit} bytes when decompressed")]
     TooLarge {
         /// The limit in bytes.
         limit: ByteCount,
     },
-    /// The bytes aren't what the codec writes.
+    /// The bytes are not valid for the codec.
     #[error("the records of the batch are no valid {codec}: {why}")]
     Corrupt {
         /// Name of the codec.
         codec: &'static str,
-        /// What the library says.
+        /// The description of the problem.
         why: String,
     },
 }
 
-/// Levels of the codecs that have them.
+/// The compression levels of the codecs that have levels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Levels {
-    /// 1 to 9, -1 for the library's default.
+    /// The gzip level: 1 to 9, or -1 for the library's default.
     pub gzip: i32,
-    /// -131072 to 22.
+    /// The zstd level: -131072 to 22.
     pub zstd: i32,
 }
 
@@ -90,25 +91,25 @@ impl Default for Levels {
     }
 }
 
-/// Unpacks a batch's payload; plain records are borrowed.
+/// Decompresses a batch's payload. An uncompressed payload is borrowed.
 ///
 /// # Errors
-/// [`CodecError::TooLarge`] beyond `bytes_max` unpacked bytes, [`CodecError::Corrupt`].
+/// [`CodecError::TooLarge`] if the result exceeds `bytes_max`, or [`CodecError::Corrupt`].
 pub fn decompress(
     codec: Codec,
     payload: &[u8],
     bytes_max: ByteCount,
 ) -> Result<Cow<'_, [u8]>, CodecError> {
     let limit = usize::try_from(bytes_max.0).unwrap_or(usize::MAX);
-    let unpacked = match codec {
+    let result = match codec {
         Codec::None if payload.len() <= limit => return Ok(Cow::Borrowed(payload)),
         Codec::None => Err(Fault::TooLarge),
-        Codec::Gzip => unpack_gzip(payload, limit),
-        Codec::Snappy => unpack_snappy(payload, limit),
-        Codec::Lz4 => unpack_lz4(payload, limit, true),
-        Codec::Zstd => unpack_zstd(payload, limit),
+        Codec::Gzip => decompress_gzip(payload, limit),
+        Codec::Snappy => decompress_snappy(payload, limit),
+        Codec::Lz4 => decompress_lz4(payload, limit, HeaderChecksum::Verify),
+        Codec::Zstd => decompress_zstd(payload, limit),
     };
-    unpacked.map(Cow::Owned).map_err(|fault| fault.of(codec, bytes_max))
+    result.map(Cow::Owned).map_err(|fault| fault.into_error(codec, bytes_max))
 }
 
 /// Decompresses a record of format 0. Producers of that format computed the checksum of an LZ4
@@ -125,33 +126,33 @@ pub fn decompress_format_0(
         return decompress(codec, payload, bytes_max);
     }
     let limit = usize::try_from(bytes_max.0).unwrap_or(usize::MAX);
-    let unpacked = unpack_lz4(payload, limit, false);
-    unpacked.map(Cow::Owned).map_err(|fault| fault.of(codec, bytes_max))
+    let result = decompress_lz4(payload, limit, HeaderChecksum::Ignore);
+    result.map(Cow::Owned).map_err(|fault| fault.into_error(codec, bytes_max))
 }
 
-/// Packs records. LZ4 knows one level only, whatever `compression.lz4.level` says.
+/// Compresses records. LZ4 has only one level here, whatever `compression.lz4.level` says.
 ///
 /// # Errors
-/// [`CodecError::Corrupt`] when the library fails, which it does for no input that is known.
+/// [`CodecError::Corrupt`] if the library fails. No known input causes that.
 pub fn compress(codec: Codec, levels: Levels, records: &[u8]) -> Result<Vec<u8>, CodecError> {
-    let packed = match codec {
+    let result = match codec {
         Codec::None => Ok(records.to_vec()),
-        Codec::Gzip => pack_gzip(levels.gzip, records),
-        Codec::Snappy => pack_snappy(records),
-        Codec::Lz4 => pack_lz4(records),
-        Codec::Zstd => pack_zstd(levels.zstd, records),
+        Codec::Gzip => compress_gzip(levels.gzip, records),
+        Codec::Snappy => compress_snappy(records),
+        Codec::Lz4 => compress_lz4(records),
+        Codec::Zstd => compress_zstd(levels.zstd, records),
     };
-    packed.map_err(|error| CodecError::Corrupt { codec: codec.name(), why: error.to_string() })
+    result.map_err(|error| CodecError::Corrupt { codec: codec.name(), why: error.to_string() })
 }
 
-/// What goes wrong inside, before the codec's name is known.
+/// A [`CodecError`] that still lacks the codec's name and the limit.
 enum Fault {
     TooLarge,
     Corrupt(String),
 }
 
 impl Fault {
-    fn of(self, codec: Codec, limit: ByteCount) -> CodecError {
+    fn into_error(self, codec: Codec, limit: ByteCount) -> CodecError {
         match self {
             Fault::TooLarge => CodecError::TooLarge { limit },
             Fault::Corrupt(why) => CodecError::Corrupt { codec: codec.name(), why },
@@ -171,148 +172,198 @@ impl From<snap::Error> for Fault {
     }
 }
 
-/// Reads to the end, at most `limit` bytes; the buffer doubles as bytes arrive.
-fn read_limited(mut from: impl Read, limit: usize) -> Result<Vec<u8>, Fault> {
+/// Reads `source` to its end, and fails if it has more than `limit` bytes. The buffer doubles as
+/// bytes arrive.
+fn read_limited(mut source: impl Read, limit: usize) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::new();
-    loop {
-        let filled = out.len();
-        let room = filled.max(OUTPUT_BYTES_MIN).min(limit - filled);
-        if room == 0 {
-            return if read_some(&mut from, &mut [0])? == 0 {
-                Ok(out)
-            } else {
-                Err(Fault::TooLarge)
-            };
+    let mut filled = 0;
+    while filled < limit {
+        if filled == out.len() {
+            let growth = filled.max(OUTPUT_BYTES_MIN).min(limit - filled);
+            out.reserve_exact(growth);
+            out.resize(filled + growth, 0);
         }
-        out.reserve_exact(room);
-        out.resize(filled + room, 0);
-        let mut got = 0;
-        while got < room {
-            match read_some(&mut from, &mut out[filled + got..])? {
-                0 => {
-                    out.truncate(filled + got);
-                    return Ok(out);
-                }
-                more => got += more,
-            }
+        let bytes_read = read_some(&mut source, &mut out[filled..])?;
+        if bytes_read == 0 {
+            out.truncate(filled);
+            return Ok(out);
         }
+        filled += bytes_read;
     }
+
+    // The limit is reached, so the source must end here.
+    let excess_bytes = read_some(&mut source, &mut [0])?;
+    if excess_bytes == 0 { Ok(out) } else { Err(Fault::TooLarge) }
 }
 
-fn read_some(from: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
+/// Reads once, and retries if the read is interrupted.
+fn read_some(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
-        match from.read(into) {
+        match source.read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            other => return other,
+            result => return result,
         }
     }
 }
 
-/// Members of which each is a stream of its own. What stands behind the last one and begins no
-/// other is passed over, as `GZIPInputStream` does.
-fn unpack_gzip(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+/// Decompresses a sequence of gzip *members*, each of which is a complete stream. Like Java's
+/// `GZIPInputStream`, it ignores trailing bytes that do not begin another member.
+fn decompress_gzip(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     let mut rest = payload;
     let mut out = Vec::new();
     loop {
-        let mut member = flate2::bufread::GzDecoder::new(rest);
-        let unpacked = read_limited(&mut member, limit - out.len())?;
+        let mut decoder = flate2::bufread::GzDecoder::new(rest);
+        let member = read_limited(&mut decoder, limit - out.len())?;
         if out.is_empty() {
-            out = unpacked
+            out = member;
         } else {
-            out.extend_from_slice(&unpacked)
+            out.extend_from_slice(&member);
         }
-        rest = member.into_inner();
-        let begins_another = rest.starts_with(&GZIP_HEAD)
+
+        rest = decoder.into_inner();
+        let has_next_member = rest.starts_with(&GZIP_HEAD)
             && flate2::bufread::GzDecoder::new(rest).header().is_some();
-        if !begins_another {
+        if !has_next_member {
             return Ok(out);
         }
     }
 }
 
-/// A frame, as Kafka's `Lz4BlockInputStream` reads it.
-fn unpack_lz4(payload: &[u8], limit: usize, checks_head: bool) -> Result<Vec<u8>, Fault> {
+/// The treatment of the checksum in an LZ4 frame's header.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HeaderChecksum {
+    Verify,
+    Ignore,
+}
+
+/// The fields of an LZ4 frame's header that determine how its blocks are read.
+struct Lz4Header {
+    has_block_checksums: bool,
+    has_content_checksum: bool,
+    /// The maximum size of a block, compressed or not.
+    block_bytes_max: usize,
+}
+
+/// A block of an LZ4 frame.
+struct Lz4Block<'a> {
+    bytes: &'a [u8],
+    is_compressed: bool,
+}
+
+/// Decompresses one frame, as Kafka's `Lz4BlockInputStream` does.
+fn decompress_lz4(
+    payload: &[u8],
+    limit: usize,
+    header_checksum: HeaderChecksum,
+) -> Result<Vec<u8>, Fault> {
     let mut rest = payload;
-    let (flags, block_bytes_max) = lz4_head(&mut rest, checks_head)?;
+    let header = take_lz4_header(&mut rest, header_checksum)?;
     let mut out = Vec::new();
-    loop {
-        let size = lz4_word(&mut rest)?;
-        let is_plain = size & LZ4_PLAIN_BLOCK != 0;
-        let size = size & !LZ4_PLAIN_BLOCK;
-        if size == 0 {
-            if flags & LZ4_CONTENT_CHECKSUM != 0 {
-                lz4_word(&mut rest)?;
-            }
-            return Ok(out);
-        }
-        let size = usize_of(size.into());
-        if block_bytes_max < size {
-            return Err(Fault::Corrupt(format!("a block of {size} bytes")));
-        }
-        let (packed, behind) = rest.split_at_checked(size).ok_or_else(|| cut("block"))?;
-        rest = behind;
-        if flags & LZ4_BLOCK_CHECKSUM != 0 && lz4_word(&mut rest)? != XxHash32::oneshot(0, packed) {
-            return Err(Fault::Corrupt("the checksum of a block is wrong".into()));
-        }
-        let room = block_bytes_max.min(limit - out.len());
-        unpack_lz4_block(packed, is_plain, room, block_bytes_max, &mut out)?;
+    while let Some(block) = take_lz4_block(&mut rest, &header)? {
+        let room = header.block_bytes_max.min(limit - out.len());
+        decompress_lz4_block(&block, &header, room, &mut out)?;
     }
+    if header.has_content_checksum {
+        // The checksum must be present, but Kafka does not verify it.
+        take_lz4_word(&mut rest)?;
+    }
+    Ok(out)
 }
 
-/// The flags of a frame, and how many bytes a block may have.
-fn lz4_head(rest: &mut &[u8], checks: bool) -> Result<(u8, usize), Fault> {
-    let no_frame = || Fault::Corrupt("no frame of the current kind".into());
-    let head = rest.strip_prefix(&LZ4_MAGIC).ok_or_else(no_frame)?;
-    let &[flags, block, ..] = head else { return Err(cut("header")) };
-    let known = LZ4_BLOCK_CHECKSUM | LZ4_CONTENT_SIZE | LZ4_CONTENT_CHECKSUM;
-    if flags & !known != LZ4_FLAGS {
+/// Takes the header of a frame off the front: the magic, the descriptor, and a checksum.
+fn take_lz4_header(rest: &mut &[u8], header_checksum: HeaderChecksum) -> Result<Lz4Header, Fault> {
+    let Some(after_magic) = rest.strip_prefix(&LZ4_MAGIC) else {
+        return Err(Fault::Corrupt("no frame of the current kind".into()));
+    };
+    *rest = after_magic;
+
+    let &[flags, block_size_code, ..] = after_magic else { return Err(truncated("header")) };
+    let optional_flags = LZ4_BLOCK_CHECKSUM | LZ4_CONTENT_SIZE | LZ4_CONTENT_CHECKSUM;
+    if flags & !optional_flags != LZ4_FLAGS {
         return Err(Fault::Corrupt("a frame of dependent blocks or with a dictionary".into()));
     }
-    let shift = match block {
-        0x40 | 0x50 | 0x60 | 0x70 => 2 * (block >> 4) + 8,
+    let block_bytes_max = match block_size_code {
+        0x40 => 64 << 10,
+        0x50 => 256 << 10,
+        0x60 => 1 << 20,
+        0x70 => 4 << 20,
         _ => return Err(Fault::Corrupt("a frame with an unknown size of blocks".into())),
     };
-    let size_bytes = if flags & LZ4_CONTENT_SIZE == 0 { 0 } else { size_of::<u64>() };
-    let (described, behind) = head.split_at_checked(2 + size_bytes).ok_or_else(|| cut("header"))?;
-    let (&checksum, behind) = behind.split_first().ok_or_else(|| cut("header"))?;
-    let [.., second, _] = XxHash32::oneshot(0, described).to_be_bytes();
-    if checks && checksum != second {
+
+    // The descriptor consists of those two bytes and, optionally, the size of the content.
+    let content_size_bytes = if flags & LZ4_CONTENT_SIZE == 0 { 0 } else { size_of::<u64>() };
+    let descriptor = rest.split_off(..2 + content_size_bytes).ok_or_else(|| truncated("header"))?;
+    let stored_checksum = *rest.split_off_first().ok_or_else(|| truncated("header"))?;
+    // The checksum is the second lowest byte of the descriptor's hash.
+    let computed_checksum = XxHash32::oneshot(0, descriptor).to_le_bytes()[1];
+    if header_checksum == HeaderChecksum::Verify && stored_checksum != computed_checksum {
         return Err(Fault::Corrupt("the checksum of the frame's header is wrong".into()));
     }
-    *rest = behind;
-    Ok((flags, 1 << shift))
+
+    Ok(Lz4Header {
+        has_block_checksums: flags & LZ4_BLOCK_CHECKSUM != 0,
+        has_content_checksum: flags & LZ4_CONTENT_CHECKSUM != 0,
+        block_bytes_max,
+    })
 }
 
-fn lz4_word(rest: &mut &[u8]) -> Result<u32, Fault> {
-    let (word, behind) = rest.split_first_chunk().ok_or_else(|| cut("frame"))?;
-    *rest = behind;
+/// Takes a block off the front, and verifies its checksum. Returns `None` at the frame's end mark.
+fn take_lz4_block<'a>(
+    rest: &mut &'a [u8],
+    header: &Lz4Header,
+) -> Result<Option<Lz4Block<'a>>, Fault> {
+    let size_field = take_lz4_word(rest)?;
+    let is_compressed = size_field & LZ4_PLAIN_BLOCK == 0;
+    let size = usize_of(u64::from(size_field & !LZ4_PLAIN_BLOCK));
+    if size == 0 {
+        return Ok(None);
+    }
+    if size > header.block_bytes_max {
+        return Err(Fault::Corrupt(format!("a block of {size} bytes")));
+    }
+
+    let bytes = rest.split_off(..size).ok_or_else(|| truncated("block"))?;
+    if header.has_block_checksums {
+        let stored_checksum = take_lz4_word(rest)?;
+        if stored_checksum != XxHash32::oneshot(0, bytes) {
+            return Err(Fault::Corrupt("the checksum of a block is wrong".into()));
+        }
+    }
+    Ok(Some(Lz4Block { bytes, is_compressed }))
+}
+
+fn take_lz4_word(rest: &mut &[u8]) -> Result<u32, Fault> {
+    let (word, after_word) = rest.split_first_chunk().ok_or_else(|| truncated("frame"))?;
+    *rest = after_word;
     Ok(u32::from_le_bytes(*word))
 }
 
-/// Appends a block of at most `room` bytes. One that outgrows the frame's own bound is damaged.
-fn unpack_lz4_block(
-    packed: &[u8],
-    is_plain: bool,
+/// Appends the content of a block to `out`, and fails if it exceeds `room` bytes.
+fn decompress_lz4_block(
+    lz4_block: &Lz4Block<'_>,
+    header: &Lz4Header,
     room: usize,
-    block_bytes_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), Fault> {
-    if is_plain {
-        if room < packed.len() {
+    if !lz4_block.is_compressed {
+        if lz4_block.bytes.len() > room {
             return Err(Fault::TooLarge);
         }
-        out.extend_from_slice(packed);
+        out.extend_from_slice(lz4_block.bytes);
         return Ok(());
     }
-    let growth = packed.len().saturating_mul(LZ4_GROWTH_MAX);
+
+    let content_bytes_max = lz4_block.bytes.len().saturating_mul(LZ4_GROWTH_MAX);
     let filled = out.len();
-    out.resize(filled + room.min(growth), 0);
-    match block::decompress_into(packed, &mut out[filled..]) {
+    out.resize(filled + room.min(content_bytes_max), 0);
+    match block::decompress_into(lz4_block.bytes, &mut out[filled..]) {
         Ok(written) => {
             out.truncate(filled + written);
             Ok(())
         }
-        Err(block::DecompressError::OutputTooSmall { .. }) if room < block_bytes_max => {
+        // The caller's limit is at fault only if it is tighter than the frame's own maximum. A
+        // block that exceeds the frame's maximum is corrupt.
+        Err(block::DecompressError::OutputTooSmall { .. }) if room < header.block_bytes_max => {
             Err(Fault::TooLarge)
         }
         Err(error) => Err(Fault::Corrupt(error.to_string())),
@@ -322,34 +373,38 @@ fn unpack_lz4_block(
 /// A frame that was streamed at a high level announces a window of up to 128 MiB, however small its
 /// records are. The decoder reserves addresses for that window, but touches only as much of it as
 /// it has decoded, so the limit also bounds the window's memory.
-fn unpack_zstd(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+fn decompress_zstd(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     read_limited(zstd::stream::read::Decoder::with_buffer(payload)?, limit)
 }
 
-fn unpack_snappy(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+fn decompress_snappy(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::new();
     if !payload.starts_with(&XERIAL_MAGIC) {
-        unpack_snappy_block(payload, limit, &mut out)?;
+        // The payload is one raw block without framing.
+        decompress_snappy_block(payload, limit, &mut out)?;
         return Ok(out);
     }
     let mut rest = payload;
     while !rest.is_empty() {
         // Streams may follow one another, each with a header of its own.
         if rest.starts_with(&XERIAL_MAGIC) {
-            rest = rest.get(XERIAL_HEADER_BYTES..).ok_or_else(|| cut("header"))?;
+            rest = rest.get(XERIAL_HEADER_BYTES..).ok_or_else(|| truncated("header"))?;
             continue;
         }
-        let (length, behind) = rest.split_first_chunk().ok_or_else(|| cut("block length"))?;
-        let length = usize::try_from(i32::from_be_bytes(*length));
-        let length = length.map_err(|_| Fault::Corrupt("negative block length".into()))?;
-        let (block, behind) = behind.split_at_checked(length).ok_or_else(|| cut("block"))?;
-        unpack_snappy_block(block, limit, &mut out)?;
-        rest = behind;
+        let (length, after_length) =
+            rest.split_first_chunk().ok_or_else(|| truncated("block length"))?;
+        let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
+            return Err(Fault::Corrupt("negative block length".into()));
+        };
+        let (block, after_block) =
+            after_length.split_at_checked(length).ok_or_else(|| truncated("block"))?;
+        decompress_snappy_block(block, limit, &mut out)?;
+        rest = after_block;
     }
     Ok(out)
 }
 
-fn unpack_snappy_block(block: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Fault> {
+fn decompress_snappy_block(block: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Fault> {
     let announced = snap::raw::decompress_len(block)?;
     if announced > block.len().saturating_mul(SNAPPY_GROWTH_MAX) {
         return Err(Fault::Corrupt("a block announces more than it can hold".into()));
@@ -364,18 +419,19 @@ fn unpack_snappy_block(block: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-fn cut(what: &str) -> Fault {
-    Fault::Corrupt(format!("the bytes end inside a {what}"))
+/// The error for input that ends inside the named part of a stream.
+fn truncated(part: &str) -> Fault {
+    Fault::Corrupt(format!("the bytes end inside a {part}"))
 }
 
-fn pack_gzip(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
+fn compress_gzip(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
     let level = u32::try_from(level).map_or(Compression::default(), Compression::new);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
     encoder.write_all(records)?;
     encoder.finish()
 }
 
-fn pack_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
+fn compress_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
     if level <= ZSTD_SMALL_LEVEL_MAX {
         return zstd::stream::encode_all(records, level);
     }
@@ -387,20 +443,21 @@ fn pack_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
     compressor.compress(records)
 }
 
-fn pack_snappy(records: &[u8]) -> io::Result<Vec<u8>> {
+fn compress_snappy(records: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = XERIAL_MAGIC.to_vec();
+    // The header has the version, and then the oldest compatible version.
     out.extend(XERIAL_VERSION.to_be_bytes());
     out.extend(XERIAL_VERSION.to_be_bytes());
     for block in records.chunks(XERIAL_BLOCK_BYTES) {
-        let packed = snap::raw::Encoder::new().compress_vec(block)?;
-        let length = i32::try_from(packed.len()).expect("a block of 32 KiB stays small");
+        let compressed = snap::raw::Encoder::new().compress_vec(block)?;
+        let length = i32::try_from(compressed.len()).expect("a block of 32 KiB stays small");
         out.extend(length.to_be_bytes());
-        out.extend(packed);
+        out.extend(compressed);
     }
     Ok(out)
 }
 
-fn pack_lz4(records: &[u8]) -> io::Result<Vec<u8>> {
+fn compress_lz4(records: &[u8]) -> io::Result<Vec<u8>> {
     let info = FrameInfo::new()
         .block_size(BlockSize::Max64KB)
         .block_mode(BlockMode::Independent)
@@ -508,7 +565,7 @@ mod tests {
             let mut stream = packed(codec, b"hello");
             stream.extend(b"0123456789");
             let unpacked = decompress(codec, &stream, ByteCount(100));
-            assert_eq!(unpacked.is_ok_and(|it| *it == *b"hello"), is_taken, "{codec:?}");
+            assert_eq!(unpacked.is_ok_and(|bytes| *bytes == *b"hello"), is_taken, "{codec:?}");
         }
         let mut twice = packed(Codec::Gzip, b"one");
         twice.extend(packed(Codec::Gzip, b"two"));
@@ -528,7 +585,7 @@ mod tests {
             assert_eq!(&*whole, text);
             let at = frame.len() - from_end;
             frame[at] ^= 1;
-            decompress(Codec::Lz4, &frame, ByteCount(100)).is_ok_and(|it| *it == text[..])
+            decompress(Codec::Lz4, &frame, ByteCount(100)).is_ok_and(|bytes| *bytes == text[..])
         };
         let info = FrameInfo::new().block_mode(BlockMode::Independent);
         assert!(spoilt(info.clone().content_checksum(true), 1));

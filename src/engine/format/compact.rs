@@ -1,6 +1,8 @@
-//! Kafka's encoding of fields, in records and in messages: big-endian numbers, and strings, bytes
-//! and arrays after their length ([`Prefix`]). In the flexible encoding every struct ends in tagged
-//! fields. `wire` reads and writes through this module, and adds the limits for untrusted peers.
+//! Kafka's encoding of fields, in records and in messages. Numbers are big-endian. Strings, bytes
+//! and arrays follow their length ([`Prefix`]). There are two variants: the *classic* encoding, and
+//! the *flexible* one, in which lengths are varints and every struct ends in tagged fields.
+//!
+//! `wire` reads and writes through this module, and adds the limits for untrusted peers.
 //!
 //! Every length is checked against the bytes left before anything is allocated.
 
@@ -9,49 +11,49 @@ use bytes::BufMut;
 use crate::format::varint::{self, VarintError};
 use crate::units::u64_of;
 
-/// Why bytes are no flexible struct.
+/// The reason why bytes cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CompactError {
     /// The bytes end inside a field.
     #[error("the bytes end inside a field")]
     Truncated,
-    /// A number of variable length isn't one.
+    /// A varint is malformed.
     #[error(transparent)]
     Varint(#[from] VarintError),
-    /// A length beyond the bytes left.
+    /// A length exceeds the remaining bytes.
     #[error("a field announces {announced} items or bytes with {left} bytes left")]
     Length {
-        /// As announced.
+        /// The announced length.
         announced: u64,
-        /// Bytes at hand.
+        /// The number of remaining bytes.
         left: u64,
     },
-    /// A list of more items than bytes are left.
+    /// A list announces more items than there are bytes left.
     #[error("a list announces {announced} items with {left} bytes left")]
     Items {
-        /// As announced.
+        /// The announced number of items.
         announced: u64,
-        /// Bytes at hand.
+        /// The number of remaining bytes.
         left: u64,
     },
-    /// A string of more bytes than Kafka takes in a record.
+    /// A string is longer than Kafka allows in a record.
     #[error("a string announces {0} bytes, more than 32767")]
     LongText(u64),
-    /// Null where the schema has no null.
+    /// A field is null although it is not nullable.
     #[error("null where a value must stand")]
     Null,
-    /// A string that isn't UTF-8.
+    /// A string is not UTF-8.
     #[error("a string is not UTF-8")]
     Utf8,
-    /// Tags must rise.
+    /// This tag is not greater than the previous one.
     #[error("tagged field {0} is out of order")]
     TagOrder(u32),
-    /// Bytes behind the struct.
+    /// This many bytes are left after the struct.
     #[error("{0} bytes are left over")]
     Surplus(u64),
 }
 
-/// How a length is encoded.
+/// The encoding of a length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Prefix {
     /// A classic string's length has 16 bits, and is -1 for null.
@@ -63,12 +65,12 @@ pub enum Prefix {
 }
 
 impl Prefix {
-    /// That of a string.
+    /// The encoding of a string's length.
     pub fn of_text(is_flexible: bool) -> Prefix {
         if is_flexible { Prefix::Varint } else { Prefix::Int16 }
     }
 
-    /// That of bytes or of an array.
+    /// The encoding of the length of bytes or of an array.
     pub fn of_items(is_flexible: bool) -> Prefix {
         if is_flexible { Prefix::Varint } else { Prefix::Int32 }
     }
@@ -76,10 +78,13 @@ impl Prefix {
     /// Appends a length, or null.
     ///
     /// # Panics
-    /// When the prefix is too narrow for it.
+    /// If the length is too large for this encoding.
     #[inline]
     pub fn put(self, out: &mut impl BufMut, length: Option<usize>) {
-        let length = length.map_or(-1, |it| i32::try_from(it).expect("a field is below 2 GiB"));
+        let length = match length {
+            Some(length) => i32::try_from(length).expect("a field is below 2 GiB"),
+            None => -1,
+        };
         match self {
             Prefix::Int16 => out.put_i16(length.try_into().expect("a text is below 32 KiB")),
             Prefix::Int32 => out.put_i32(length),
@@ -100,7 +105,7 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    /// A fixed number of bytes.
+    /// Reads a fixed number of bytes.
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
@@ -110,7 +115,7 @@ impl<'a> Reader<'a> {
         Ok(*bytes)
     }
 
-    /// A signed byte.
+    /// Reads a signed byte.
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
@@ -118,7 +123,7 @@ impl<'a> Reader<'a> {
         self.array().map(i8::from_be_bytes)
     }
 
-    /// 16 bits.
+    /// Reads a signed 16-bit integer.
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
@@ -127,7 +132,7 @@ impl<'a> Reader<'a> {
         self.array().map(i16::from_be_bytes)
     }
 
-    /// 32 bits.
+    /// Reads a signed 32-bit integer.
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
@@ -136,7 +141,7 @@ impl<'a> Reader<'a> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// 64 bits.
+    /// Reads a signed 64-bit integer.
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
@@ -144,7 +149,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// An unsigned number of variable length.
+    /// Reads an unsigned varint.
     ///
     /// # Errors
     /// [`CompactError::Varint`].
@@ -153,7 +158,7 @@ impl<'a> Reader<'a> {
         Ok(varint::take_u32(&mut self.rest)?)
     }
 
-    /// A length as it is announced, unchecked; -1 is null.
+    /// Reads a length without checking it. The result is -1 for null.
     ///
     /// # Errors
     /// [`CompactError::Truncated`], [`CompactError::Varint`].
@@ -166,46 +171,52 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The length of something whose items have at least `item_bytes`; `None` for null.
-    fn length(&mut self, item_bytes: usize) -> Result<Option<usize>, CompactError> {
-        let Ok(announced) = u64::try_from(self.prefix(Prefix::Varint)?) else { return Ok(None) };
-        self.checked(announced, item_bytes).map(Some)
+    /// Reads the flexible length of a string or array, and checks it with [`Self::check_length`].
+    /// Returns `None` for null.
+    fn nullable_length(&mut self, item_bytes: usize) -> Result<Option<usize>, CompactError> {
+        let announced = self.prefix(Prefix::Varint)?;
+        let Ok(announced) = u64::try_from(announced) else { return Ok(None) };
+        self.check_length(announced, item_bytes).map(Some)
     }
 
-    fn checked(&self, announced: u64, item_bytes: usize) -> Result<usize, CompactError> {
-        let items = usize::try_from(announced).ok();
-        let fits = |items: &usize| {
-            items.checked_mul(item_bytes).is_some_and(|bytes| bytes <= self.rest.len())
-        };
-        let left = u64_of(self.rest.len());
-        items.filter(fits).ok_or(CompactError::Length { announced, left })
+    /// Checks that `announced` items of `item_bytes` each fit into the remaining bytes.
+    fn check_length(&self, announced: u64, item_bytes: usize) -> Result<usize, CompactError> {
+        if let Ok(count) = usize::try_from(announced)
+            && let Some(needed_bytes) = count.checked_mul(item_bytes)
+            && needed_bytes <= self.rest.len()
+        {
+            return Ok(count);
+        }
+        Err(CompactError::Length { announced, left: u64_of(self.rest.len()) })
     }
 
-    fn bytes(&mut self, length: usize) -> &'a [u8] {
+    /// Takes `length` bytes off the front. The caller has checked that they exist.
+    fn advance(&mut self, length: usize) -> &'a [u8] {
         let (bytes, rest) = self.rest.split_at(length);
         self.rest = rest;
         bytes
     }
 
-    /// So many bytes.
+    /// Reads `length` bytes.
     ///
     /// # Errors
     /// [`CompactError::Length`].
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], CompactError> {
-        let length = self.checked(u64_of(length), 1)?;
-        Ok(self.bytes(length))
+        let length = self.check_length(u64_of(length), 1)?;
+        Ok(self.advance(length))
     }
 
-    /// A string of the plain encoding, whose length is of 16 bits, or null.
+    /// Reads a nullable string of the classic encoding, whose length has 16 bits.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn nullable_plain_string(&mut self) -> Result<Option<&'a str>, CompactError> {
         let Ok(length) = usize::try_from(self.i16()?) else { return Ok(None) };
-        str::from_utf8(self.take(length)?).map(Some).map_err(|_| CompactError::Utf8)
+        let bytes = self.take(length)?;
+        str::from_utf8(bytes).map(Some).map_err(|_| CompactError::Utf8)
     }
 
-    /// A string of the plain encoding.
+    /// Reads a string of the classic encoding.
     ///
     /// # Errors
     /// [`CompactError`].
@@ -213,21 +224,22 @@ impl<'a> Reader<'a> {
         self.nullable_plain_string()?.ok_or(CompactError::Null)
     }
 
-    /// How many bytes are left.
+    /// The number of bytes that have not been read.
     pub fn left(&self) -> usize {
         self.rest.len()
     }
 
-    /// A string or null.
+    /// Reads a nullable string of the flexible encoding.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn nullable_string(&mut self) -> Result<Option<&'a str>, CompactError> {
-        let Some(length) = self.length(1)? else { return Ok(None) };
-        str::from_utf8(self.bytes(length)).map(Some).map_err(|_| CompactError::Utf8)
+        let Some(length) = self.nullable_length(1)? else { return Ok(None) };
+        let bytes = self.advance(length);
+        str::from_utf8(bytes).map(Some).map_err(|_| CompactError::Utf8)
     }
 
-    /// A string.
+    /// Reads a string of the flexible encoding.
     ///
     /// # Errors
     /// [`CompactError`].
@@ -235,55 +247,62 @@ impl<'a> Reader<'a> {
         self.nullable_string()?.ok_or(CompactError::Null)
     }
 
-    /// An array or null; `item_bytes` is the least that an item takes.
+    /// Reads a nullable array of the flexible encoding. `item_bytes` is the minimum size of an
+    /// item.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn nullable_items<T>(
         &mut self,
         item_bytes: usize,
-        mut item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
+        mut read_item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
     ) -> Result<Option<Vec<T>>, CompactError> {
-        let Some(length) = self.length(item_bytes)? else { return Ok(None) };
-        (0..length).map(|_| item(self)).collect::<Result<_, _>>().map(Some)
+        let Some(length) = self.nullable_length(item_bytes)? else { return Ok(None) };
+        let mut items = Vec::new();
+        for _ in 0..length {
+            items.push(read_item(self)?);
+        }
+        Ok(Some(items))
     }
 
-    /// An array.
+    /// Reads an array of the flexible encoding. `item_bytes` is the minimum size of an item.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn items<T>(
         &mut self,
         item_bytes: usize,
-        item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
+        read_item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
     ) -> Result<Vec<T>, CompactError> {
-        self.nullable_items(item_bytes, item)?.ok_or(CompactError::Null)
+        self.nullable_items(item_bytes, read_item)?.ok_or(CompactError::Null)
     }
 
-    /// The tagged fields that end a struct: `field` gets the tag and the field's bytes.
+    /// Reads the tagged fields that end a struct, and calls `read_field` with the tag and the bytes
+    /// of each.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn tagged(
         &mut self,
-        mut field: impl FnMut(u32, Reader<'a>) -> Result<(), CompactError>,
+        mut read_field: impl FnMut(u32, Reader<'a>) -> Result<(), CompactError>,
     ) -> Result<(), CompactError> {
         let count = self.uvarint()?;
-        let mut lowest = 0;
+        let mut next_tag_min = 0;
         for _ in 0..count {
             let tag = self.uvarint()?;
-            if tag < lowest {
+            if tag < next_tag_min {
                 return Err(CompactError::TagOrder(tag));
             }
             let length = u64::from(self.uvarint()?);
-            let length = self.checked(length, 1)?;
-            field(tag, Reader::new(self.bytes(length)))?;
-            lowest = tag.checked_add(1).ok_or(CompactError::TagOrder(tag))?;
+            let length = self.check_length(length, 1)?;
+            let field_bytes = self.advance(length);
+            read_field(tag, Reader::new(field_bytes))?;
+            next_tag_min = tag.checked_add(1).ok_or(CompactError::TagOrder(tag))?;
         }
         Ok(())
     }
 
-    /// Nothing may be left.
+    /// Checks that all bytes have been read.
     ///
     /// # Errors
     /// [`CompactError::Surplus`].
@@ -295,28 +314,29 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a string or null.
+/// Appends a nullable string in the flexible encoding.
 pub fn put_nullable_string(out: &mut Vec<u8>, text: Option<&str>) {
     Prefix::Varint.put(out, text.map(str::len));
     out.extend_from_slice(text.unwrap_or("").as_bytes());
 }
 
-/// Appends a string.
+/// Appends a string in the flexible encoding.
 pub fn put_string(out: &mut Vec<u8>, text: &str) {
     put_nullable_string(out, Some(text));
 }
 
-/// Appends an array.
-pub fn put_items<T>(out: &mut Vec<u8>, items: &[T], mut item: impl FnMut(&mut Vec<u8>, &T)) {
+/// Appends an array in the flexible encoding.
+pub fn put_items<T>(out: &mut Vec<u8>, items: &[T], mut put_item: impl FnMut(&mut Vec<u8>, &T)) {
     Prefix::Varint.put(out, Some(items.len()));
-    for one in items {
-        item(out, one);
+    for item in items {
+        put_item(out, item);
     }
 }
 
-/// Appends the tagged fields that end a struct, in the order of their tags.
+/// Appends the tagged fields that end a struct. Each is a tag with its bytes, and the tags must
+/// rise.
 pub fn put_tagged(out: &mut Vec<u8>, fields: &[(u32, Vec<u8>)]) {
-    assert!(fields.is_sorted_by(|one, next| one.0 < next.0));
+    assert!(fields.is_sorted_by(|(tag, _), (next_tag, _)| tag < next_tag));
     varint::put_u64(out, u64_of(fields.len()));
     for (tag, bytes) in fields {
         varint::put_u32(out, *tag);

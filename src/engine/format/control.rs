@@ -10,38 +10,40 @@ use crate::units::ByteCount;
 
 /// The type of the marker of an aborted transaction.
 pub const ABORT: i16 = 0;
-/// The type of the marker of a committed one.
+/// The type of the marker of a committed transaction.
 pub const COMMIT: i16 = 1;
-/// A batch of one marker.
+/// The size of a batch that holds one marker.
 pub const MARKER_BATCH_BYTES: ByteCount = ByteCount(78);
 
 const VERSION: [u8; 2] = 0_i16.to_be_bytes();
 
-/// Key and value of a marker.
+/// Returns the key and the value of a *marker*: the control record that commits or aborts a
+/// transaction.
 pub fn marker(commits: bool, coordinator_epoch: i32) -> (Vec<u8>, Vec<u8>) {
     let kind = if commits { COMMIT } else { ABORT };
     let key = [VERSION, kind.to_be_bytes()].concat();
-    (key, [&VERSION[..], &coordinator_epoch.to_be_bytes()].concat())
+    let value = [&VERSION[..], &coordinator_epoch.to_be_bytes()].concat();
+    (key, value)
 }
 
 /// The type that a control record's key names.
 ///
 /// # Errors
-/// [`CompactError::Truncated`]; no key is one of no bytes.
+/// [`CompactError::Truncated`] if the key is null or too short.
 pub fn kind(key: Option<&[u8]>) -> Result<i16, CompactError> {
-    second(key)?.i16()
+    skip_version(key)?.i16()
 }
 
 /// The epoch of the coordinator that wrote a marker.
 ///
 /// # Errors
-/// [`CompactError::Truncated`]; no value is one of no bytes.
+/// [`CompactError::Truncated`] if the value is null or too short.
 pub fn coordinator_epoch(value: Option<&[u8]>) -> Result<i32, CompactError> {
-    second(value)?.i32()
+    skip_version(value)?.i32()
 }
 
-/// What stands behind the version.
-fn second(bytes: Option<&[u8]>) -> Result<Reader<'_>, CompactError> {
+/// Returns a reader for the fields after the version of a key or value.
+fn skip_version(bytes: Option<&[u8]>) -> Result<Reader<'_>, CompactError> {
     let mut reader = Reader::new(bytes.unwrap_or_default());
     reader.i16()?;
     Ok(reader)

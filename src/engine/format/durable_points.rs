@@ -1,5 +1,6 @@
-//! `durable-points`: how far each partition's `.log` is on the device, and what a start needs to go
-//! on from there. Ours, beside Kafka's checkpoints; nothing is lost with it but time.
+//! `durable-points`: a *point* for each partition, up to which its `.log` is on the device, with
+//! the state that recovery needs to resume there. The file is uringlog's own, beside Kafka's
+//! checkpoints. Without it, recovery takes longer but loses nothing.
 //!
 //! ```text
 //! file    magic "ULPOINTS", version u32 = 1 | frame frame ...
@@ -14,7 +15,8 @@
 //!         producers, to the end of the body (`log::producers::saved`)
 //! ```
 //!
-//! Big-endian. Frames are appended; the file counts up to the first one that is not whole.
+//! Numbers are big-endian. Frames are only appended. Readers stop at the first frame that is
+//! incomplete or damaged.
 
 use std::sync::Arc;
 
@@ -25,68 +27,75 @@ use crate::units::{
     ByteCount, LeaderEpoch, Offset, PartitionId, Position, Timestamp, TopicId, byte_count, usize_of,
 };
 
-/// Its name at the root of the data directory.
+/// The file's name at the root of the data directory.
 pub const FILE_NAME: &str = "durable-points";
-/// Magic and version.
+/// The start of the file: the magic and the version.
 pub const HEAD: &[u8] = b"ULPOINTS\0\0\0\x01";
 
+// The kinds of frames.
 const VOID: u8 = 0;
 const POINT: u8 = 1;
 const INDEXED: u8 = 2;
 const FRAME_HEAD_BYTES: usize = 4 + 4;
+/// The size of the kind, the topic id and the partition, with which every body begins.
 const NAME_BYTES: usize = 1 + 16 + 4;
+/// The size of a point without its producers. Each term is one line of the layout above.
 const POINT_BYTES: usize = 3 * 8 + (8 + 4 + 4) + 3 * 8 + 3 * (8 + 4) + 4;
 
-/// A place between two batches before which all records of a log are on the device.
+/// A point: a boundary between two batches, before which all records of a log are on the device.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveryCheckpoint {
-    /// Base of the segment that it lies in.
+    /// The base offset of the segment that contains the point.
     pub segment: Offset,
-    /// First offset behind it.
+    /// The first offset after the point.
     pub next: Offset,
-    /// Where in the `.log`.
+    /// The point's position in the `.log`.
     pub at: Position,
-    /// The batch that ends here.
+    /// The batch that ends at the point.
     pub last_batch: BatchMark,
     /// Max timestamp of the segment's first batch.
     pub first_timestamp: Timestamp,
-    /// The segment's largest timestamp so far, and the last offset of its batch.
+    /// The segment's largest timestamp before the point, and the last offset of the batch that has
+    /// that timestamp.
     pub largest: (Timestamp, Offset),
-    /// What `.index`, `.timeindex` and `.txnindex` have of the batches before it.
+    /// The parts of the `.index`, `.timeindex` and `.txnindex` that describe the batches before the
+    /// point.
     pub indexes: [Prefix; 3],
-    /// Whether those are on the device, too; else a power cut may void the point.
+    /// Whether those parts of the indexes are on the device too. If they are not, a power cut may
+    /// invalidate the point.
     pub is_indexed: bool,
-    /// Checksum of bases and file lengths of the segments before, all of them flushed.
+    /// The checksum of the base offsets and file lengths of the earlier segments, which are all
+    /// synced.
     pub sealed: u32,
-    /// The state of producers here.
+    /// The encoded state of the producers at the point.
     pub producers: Vec<u8>,
 }
 
-/// What a batch is known again by.
+/// The fields by which recovery recognizes a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchMark {
-    /// Where it begins.
+    /// The batch's position in the `.log`.
     pub at: Position,
-    /// Its checksum.
+    /// The batch's CRC.
     pub crc: u32,
-    /// Its leader epoch, which the checksum doesn't cover.
+    /// The batch's leader epoch, which the CRC does not cover.
     pub epoch: LeaderEpoch,
 }
 
-/// The first bytes of a file.
+/// The length and the checksum of the first bytes of a file.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Prefix {
-    /// How many.
+    /// The number of bytes.
     pub length: ByteCount,
-    /// Their CRC-32C.
+    /// The CRC-32C of the bytes.
     pub crc: u32,
 }
 
-/// A partition's newest point; `None` voids those that it had.
+/// A partition and its newest point. `None` invalidates the partition's earlier points.
 pub type Frame = (PartitionName, Option<Arc<RecoveryCheckpoint>>);
 
 impl Prefix {
-    /// With these bytes behind it.
+    /// Returns the prefix extended by the bytes that follow it in the file.
     #[must_use]
     pub fn and(self, more: &[u8]) -> Prefix {
         let length = self.length + byte_count(more.len());
@@ -96,34 +105,45 @@ impl Prefix {
 
 /// Appends a frame.
 pub fn put(out: &mut Vec<u8>, name: PartitionName, point: Option<&RecoveryCheckpoint>) {
-    let start = out.len();
+    let kind = match point {
+        None => VOID,
+        Some(point) if point.is_indexed => INDEXED,
+        Some(_) => POINT,
+    };
+
+    // The head is filled in last, because it describes the body.
+    let frame_start = out.len();
     out.put_bytes(0, FRAME_HEAD_BYTES);
-    out.put_u8(point.map_or(VOID, |it| if it.is_indexed { INDEXED } else { POINT }));
+    out.put_u8(kind);
     out.put_slice(&name.topic.0);
     out.put_u32(name.partition.0);
     if let Some(point) = point {
         put_point(out, point);
     }
-    let (mut head, body) = out[start..].split_at_mut(FRAME_HEAD_BYTES);
+
+    let (mut head, body) = out[frame_start..].split_at_mut(FRAME_HEAD_BYTES);
     head.put_u32(u32::try_from(body.len()).expect("producers are limited far below"));
     head.put_u32(crc32c::crc32c(body));
 }
 
-/// The whole frames that a file begins with; `None` when it is of another version, or no such file.
+/// Iterates over the intact frames at the start of a file. Returns `None` if the file has another
+/// magic or version.
 pub fn frames(file: &[u8]) -> Option<impl Iterator<Item = Frame>> {
     let mut rest = file.strip_prefix(HEAD)?;
     Some(std::iter::from_fn(move || take_frame(&mut rest)).fuse())
 }
 
 fn put_point(out: &mut Vec<u8>, point: &RecoveryCheckpoint) {
-    for number in [point.segment.0, point.next.0, point.at.0, point.last_batch.at.0] {
-        out.put_u64(number);
-    }
+    let (largest_timestamp, offset_of_largest) = point.largest;
+    out.put_u64(point.segment.0);
+    out.put_u64(point.next.0);
+    out.put_u64(point.at.0);
+    out.put_u64(point.last_batch.at.0);
     out.put_u32(point.last_batch.crc);
     out.put_i32(point.last_batch.epoch.0);
     out.put_i64(point.first_timestamp.0);
-    out.put_i64(point.largest.0.0);
-    out.put_u64(point.largest.1.0);
+    out.put_i64(largest_timestamp.0);
+    out.put_u64(offset_of_largest.0);
     for prefix in point.indexes {
         out.put_u64(prefix.length.0);
         out.put_u32(prefix.crc);
@@ -132,42 +152,68 @@ fn put_point(out: &mut Vec<u8>, point: &RecoveryCheckpoint) {
     out.put_slice(&point.producers);
 }
 
+/// Takes a frame off the front. Returns `None` if it is incomplete or damaged.
 fn take_frame(rest: &mut &[u8]) -> Option<Frame> {
     let mut head = rest.split_off(..FRAME_HEAD_BYTES)?;
-    let mut body = rest.split_off(..usize_of(head.get_u32().into()))?;
-    if crc32c::crc32c(body) != head.get_u32() || body.len() < NAME_BYTES {
+    let body_bytes = usize_of(head.get_u32().into());
+    let stored_crc = head.get_u32();
+    let mut body = rest.split_off(..body_bytes)?;
+    if crc32c::crc32c(body) != stored_crc || body.len() < NAME_BYTES {
         return None;
     }
+
     let kind = body.get_u8();
     let topic = TopicId(body.get_u128().to_be_bytes());
-    let name = PartitionName { topic, partition: PartitionId(body.get_u32()) };
+    let partition = PartitionId(body.get_u32());
+    let name = PartitionName { topic, partition };
     match kind {
         VOID => Some((name, None)),
-        POINT | INDEXED => Some((name, Some(Arc::new(take_point(body, kind == INDEXED)?)))),
+        POINT | INDEXED => {
+            let is_indexed = kind == INDEXED;
+            let point = decode_point(body, is_indexed)?;
+            Some((name, Some(Arc::new(point))))
+        }
         _ => None,
     }
 }
 
-fn take_point(body: &[u8], is_indexed: bool) -> Option<RecoveryCheckpoint> {
-    let (mut it, producers) = body.split_at_checked(POINT_BYTES)?;
-    let point = RecoveryCheckpoint {
-        segment: Offset(it.get_u64()),
-        next: Offset(it.get_u64()),
-        at: Position(it.get_u64()),
-        last_batch: BatchMark {
-            at: Position(it.get_u64()),
-            crc: it.get_u32(),
-            epoch: LeaderEpoch(it.get_i32()),
-        },
-        first_timestamp: Timestamp(it.get_i64()),
-        largest: (Timestamp(it.get_i64()), Offset(it.get_u64())),
-        indexes: [(); 3].map(|()| Prefix { length: ByteCount(it.get_u64()), crc: it.get_u32() }),
-        is_indexed,
-        sealed: it.get_u32(),
-        producers: producers.to_vec(),
+/// Decodes a point. Returns `None` if it is too short, or if its fields contradict each other.
+fn decode_point(bytes: &[u8], is_indexed: bool) -> Option<RecoveryCheckpoint> {
+    let (mut fields, producers) = bytes.split_at_checked(POINT_BYTES)?;
+    let segment = Offset(fields.get_u64());
+    let next = Offset(fields.get_u64());
+    let at = Position(fields.get_u64());
+    let last_batch = BatchMark {
+        at: Position(fields.get_u64()),
+        crc: fields.get_u32(),
+        epoch: LeaderEpoch(fields.get_i32()),
     };
-    let is_inside = (point.segment..point.next).contains(&point.largest.1);
-    (is_inside && point.last_batch.at < point.at).then_some(point)
+    let first_timestamp = Timestamp(fields.get_i64());
+    let largest_timestamp = Timestamp(fields.get_i64());
+    let offset_of_largest = Offset(fields.get_u64());
+    let mut indexes = [Prefix::default(); 3];
+    for prefix in &mut indexes {
+        prefix.length = ByteCount(fields.get_u64());
+        prefix.crc = fields.get_u32();
+    }
+    let sealed = fields.get_u32();
+
+    let is_consistent = (segment..next).contains(&offset_of_largest) && last_batch.at < at;
+    if !is_consistent {
+        return None;
+    }
+    Some(RecoveryCheckpoint {
+        segment,
+        next,
+        at,
+        last_batch,
+        first_timestamp,
+        largest: (largest_timestamp, offset_of_largest),
+        indexes,
+        is_indexed,
+        sealed,
+        producers: producers.to_vec(),
+    })
 }
 
 #[cfg(test)]
@@ -184,17 +230,19 @@ mod tests {
             last_batch: BatchMark { at: Position(200), crc: 11, epoch: LeaderEpoch(2) },
             first_timestamp: Timestamp::NONE,
             largest: (Timestamp(77), Offset(6)),
-            indexes: [&b"a"[..], b"bc", b""].map(|it| Prefix::default().and(it)),
+            indexes: [&b"a"[..], b"bc", b""].map(|bytes| Prefix::default().and(bytes)),
             is_indexed: true,
             sealed: 13,
             producers: vec![1, 2, 3],
         };
         let other =
             RecoveryCheckpoint { is_indexed: false, producers: Vec::new(), ..point.clone() };
-        let all = [Some(point), None, Some(other)].map(|it| (name, it.map(Arc::new)));
+        let all = [Some(point), None, Some(other)].map(|point| (name, point.map(Arc::new)));
         let mut file = HEAD.to_vec();
-        all.iter().for_each(|(name, point)| put(&mut file, *name, point.as_deref()));
-        let read = |bytes: &[u8]| Vec::from_iter(frames(bytes).into_iter().flatten());
+        for (name, point) in &all {
+            put(&mut file, *name, point.as_deref());
+        }
+        let read = |bytes: &[u8]| frames(bytes).into_iter().flatten().collect::<Vec<_>>();
         assert_eq!(read(&file), all);
         for at in 0..file.len() {
             let mut flipped = file.clone();

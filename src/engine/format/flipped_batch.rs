@@ -1,6 +1,9 @@
-//! Turning back one flipped bit in a batch of a file whose offsets have no gaps: the metadata log
-//! and its snapshots. The checksum shows a bit among the bytes that it covers, and says whether a
-//! length or a magic is the right one. The batch before says what the offset was.
+//! Corrects a single flipped bit in a batch. This works only in files whose offsets have no gaps:
+//! the metadata log and its snapshots.
+//!
+//! If the CRC covers the bit, the CRC reveals its position. A bit in the length, the magic or the
+//! CRC itself is found by trial, until the CRC matches. A bit in the base offset is found because
+//! the previous batch determines that offset.
 
 use crate::format::batch::{
     self, ATTRIBUTES_AT, BatchHeader, LEADER_EPOCH_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC_AT,
@@ -9,37 +12,46 @@ use crate::format::flipped_bit;
 use crate::format::record::RecordsIter;
 use crate::units::{LeaderEpoch, Offset, usize_of};
 
-/// A batch that is as it was written, but maybe for its leader epoch.
+/// An intact batch. Only its leader epoch may still be wrong, since nothing verifies that field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Whole {
-    /// Its length.
+    /// The size of the batch in bytes.
     pub size: usize,
-    /// The offset after it.
+    /// The offset after the batch.
     pub next: Offset,
-    /// The bit that was turned back.
+    /// The number of the bit that was corrected, if one was.
     pub flipped: Option<usize>,
 }
 
-/// Makes the batch at the start of `bytes` whole, which should have the offset `base`. `None`, and
-/// nothing is changed, if one bit is not enough.
+/// Checks the batch at the start of `bytes`, and corrects one bit if necessary. `base` is the
+/// expected base offset. Returns `None`, and changes nothing, if one bit is not enough.
 pub fn correct(bytes: &mut [u8], base: Offset) -> Option<Whole> {
-    if let Some(whole) = whole(bytes, base) {
+    if let Some(whole) = check_batch(bytes, base) {
         return Some(whole);
     }
-    let in_header = (0..8 * LENGTH_OVERHEAD_BYTES).chain(8 * MAGIC_AT..8 * ATTRIBUTES_AT);
-    let covered = locate_covered(bytes);
-    let count = 8 * bytes.len();
-    covered.into_iter().chain(in_header).filter(|bit| *bit < count).find_map(|bit| {
-        flipped_bit::flip(bytes, bit);
-        let found = whole(bytes, base).filter(|it| is_borne_out(bytes, *it, bit));
-        if found.is_none() {
-            flipped_bit::flip(bytes, bit);
+
+    let offset_and_length_bits = 0..8 * LENGTH_OVERHEAD_BYTES;
+    let magic_and_crc_bits = 8 * MAGIC_AT..8 * ATTRIBUTES_AT;
+    let candidates =
+        locate_by_crc(bytes).into_iter().chain(offset_and_length_bits).chain(magic_and_crc_bits);
+    for bit in candidates {
+        if bit >= 8 * bytes.len() {
+            continue;
         }
-        found.map(|it| Whole { flipped: Some(bit), ..it })
-    })
+        flipped_bit::flip(bytes, bit);
+        if let Some(whole) = check_batch(bytes, base)
+            && is_plausible_correction(bytes, whole, bit)
+        {
+            return Some(Whole { flipped: Some(bit), ..whole });
+        }
+        // The guess was wrong, so undo it.
+        flipped_bit::flip(bytes, bit);
+    }
+    None
 }
 
-/// Makes the batches of a snapshot whole, as far as that is possible.
+/// Corrects the batches of a snapshot and sets their leader epoch to `epoch`. Stops at the first
+/// batch that cannot be corrected.
 pub fn correct_snapshot(mut bytes: &mut [u8], epoch: LeaderEpoch) {
     let mut base = Offset(0);
     while let Some(Whole { size, next, .. }) = correct(bytes, base) {
@@ -49,25 +61,40 @@ pub fn correct_snapshot(mut bytes: &mut [u8], epoch: LeaderEpoch) {
     }
 }
 
-fn whole(bytes: &[u8], base: Offset) -> Option<Whole> {
-    let header = BatchHeader::decode(bytes).ok().filter(|it| it.base() == Some(base))?;
+/// Describes the batch at the start of `bytes` if it has the base offset `base` and a valid CRC.
+fn check_batch(bytes: &[u8], base: Offset) -> Option<Whole> {
+    let header = BatchHeader::decode(bytes).ok()?;
+    if header.base() != Some(base) {
+        return None;
+    }
     let size = usize_of(header.size.0);
     batch::check_crc(&header, bytes.get(..size)?).ok()?;
-    Some(Whole { size, next: header.last_offset()? + 1, flipped: None })
+    let next = header.last_offset()? + 1;
+    Some(Whole { size, next, flipped: None })
 }
 
-fn locate_covered(bytes: &[u8]) -> Option<usize> {
+/// Finds a bit, among those that the CRC covers, whose flip makes the CRC match.
+fn locate_by_crc(bytes: &[u8]) -> Option<usize> {
     let header = BatchHeader::decode(bytes).ok()?;
-    let covered = bytes.get(ATTRIBUTES_AT..usize_of(header.size.0))?;
-    Some(8 * ATTRIBUTES_AT + flipped_bit::locate(covered, header.crc)?)
+    let covered_bytes = bytes.get(ATTRIBUTES_AT..usize_of(header.size.0))?;
+    let bit = flipped_bit::locate(covered_bytes, header.crc)?;
+    Some(8 * ATTRIBUTES_AT + bit)
 }
 
-/// Wider damage in a long batch may have the checksum of one flipped bit, so the records must be
-/// well formed too. And after a gap in the offsets, the next batch is as far off as this one.
-fn is_borne_out(bytes: &[u8], Whole { size, next, .. }: Whole, bit: usize) -> bool {
-    if bit < 8 * LENGTH_AT {
-        return BatchHeader::decode(&bytes[size..]).ok().is_none_or(|it| it.base() == Some(next));
+/// Rules out other damage that only looks like a flip of `bit`, which the caller has corrected.
+fn is_plausible_correction(bytes: &[u8], whole: Whole, bit: usize) -> bool {
+    let is_in_base_offset = bit < 8 * LENGTH_AT;
+    if is_in_base_offset {
+        // A real gap in the offsets would shift the next batch as well.
+        return match BatchHeader::decode(&bytes[whole.size..]) {
+            Ok(next_header) => next_header.base() == Some(whole.next),
+            Err(_) => true,
+        };
     }
-    let payload = &bytes[batch::HEADER_BYTES..size];
-    BatchHeader::decode(bytes).is_ok_and(|it| RecordsIter::new(&it, payload).all(|it| it.is_ok()))
+
+    // Wider damage in a long batch may have the CRC of a single flipped bit, so the records must
+    // also be well formed.
+    let Ok(header) = BatchHeader::decode(bytes) else { return false };
+    let payload = &bytes[batch::HEADER_BYTES..whole.size];
+    RecordsIter::new(&header, payload).all(|record| record.is_ok())
 }

@@ -6,25 +6,27 @@ use crate::units::{TopicId, u64_of};
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const ID_BYTES: usize = 16;
-/// Characters of an id.
+/// The number of characters in an encoded id.
 pub const ID_CHARACTERS: usize = 22;
 const CHARACTER_BITS: u32 = 6;
-/// The last character carries two bits; the other four of it are zero.
+/// The last character carries only two bits of the id.
 const LAST_CHARACTER_BITS: u32 = 128 - 21 * CHARACTER_BITS;
+/// The low four bits of the last character are zero.
+const PADDING_BITS: u32 = CHARACTER_BITS - LAST_CHARACTER_BITS;
 
 /// The fixed id of the metadata topic; written `AAAAAAAAAAAAAAAAAAAAAQ`.
 pub const CLUSTER_METADATA_ID: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
-/// Ids whose number is below this are reserved by Kafka for topics and directories with a meaning.
+/// Kafka reserves the ids below this number for special topics and directories.
 const RESERVED: u128 = 100;
 
-/// Why a text is no id.
+/// The reason why a text is not an id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IdError {
-    /// Not 22 characters; says how many bytes.
+    /// The text does not have 22 characters. The field is its length in bytes.
     #[error("an id has {ID_CHARACTERS} characters, this text has {0} bytes")]
     Length(u64),
-    /// A character that URL-safe base64 doesn't have, or bits set beyond the 128.
+    /// The character at this index is not URL-safe base64, or sets one of the padding bits.
     #[error("character {0} of the id is not one of URL-safe base64 or not possible there")]
     Character(u64),
 }
@@ -41,18 +43,17 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// Writes an id.
+/// Encodes an id as text.
 pub fn encode(id: [u8; ID_BYTES]) -> String {
     let number = u128::from_be_bytes(id);
-    let character = |at: u32| {
-        let shift = 128_u32.checked_sub((at + 1) * CHARACTER_BITS);
-        let bits = match shift {
-            Some(shift) => number >> shift,
-            None => number << (CHARACTER_BITS - LAST_CHARACTER_BITS),
-        };
-        char::from(ALPHABET[usize::try_from(bits & 0x3f).expect("six bits index the alphabet")])
-    };
-    (0..22).map(character).collect()
+    let mut text = String::with_capacity(ID_CHARACTERS);
+    let mut bits_left = u128::BITS;
+    while bits_left >= CHARACTER_BITS {
+        bits_left -= CHARACTER_BITS;
+        text.push(character_of(number >> bits_left));
+    }
+    text.push(character_of(number << PADDING_BITS));
+    text
 }
 
 /// Reads an id; the text must be exactly as [`encode`] writes it.
@@ -60,29 +61,42 @@ pub fn encode(id: [u8; ID_BYTES]) -> String {
 /// # Errors
 /// [`IdError`].
 pub fn decode(text: &str) -> Result<[u8; ID_BYTES], IdError> {
-    let (last, front) = match text.as_bytes() {
+    let (last_character, full_characters) = match text.as_bytes() {
         [front @ .., last] if text.len() == ID_CHARACTERS => (*last, front),
         _ => return Err(IdError::Length(u64_of(text.len()))),
     };
+
     let mut number = 0_u128;
-    for (at, &character) in front.iter().enumerate() {
-        let bits = value(character).ok_or(IdError::Character(u64_of(at)))?;
+    for (index, &character) in full_characters.iter().enumerate() {
+        let bits = bits_of(character).ok_or(IdError::Character(u64_of(index)))?;
         number = (number << CHARACTER_BITS) | bits;
     }
-    let spare = CHARACTER_BITS - LAST_CHARACTER_BITS;
-    let bits = value(last).filter(|bits| bits & ((1 << spare) - 1) == 0);
-    let bits = bits.ok_or(IdError::Character(u64_of(front.len())))?;
-    Ok(((number << LAST_CHARACTER_BITS) | (bits >> spare)).to_be_bytes())
+
+    let invalid_last_character = IdError::Character(u64_of(full_characters.len()));
+    let bits = bits_of(last_character).ok_or(invalid_last_character)?;
+    let padding = bits & ((1 << PADDING_BITS) - 1);
+    if padding != 0 {
+        return Err(invalid_last_character);
+    }
+    number = (number << LAST_CHARACTER_BITS) | (bits >> PADDING_BITS);
+    Ok(number.to_be_bytes())
 }
 
-/// Whether Kafka keeps the id for a meaning of its own: zero (none), lost, unassigned and the like.
+/// Whether Kafka reserves the id for a special meaning, such as "none", "lost" or "unassigned".
 pub fn is_reserved(id: [u8; ID_BYTES]) -> bool {
     u128::from_be_bytes(id) < RESERVED
 }
 
-fn value(character: u8) -> Option<u128> {
-    let at = ALPHABET.iter().position(|&one| one == character)?;
-    u128::try_from(at).ok()
+/// The character that encodes the low six bits of `bits`.
+fn character_of(bits: u128) -> char {
+    let index = usize::try_from(bits & 0x3f).expect("six bits index the alphabet");
+    char::from(ALPHABET[index])
+}
+
+/// The six bits that a character encodes, or `None` if it is not in the alphabet.
+fn bits_of(character: u8) -> Option<u128> {
+    let index = ALPHABET.iter().position(|&letter| letter == character)?;
+    u128::try_from(index).ok()
 }
 
 #[cfg(test)]

@@ -5,9 +5,12 @@
 //! .timeindex  0 timestamp i64         8 relative offset u32              12 bytes
 //! ```
 //!
-//! Big-endian. An offset is relative to the segment's base and stays below 2^31. An entry of the
-//! offset index names the last offset of a batch and the position of the batch's first byte; the
-//! first batch of a segment has none, so that position 0 marks the zero tail of a live index.
+//! Numbers are big-endian. An offset is relative to the segment's base offset, and stays below
+//! 2^31. An entry of the offset index holds the last offset of a batch and the position of the
+//! batch's first byte.
+//!
+//! The index of an active segment may be preallocated, and then ends in zeros: its *zero tail*. The
+//! first batch of a segment gets no entry, so an entry with position 0 belongs to that tail.
 
 use crate::format::scan::are_zeros;
 use crate::units::{Offset, u64_of};
@@ -33,28 +36,28 @@ const _: () = assert!(TIME_ENTRY_BYTES == 12);
 pub struct OffsetEntry {
     /// Last offset of the batch, minus the segment's base offset.
     pub relative_offset: u32,
-    /// Where the batch starts in the `.log` file.
+    /// The position of the batch in the `.log` file.
     pub position: u32,
 }
 
 /// One entry of the time index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TimeEntry {
-    /// Largest timestamp of the segment up to the offset; milliseconds since the epoch.
+    /// The segment's largest timestamp up to the offset, in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Last offset of the batch that has it, minus the segment's base offset.
+    /// The last offset of the batch with that timestamp, minus the segment's base offset.
     pub relative_offset: u32,
 }
 
-/// Why the bytes of an index can't be trusted.
+/// The reason why an index cannot be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IndexError {
-    /// Not a multiple of an entry's size.
+    /// The file's size is not a multiple of an entry's size.
     #[error("the index has {bytes} bytes, no multiple of {entry_bytes}")]
     Length {
-        /// Bytes of the file.
+        /// The size of the file.
         bytes: u64,
-        /// Bytes of an entry.
+        /// The size of an entry.
         entry_bytes: u64,
     },
     /// The entry with this number isn't larger than the one before it, or is out of range.
@@ -63,7 +66,7 @@ pub enum IndexError {
 }
 
 impl OffsetEntry {
-    /// The entry as it stands in the file.
+    /// Encodes the entry for the file.
     pub fn encode(self) -> [u8; OFFSET_ENTRY_BYTES] {
         let mut bytes = [0; OFFSET_ENTRY_BYTES];
         bytes[..POSITION_AT].copy_from_slice(&self.relative_offset.to_be_bytes());
@@ -71,7 +74,7 @@ impl OffsetEntry {
         bytes
     }
 
-    /// Reads an entry.
+    /// Decodes an entry.
     pub fn decode(bytes: &[u8; OFFSET_ENTRY_BYTES]) -> OffsetEntry {
         OffsetEntry {
             relative_offset: u32_at(bytes, RELATIVE_OFFSET_AT),
@@ -79,14 +82,14 @@ impl OffsetEntry {
         }
     }
 
-    /// The offset in the log that the entry means.
+    /// The entry's absolute offset, given the segment's base offset.
     pub fn offset(self, base: Offset) -> Offset {
         base + u64::from(self.relative_offset)
     }
 }
 
 impl TimeEntry {
-    /// The entry as it stands in the file.
+    /// Encodes the entry for the file.
     pub fn encode(self) -> [u8; TIME_ENTRY_BYTES] {
         let mut bytes = [0; TIME_ENTRY_BYTES];
         bytes[..TIME_RELATIVE_OFFSET_AT].copy_from_slice(&self.timestamp.to_be_bytes());
@@ -94,7 +97,7 @@ impl TimeEntry {
         bytes
     }
 
-    /// Reads an entry.
+    /// Decodes an entry.
     pub fn decode(bytes: &[u8; TIME_ENTRY_BYTES]) -> TimeEntry {
         let timestamp = bytes.first_chunk().expect("an entry begins with its timestamp");
         TimeEntry {
@@ -103,106 +106,108 @@ impl TimeEntry {
         }
     }
 
-    /// The offset in the log that the entry means.
+    /// The entry's absolute offset, given the segment's base offset.
     pub fn offset(self, base: Offset) -> Offset {
         base + u64::from(self.relative_offset)
     }
 }
 
-/// The whole entries of an offset index, in file order; bytes behind the last one are left out.
+/// The entries of an offset index, in file order. A partial entry at the end is ignored.
 pub fn offset_entries(
     bytes: &[u8],
 ) -> impl DoubleEndedIterator<Item = OffsetEntry> + ExactSizeIterator {
-    bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter().map(OffsetEntry::decode)
+    split_entries(bytes).iter().map(OffsetEntry::decode)
 }
 
-/// The whole entries of a time index, in file order; bytes behind the last one are left out.
+/// The entries of a time index, in file order. A partial entry at the end is ignored.
 pub fn time_entries(
     bytes: &[u8],
 ) -> impl DoubleEndedIterator<Item = TimeEntry> + ExactSizeIterator {
-    bytes.as_chunks::<TIME_ENTRY_BYTES>().0.iter().map(TimeEntry::decode)
+    split_entries(bytes).iter().map(TimeEntry::decode)
 }
 
-/// The last entry whose offset is at or below `relative_offset`. `None`: start at the segment's
-/// base. The entries must be in order.
+/// The last entry whose offset is at most `relative_offset`. If there is none, a search must begin
+/// at the start of the segment. The entries must be in order.
 pub fn floor_by_offset(bytes: &[u8], relative_offset: u32) -> Option<OffsetEntry> {
-    let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0;
-    let above = entries
+    let entries = split_entries(bytes);
+    let end = entries
         .partition_point(|entry| OffsetEntry::decode(entry).relative_offset <= relative_offset);
-    above.checked_sub(1).map(|at| OffsetEntry::decode(&entries[at]))
+    entries[..end].last().map(OffsetEntry::decode)
 }
 
-/// The last entry whose position is at or below `position`: the last batch start that is known not
-/// to lie behind it. The entries must be in order.
+/// The last entry whose position is at most `position`. The entries must be in order.
 pub fn floor_by_position(bytes: &[u8], position: u32) -> Option<OffsetEntry> {
-    let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0;
-    let above = entries.partition_point(|entry| OffsetEntry::decode(entry).position <= position);
-    above.checked_sub(1).map(|at| OffsetEntry::decode(&entries[at]))
+    let entries = split_entries(bytes);
+    let end = entries.partition_point(|entry| OffsetEntry::decode(entry).position <= position);
+    entries[..end].last().map(OffsetEntry::decode)
 }
 
-/// The first entry whose position is at or behind `position` (`fetchUpperBoundOffset`). The entries
-/// must be in order.
+/// The first entry whose position is at least `position` (Kafka's `fetchUpperBoundOffset`). The
+/// entries must be in order.
 pub fn upper_position(bytes: &[u8], position: u32) -> Option<OffsetEntry> {
-    let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0;
-    let at = entries.partition_point(|entry| OffsetEntry::decode(entry).position < position);
-    entries.get(at).map(OffsetEntry::decode)
+    let entries = split_entries(bytes);
+    let index = entries.partition_point(|entry| OffsetEntry::decode(entry).position < position);
+    entries.get(index).map(OffsetEntry::decode)
 }
 
-/// The last entry whose timestamp is at or below `timestamp`. `None`: start at the segment's base.
-/// The entries must be in order.
+/// The last entry whose timestamp is at most `timestamp`. If there is none, a search must begin at
+/// the start of the segment. The entries must be in order.
 pub fn floor_by_timestamp(bytes: &[u8], timestamp: i64) -> Option<TimeEntry> {
-    let entries = bytes.as_chunks::<TIME_ENTRY_BYTES>().0;
-    let above = entries.partition_point(|entry| TimeEntry::decode(entry).timestamp <= timestamp);
-    above.checked_sub(1).map(|at| TimeEntry::decode(&entries[at]))
+    let entries = split_entries(bytes);
+    let end = entries.partition_point(|entry| TimeEntry::decode(entry).timestamp <= timestamp);
+    entries[..end].last().map(TimeEntry::decode)
 }
 
-/// Bytes of an offset index in use: those before the zero tail that a live index has.
+/// The number of bytes before the zero tail of an offset index.
 pub fn offset_index_used(bytes: &[u8]) -> usize {
-    let used = offset_entries(without_zero_pages(bytes)).rposition(|entry| entry.position != 0);
-    used.map_or(0, |last| (last + 1) * OFFSET_ENTRY_BYTES)
+    let mut entries = offset_entries(without_zero_pages(bytes));
+    let Some(last_used) = entries.rposition(|entry| entry.position != 0) else { return 0 };
+    (last_used + 1) * OFFSET_ENTRY_BYTES
 }
 
-/// Bytes of a time index in use: those before the zero tail that a live index has. An entry of
-/// zeros in the middle stays, for [`check_time_index`] to find.
+/// The number of bytes before the zero tail of a time index. An entry of zeros in the middle is
+/// counted, so that [`check_time_index`] can find it.
 pub fn time_index_used(bytes: &[u8]) -> usize {
-    let zero = TimeEntry { timestamp: 0, relative_offset: 0 };
-    let used = time_entries(without_zero_pages(bytes)).rposition(|entry| entry != zero);
-    used.map_or(0, |last| (last + 1) * TIME_ENTRY_BYTES)
+    let zero_entry = TimeEntry { timestamp: 0, relative_offset: 0 };
+    let mut entries = time_entries(without_zero_pages(bytes));
+    let Some(last_used) = entries.rposition(|entry| entry != zero_entry) else { return 0 };
+    (last_used + 1) * TIME_ENTRY_BYTES
 }
 
-/// Checks that a trimmed offset index is whole, and that its offsets and positions rise.
+/// Checks that an offset index has only complete entries, and that its offsets and positions rise.
+/// The zero tail must have been removed.
 ///
 /// # Errors
-/// The first entry that doesn't.
+/// [`IndexError::Length`], or [`IndexError::Order`] for the first entry that breaks a rule.
 pub fn check_offset_index(bytes: &[u8]) -> Result<(), IndexError> {
     check_length(bytes, OFFSET_ENTRY_BYTES)?;
-    let mut before = OffsetEntry { relative_offset: 0, position: 0 };
-    for (number, entry) in offset_entries(bytes).enumerate() {
-        let rises =
-            entry.relative_offset > before.relative_offset && entry.position > before.position;
-        if !rises || entry.relative_offset > RELATIVE_OFFSET_MAX {
-            return Err(IndexError::Order(u64_of(number)));
+    let mut previous = OffsetEntry { relative_offset: 0, position: 0 };
+    for (index, entry) in offset_entries(bytes).enumerate() {
+        let is_in_order =
+            entry.relative_offset > previous.relative_offset && entry.position > previous.position;
+        if !is_in_order || entry.relative_offset > RELATIVE_OFFSET_MAX {
+            return Err(IndexError::Order(u64_of(index)));
         }
-        before = entry;
+        previous = entry;
     }
     Ok(())
 }
 
-/// Checks that a trimmed time index is whole, and that its timestamps rise and its offsets never
-/// fall.
+/// Checks that a time index has only complete entries, that its timestamps rise, and that its
+/// offsets never fall. The zero tail must have been removed.
 ///
 /// # Errors
-/// The first entry that doesn't.
+/// [`IndexError::Length`], or [`IndexError::Order`] for the first entry that breaks a rule.
 pub fn check_time_index(bytes: &[u8]) -> Result<(), IndexError> {
     check_length(bytes, TIME_ENTRY_BYTES)?;
-    let mut before = TimeEntry { timestamp: -1, relative_offset: 0 };
-    for (number, entry) in time_entries(bytes).enumerate() {
-        let rises =
-            entry.timestamp > before.timestamp && entry.relative_offset >= before.relative_offset;
-        if !rises || entry.relative_offset > RELATIVE_OFFSET_MAX {
-            return Err(IndexError::Order(u64_of(number)));
+    let mut previous = TimeEntry { timestamp: -1, relative_offset: 0 };
+    for (index, entry) in time_entries(bytes).enumerate() {
+        let is_in_order = entry.timestamp > previous.timestamp
+            && entry.relative_offset >= previous.relative_offset;
+        if !is_in_order || entry.relative_offset > RELATIVE_OFFSET_MAX {
+            return Err(IndexError::Order(u64_of(index)));
         }
-        before = entry;
+        previous = entry;
     }
     Ok(())
 }
@@ -214,11 +219,21 @@ fn check_length(bytes: &[u8], entry_bytes: usize) -> Result<(), IndexError> {
     Err(IndexError::Length { bytes: u64_of(bytes.len()), entry_bytes: u64_of(entry_bytes) })
 }
 
-/// Cuts most of a zero tail off, at an entry's boundary. A live index has 10 MiB of zeros.
+/// Removes most of a zero tail, which may have 10 MiB, faster than a scan of single entries would.
 fn without_zero_pages(bytes: &[u8]) -> &[u8] {
+    /// A multiple of both entry sizes, so that no entry is cut.
     const PAGE_BYTES: usize = 40 * OFFSET_ENTRY_BYTES * TIME_ENTRY_BYTES;
-    let last = bytes.chunks(PAGE_BYTES).rposition(|page| !are_zeros(page));
-    &bytes[..last.map_or(0, |last| bytes.len().min((last + 1) * PAGE_BYTES))]
+    let Some(last_used_page) = bytes.chunks(PAGE_BYTES).rposition(|page| !are_zeros(page)) else {
+        return &[];
+    };
+    let page_end = (last_used_page + 1) * PAGE_BYTES;
+    &bytes[..page_end.min(bytes.len())]
+}
+
+/// Splits an index into its encoded entries, and ignores a partial entry at the end.
+fn split_entries<const ENTRY_BYTES: usize>(bytes: &[u8]) -> &[[u8; ENTRY_BYTES]] {
+    let (entries, _partial_entry) = bytes.as_chunks();
+    entries
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

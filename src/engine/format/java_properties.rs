@@ -1,48 +1,64 @@
-//! Java's properties, as `java.util.Properties#load` reads them, with the line of each.
+//! Parses properties as `java.util.Properties#load` does, and keeps their line numbers.
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 /// A name and its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Property {
-    /// Where it begins, from 1.
+    /// The line on which the property begins, counted from 1.
     pub line: usize,
-    /// `None` when a `\u` lacks its four hex digits.
+    /// The name and the value, or `None` if either has an invalid `\u` escape.
     pub pair: Option<(String, String)>,
-    /// What stands before a `=` in each of its further lines.
+    /// The text before the first `=` of each continuation line. It lets the caller notice a stray
+    /// backslash that has joined two properties.
     pub inner_names: Vec<String>,
 }
 
-/// All properties in their order, repeated ones too.
+/// Returns all properties in their order, including those with a repeated name.
 pub fn parse(text: &str) -> Vec<Property> {
     let text = text.replace("\r\n", "\n");
-    // `cat` leaves the byte order marks of all files in its output.
-    let lines = text.split(['\n', '\r']).map(|it| it.trim_start_matches('\u{feff}'));
-    let mut lines = (1..).zip(lines.map(|it| it.trim_start_matches(BLANKS)));
+    let lines = text.split(['\n', '\r']).map(trim_line_start);
+    let mut numbered_lines = (1..).zip(lines);
+
     let mut properties = Vec::new();
-    while let Some((line, mut part)) = lines.next() {
-        if part.is_empty() || part == "\\" || part.starts_with(['#', '!']) {
+    while let Some((line_number, mut line)) = numbered_lines.next() {
+        let is_blank = line.is_empty() || line == "\\";
+        let is_comment = line.starts_with(['#', '!']);
+        if is_blank || is_comment {
             continue;
         }
-        let mut joined = part.to_owned();
+
+        let mut logical_line = line.to_owned();
         let mut inner_names = Vec::new();
-        while (part.len() - part.trim_end_matches('\\').len()) % 2 == 1 {
-            joined.pop();
-            part = lines.next().map_or("", |(_, next)| next);
-            joined.push_str(part);
-            inner_names.extend(part.split_once('=').map(|it| it.0.trim_end().to_owned()));
+        while is_continued(line) {
+            logical_line.pop(); // The backslash.
+            line = numbered_lines.next().map_or("", |(_, next_line)| next_line);
+            logical_line.push_str(line);
+            if let Some((inner_name, _)) = line.split_once('=') {
+                inner_names.push(inner_name.trim_end().to_owned());
+            }
         }
-        let (name, value) = split(&joined);
-        properties.push(Property {
-            line,
-            pair: unescaped(name).zip(unescaped(value)),
-            inner_names,
-        });
+
+        let (name, value) = split_name_and_value(&logical_line);
+        let pair = unescaped(name).zip(unescaped(value));
+        properties.push(Property { line: line_number, pair, inner_names });
     }
     properties
 }
 
-/// A value as it is written so that [`parse`] reads it back.
+/// Removes leading blanks and byte order marks. Any line may have such a mark, because `cat` keeps
+/// the marks of all the files that it joins.
+fn trim_line_start(line: &str) -> &str {
+    line.trim_start_matches('\u{feff}').trim_start_matches(BLANKS)
+}
+
+/// Whether the line ends in a backslash that is not itself escaped.
+fn is_continued(line: &str) -> bool {
+    let trailing_backslashes = line.len() - line.trim_end_matches('\\').len();
+    trailing_backslashes % 2 == 1
+}
+
+/// Escapes a value so that [`parse`] reads it back unchanged.
 pub fn escaped(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     for character in value.chars() {
@@ -58,39 +74,63 @@ pub fn escaped(value: &str) -> String {
     out
 }
 
-fn split(line: &str) -> (&str, &str) {
-    let mut is_escaped = false;
-    let end = line.find(|character| {
-        let ends = !is_escaped && (matches!(character, '=' | ':') || BLANKS.contains(&character));
-        is_escaped = !is_escaped && character == '\\';
-        ends
-    });
-    let (name, rest) = line.split_at(end.unwrap_or(line.len()));
+/// Splits a line at its separator: `=`, `:` or a blank. Blanks around the separator are dropped.
+fn split_name_and_value(line: &str) -> (&str, &str) {
+    let (name, rest) = line.split_at(name_length(line));
     let rest = rest.trim_start_matches(BLANKS);
-    (name, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS))
+    let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
+    (name, rest.trim_start_matches(BLANKS))
 }
 
-fn unescaped(text: &str) -> Option<String> {
-    // In Java's units, since two escapes may be the halves of one character.
-    let mut units = Vec::with_capacity(text.len());
-    let mut rest = text.chars();
-    while let Some(first) = rest.next() {
-        let character = match if first == '\\' { rest.next() } else { None } {
-            None => first,
-            Some('t') => '\t',
-            Some('n') => '\n',
-            Some('r') => '\r',
-            Some('f') => '\x0c',
-            Some('u') => {
-                let unit = (0..4).try_fold(0, |sum, _| Some(sum * 16 + rest.next()?.to_digit(16)?));
-                units.push(u16::try_from(unit?).expect("four hex digits"));
-                continue;
-            }
-            Some(itself) => itself,
-        };
-        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+/// The number of bytes before the first separator that is not escaped.
+fn name_length(line: &str) -> usize {
+    let mut is_escaped = false;
+    for (position, character) in line.char_indices() {
+        if is_escaped {
+            is_escaped = false;
+        } else if character == '\\' {
+            is_escaped = true;
+        } else if matches!(character, '=' | ':') || BLANKS.contains(&character) {
+            return position;
+        }
     }
-    String::from_utf16(&units).ok()
+    line.len()
+}
+
+/// Resolves the escapes. Returns `None` if a `\u` lacks its four hexadecimal digits, or is an
+/// unpaired surrogate.
+fn unescaped(text: &str) -> Option<String> {
+    // The text is built in UTF-16, because two escapes may be the halves of one character.
+    let mut code_units = Vec::with_capacity(text.len());
+    let mut characters = text.chars();
+    while let Some(mut character) = characters.next() {
+        if character == '\\' {
+            character = match characters.next() {
+                None => '\\',
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\x0c',
+                Some('u') => {
+                    code_units.push(take_code_unit(&mut characters)?);
+                    continue;
+                }
+                Some(literal) => literal,
+            };
+        }
+        code_units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&code_units).ok()
+}
+
+/// Takes the four hexadecimal digits of a `\u` escape.
+fn take_code_unit(characters: &mut std::str::Chars<'_>) -> Option<u16> {
+    let mut code_unit = 0;
+    for _ in 0..4 {
+        let digit = characters.next()?.to_digit(16)?;
+        code_unit = code_unit * 16 + digit;
+    }
+    Some(u16::try_from(code_unit).expect("four hex digits"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Strings as Java treats them: their hash, and bytes that are no UTF-8.
+//! Java's handling of strings: hash codes, their order in a `HashMap`, and malformed UTF-8.
 
 use std::borrow::Cow;
 
@@ -9,8 +9,9 @@ pub const BUCKETS_MIN: usize = 16;
 
 const REPLACEMENT: char = '\u{fffd}';
 
-/// Bytes as `new String(bytes, UTF_8)` reads them. As Rust does it lossily, but for the three bytes
-/// of a surrogate, for which Java puts one replacement instead of three.
+/// Decodes bytes as Java's `new String(bytes, UTF_8)` does. The result differs from
+/// [`String::from_utf8_lossy`] only for an encoded surrogate, whose three bytes Java replaces with
+/// one character and Rust with three.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
@@ -24,18 +25,22 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
                 return Cow::Owned(out);
             }
             Err(error) => {
-                let (valid, behind) = rest.split_at(error.valid_up_to());
+                let (valid, malformed) = rest.split_at(error.valid_up_to());
                 out.push_str(&String::from_utf8_lossy(valid));
                 out.push(REPLACEMENT);
-                let skipped = surrogate(behind).or(error.error_len()).unwrap_or(behind.len());
-                rest = &behind[skipped..];
+                let replaced_bytes = match surrogate_length(malformed) {
+                    Some(length) => length,
+                    // The error has no length if the input ends inside a character.
+                    None => error.error_len().unwrap_or(malformed.len()),
+                };
+                rest = &malformed[replaced_bytes..];
             }
         }
     }
 }
 
-/// How many bytes of a surrogate stand first, if one does.
-fn surrogate(bytes: &[u8]) -> Option<usize> {
+/// The length of the complete or partial surrogate at the start of `bytes`, if there is one.
+fn surrogate_length(bytes: &[u8]) -> Option<usize> {
     match bytes {
         [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => Some(3),
         [0xed, 0xa0..=0xbf, ..] => Some(2),
@@ -43,21 +48,28 @@ fn surrogate(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Java's `String.hashCode`: over the UTF-16 units of the text, wrapping around.
+/// Computes Java's `String.hashCode`, which is defined over UTF-16 code units.
 pub fn java_hash(text: &str) -> i32 {
-    text.encode_utf16()
-        .fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+    let mut hash: i32 = 0;
+    for code_unit in text.encode_utf16() {
+        hash = hash.wrapping_mul(31).wrapping_add(i32::from(code_unit));
+    }
+    hash
 }
 
 /// The bucket of a key's hash in a Java `HashMap`, which iterates in the order of its buckets.
 pub fn java_bucket(hash: i32, buckets: usize) -> usize {
     let hash = hash.cast_unsigned();
-    usize_of(u64::from(hash ^ (hash >> 16))) % buckets
+    let spread_hash = hash ^ (hash >> 16);
+    usize_of(u64::from(spread_hash)) % buckets
 }
 
-/// The bucket of a key's hash after `count` keys were put. A map doubles when it is over 3/4 full.
+/// The bucket of a key's hash in a Java `HashMap` that has grown to `count` keys.
 pub fn java_rank(hash: i32, count: usize) -> usize {
-    java_bucket(hash, (count * 4).div_ceil(3).next_power_of_two().max(BUCKETS_MIN))
+    // A map doubles its buckets when it is more than three quarters full.
+    let buckets_needed = (count * 4).div_ceil(3);
+    let buckets = buckets_needed.next_power_of_two().max(BUCKETS_MIN);
+    java_bucket(hash, buckets)
 }
 
 #[cfg(test)]

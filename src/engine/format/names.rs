@@ -1,4 +1,4 @@
-//! Names: topics, the files of a segment, the directories of partitions.
+//! The names of topics, of a segment's files, and of partitions' directories.
 //!
 //! ```text
 //! orders-7/                                             a live partition
@@ -28,19 +28,19 @@ const INTERNAL_TOPICS: [&str; 3] =
 const OFFSET_DIGITS: usize = 20;
 const UNIQUE_DIGITS: usize = 32;
 
-/// Why a text is no topic name. The text is what clients show.
+/// The reason why a text is not a topic name. Clients show these messages to their users.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TopicNameError {
-    /// No character at all.
+    /// The name is empty.
     #[error("Topic name is invalid: the empty string is not allowed")]
     Empty,
-    /// `.` or `..`, which are directories already.
+    /// The name is `.` or `..`, which have a meaning in paths.
     #[error("Topic name is invalid: '.' or '..' is not allowed")]
     Dots,
-    /// More than [`TOPIC_NAME_BYTES_MAX`] bytes; says how many.
+    /// The name has this many bytes, which is more than [`TOPIC_NAME_BYTES_MAX`].
     #[error("Topic name is invalid: its length is {0}, at most {TOPIC_NAME_BYTES_MAX} is allowed")]
     Long(usize),
-    /// A character outside the set; the name is shown escaped.
+    /// The name has a character that is not allowed. The field holds the escaped name.
     #[error(
         "Topic name is invalid: '{0}' contains one or more characters other than ASCII \
          alphanumerics, '.', '_' and '-'"
@@ -48,13 +48,13 @@ pub enum TopicNameError {
     Character(String),
 }
 
-/// A topic's name that keeps Kafka's rules: 1 to 249 of `[a-zA-Z0-9._-]`, not `.` or `..`. Cheap to
-/// clone.
+/// A topic name that follows Kafka's rules: it has 1 to 249 characters of `[a-zA-Z0-9._-]`, and is
+/// neither `.` nor `..`. It is cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// Checks the rules and takes the name.
+    /// Validates a name.
     ///
     /// # Errors
     /// The first rule that is broken.
@@ -68,7 +68,8 @@ impl TopicName {
         if name.len() > TOPIC_NAME_BYTES_MAX {
             return Err(TopicNameError::Long(name.len()));
         }
-        if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if !name.bytes().all(is_allowed) {
             return Err(TopicNameError::Character(name.escape_debug().to_string()));
         }
         Ok(TopicName(name.into()))
@@ -84,16 +85,17 @@ impl TopicName {
         &self.0
     }
 
-    /// Whether clients may not produce to it as to an ordinary topic.
+    /// Whether this is one of Kafka's internal topics, to which clients may not produce as usual.
     pub fn is_internal(&self) -> bool {
         INTERNAL_TOPICS.contains(&self.as_str())
     }
 
-    /// Whether two names differ at most by `.` against `_`, which metric names can't tell apart:
-    /// creation of the second one is refused (`Topic.hasCollision`).
+    /// Whether the names are equal when `.` and `_` count as the same character. Metric names
+    /// cannot tell such topics apart, so the second one cannot be created (`Topic.hasCollision`).
     pub fn collides_with(&self, other: &TopicName) -> bool {
-        let same = |(a, b): (u8, u8)| a == b || (b"._".contains(&a) && b"._".contains(&b));
-        self.0.len() == other.0.len() && self.0.bytes().zip(other.0.bytes()).all(same)
+        let normalize = |byte: u8| if byte == b'.' { b'_' } else { byte };
+        self.0.len() == other.0.len()
+            && self.0.bytes().map(normalize).eq(other.0.bytes().map(normalize))
     }
 }
 
@@ -118,9 +120,9 @@ impl Borrow<str> for TopicName {
 /// A partition, identified by its topic's name and its number.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
-    /// Its topic.
+    /// The topic's name.
     pub topic: TopicName,
-    /// Its number.
+    /// The partition's number.
     pub partition: PartitionId,
 }
 
@@ -130,7 +132,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// What a file of a segment holds.
+/// The kind of a segment's file, which its extension shows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileKind {
     /// `.log`: record batches.
@@ -141,7 +143,8 @@ pub enum FileKind {
     TimeIndex,
     /// `.txnindex`: aborted transactions.
     TxnIndex,
-    /// `.snapshot`: producer state; the number is the end offset of the state, exclusive.
+    /// `.snapshot`: the producers' state. The number in the name is the first offset that the state
+    /// does not include.
     Snapshot,
 }
 
@@ -166,23 +169,23 @@ impl FileKind {
     }
 }
 
-/// What is under way with a file.
+/// The suffix after a file's extension, which marks a file that is being deleted or replaced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Suffix {
-    /// Nothing: the file is in use.
+    /// No suffix: the file is in use.
     None,
-    /// `.deleted`: awaits its removal.
+    /// `.deleted`: the file is about to be removed.
     Deleted,
-    /// `.cleaned`: being written by a cleaner.
+    /// `.cleaned`: a cleaner is writing the file.
     Cleaned,
-    /// `.swap`: complete, about to replace others.
+    /// `.swap`: the file is complete, and is about to replace other files.
     Swap,
 }
 
 impl Suffix {
     const ALL: [Suffix; 4] = [Suffix::None, Suffix::Deleted, Suffix::Cleaned, Suffix::Swap];
 
-    /// The text behind the extension, its dot included.
+    /// The suffix as text, including its dot.
     pub fn as_str(self) -> &'static str {
         match self {
             Suffix::None => "",
@@ -193,14 +196,14 @@ impl Suffix {
     }
 }
 
-/// Name of one file of a segment; prints as the file name.
+/// The name of a segment's file. `Display` prints it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SegmentFile {
     /// The number in the name: the segment's base offset.
     pub base: Offset,
-    /// What the file holds.
+    /// The kind of the file.
     pub kind: FileKind,
-    /// What is under way with it.
+    /// The suffix after the extension.
     pub suffix: Suffix,
 }
 
@@ -218,12 +221,12 @@ impl SegmentFile {
     /// Reads a file name; `None` when it isn't exactly a name that this type prints.
     pub fn parse(name: &str) -> Option<SegmentFile> {
         let (digits, rest) = name.split_at_checked(OFFSET_DIGITS)?;
-        let base = Offset(decimal(digits)?);
+        let base = Offset(parse_decimal(digits)?);
         let rest = rest.strip_prefix('.')?;
-        let dot = rest.bytes().position(|byte| byte == b'.');
-        let (extension, tail) = rest.split_at(dot.unwrap_or(rest.len()));
+        let suffix_at = rest.bytes().position(|byte| byte == b'.').unwrap_or(rest.len());
+        let (extension, suffix_text) = rest.split_at(suffix_at);
         let kind = FileKind::ALL.into_iter().find(|kind| kind.extension() == extension)?;
-        let suffix = Suffix::ALL.into_iter().find(|suffix| suffix.as_str() == tail)?;
+        let suffix = Suffix::ALL.into_iter().find(|suffix| suffix.as_str() == suffix_text)?;
         (base <= Offset::MAX).then_some(SegmentFile { base, kind, suffix })
     }
 }
@@ -235,14 +238,14 @@ impl fmt::Display for SegmentFile {
     }
 }
 
-/// Whether a partition's directory is in use.
+/// The state of a partition's directory, which the end of its name shows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum DirectoryState {
-    /// `topic-partition`.
+    /// The directory is in use, and is named `topic-partition`.
     Live,
     /// `-delete`: the topic is gone, the files await their removal.
     Deleted(Unique),
-    /// `-future`: a copy that was to replace one in another log directory.
+    /// `-future`: the directory is a copy that was to replace the one in another log directory.
     Future(Unique),
     /// `-stray`: the metadata doesn't know the partition.
     Stray(Unique),
@@ -252,28 +255,28 @@ pub enum DirectoryState {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Unique(pub u128);
 
-/// A partition's directory; prints as its name.
+/// The name of a partition's directory. `Display` prints it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionDirectory {
-    /// The topic. Shortened at its end in the name of a deleted or stray directory when that would
-    /// exceed 255 bytes: `partition.metadata` inside tells which topic it was.
+    /// The topic. The name of a deleted or stray directory has only the start of the topic's name
+    /// if it would otherwise exceed 255 bytes. Its `partition.metadata` still identifies the topic.
     pub topic: TopicName,
     /// The partition.
     pub partition: PartitionId,
-    /// What the directory is.
+    /// The directory's state.
     pub state: DirectoryState,
 }
 
-/// Why a name is not that of a partition's directory.
+/// The reason why a name is not that of a partition's directory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DirectoryNameError {
-    /// No `-` that would set the partition apart.
+    /// The name has no `-` before a partition number.
     #[error("no '-' sets a partition number apart")]
     NoPartition,
-    /// What follows the last `-` is no number from 0 to 2147483647 without leading zeros.
+    /// The text after the last `-` is not a number from 0 to 2147483647 without leading zeros.
     #[error("{0:?} is no partition number")]
     Partition(String),
-    /// Before the last `-` stands no topic name.
+    /// The text before the last `-` is not a topic name.
     #[error(transparent)]
     Topic(#[from] TopicNameError),
     /// A name that ends in `-delete`, `-future` or `-stray` has no `.` and 32 hexadecimal digits.
@@ -290,20 +293,20 @@ impl PartitionDirectory {
     /// Reads a directory's name.
     ///
     /// # Errors
-    /// What about it isn't as Kafka names its directories.
+    /// [`DirectoryNameError`] if Kafka would not give a directory this name.
     pub fn parse(name: &str) -> Result<PartitionDirectory, DirectoryNameError> {
-        type State = fn(Unique) -> DirectoryState;
-        let suffixes: [(&str, State); 3] = [
+        type MakeState = fn(Unique) -> DirectoryState;
+        let suffixes: [(&str, MakeState); 3] = [
             ("-delete", DirectoryState::Deleted),
             ("-future", DirectoryState::Future),
             ("-stray", DirectoryState::Stray),
         ];
-        for (suffix, state) in suffixes {
-            if let Some(front) = name.strip_suffix(suffix) {
-                let (live, unique) = front.rsplit_once('.').ok_or(DirectoryNameError::Unique)?;
-                let unique = parse_unique(unique).ok_or(DirectoryNameError::Unique)?;
-                return Ok(PartitionDirectory { state: state(unique), ..parse_live(live)? });
-            }
+        for (suffix, make_state) in suffixes {
+            let Some(stem) = name.strip_suffix(suffix) else { continue };
+            let (live_name, digits) = stem.rsplit_once('.').ok_or(DirectoryNameError::Unique)?;
+            let unique = parse_unique(digits).ok_or(DirectoryNameError::Unique)?;
+            let live_directory = parse_live(live_name)?;
+            return Ok(PartitionDirectory { state: make_state(unique), ..live_directory });
         }
         parse_live(name)
     }
@@ -318,42 +321,55 @@ impl fmt::Display for PartitionDirectory {
             DirectoryState::Future(Unique(n)) => format!("-{partition}.{n:032x}-future"),
             DirectoryState::Stray(Unique(n)) => format!("-{partition}.{n:032x}-stray"),
         };
-        let kept = match state {
+        let topic_bytes = match state {
             DirectoryState::Deleted(_) | DirectoryState::Stray(_) => {
                 topic.as_str().len().min(DIRECTORY_NAME_BYTES_MAX - tail.len())
             }
             DirectoryState::Live | DirectoryState::Future(_) => topic.as_str().len(),
         };
-        write!(f, "{}{tail}", &topic.as_str()[..kept])
+        write!(f, "{}{tail}", &topic.as_str()[..topic_bytes])
     }
 }
 
+/// Parses a name of the form `topic-partition`.
 fn parse_live(name: &str) -> Result<PartitionDirectory, DirectoryNameError> {
-    let (topic, number) = name.rsplit_once('-').ok_or(DirectoryNameError::NoPartition)?;
-    let wrong = || DirectoryNameError::Partition(number.escape_debug().to_string());
-    let partition = decimal(number).and_then(|n| i32::try_from(n).ok()).ok_or_else(wrong)?;
-    if number.len() > 1 && number.starts_with('0') {
-        return Err(wrong());
+    let (topic, digits) = name.rsplit_once('-').ok_or(DirectoryNameError::NoPartition)?;
+    let Some(partition) = parse_partition(digits) else {
+        return Err(DirectoryNameError::Partition(digits.escape_debug().to_string()));
+    };
+    Ok(PartitionDirectory::live(TopicName::new(topic)?, partition))
+}
+
+fn parse_partition(digits: &str) -> Option<PartitionId> {
+    let has_leading_zero = digits.len() > 1 && digits.starts_with('0');
+    if has_leading_zero {
+        return None;
     }
-    Ok(PartitionDirectory::live(TopicName::new(topic)?, PartitionId(partition.unsigned_abs())))
+    let number = i32::try_from(parse_decimal(digits)?).ok()?;
+    Some(PartitionId(number.unsigned_abs()))
 }
 
 fn parse_unique(digits: &str) -> Option<Unique> {
-    let is_ours = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-    if digits.len() != UNIQUE_DIGITS || !digits.bytes().all(is_ours) {
+    let is_lowercase_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+    if digits.len() != UNIQUE_DIGITS || !digits.bytes().all(is_lowercase_hex) {
         return None;
     }
     u128::from_str_radix(digits, 16).ok().map(Unique)
 }
 
-/// Digits only; the standard parser would take a plus sign.
-fn decimal(digits: &str) -> Option<u64> {
-    // A start reads every file's name several times, and most of its digits are zeros.
-    let mut significant = digits.bytes().skip_while(|byte| *byte == b'0');
-    let number = significant.try_fold(0_u64, |sum, byte| {
-        sum.checked_mul(10)?.checked_add(char::from(byte).to_digit(10)?.into())
-    });
-    number.filter(|_| !digits.is_empty())
+/// Parses a number that has only digits. The standard parser would also accept a plus sign.
+fn parse_decimal(digits: &str) -> Option<u64> {
+    if digits.is_empty() {
+        return None;
+    }
+    // Skipping the leading zeros saves time at startup, which parses every file name several times.
+    let significant_digits = digits.bytes().skip_while(|byte| *byte == b'0');
+    let mut number = 0_u64;
+    for byte in significant_digits {
+        let digit = char::from(byte).to_digit(10)?;
+        number = number.checked_mul(10)?.checked_add(u64::from(digit))?;
+    }
+    Some(number)
 }
 
 #[cfg(test)]

@@ -1,71 +1,98 @@
-//! What an append has to know of a batch's records, in one quick pass.
+//! Summarizes a batch's records for an append, in one fast pass.
 //!
-//! [`RecordsIter`](super::record::RecordsIter) builds each record and says what is wrong with it.
-//! This pass does neither, so all of it stays in registers. It vouches for ordinary batches only,
-//! and leaves everything else to the iterator.
+//! [`RecordsIter`](super::record::RecordsIter) builds each record and reports errors in detail.
+//! This pass does neither, so its state fits in registers. It accepts only ordinary batches, and
+//! the caller falls back to the iterator for all others.
 
 /// A summary of records that are well formed, and numbered from 0 without a gap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outline {
-    /// The least of their timestamp deltas.
+    /// The smallest timestamp delta.
     pub delta_min: i64,
-    /// The greatest.
+    /// The largest timestamp delta.
     pub delta_max: i64,
-    /// Whether each has a key.
+    /// Whether every record has a key.
     pub is_keyed: bool,
 }
 
-/// The length -1, zigzagged.
+/// The zigzag encoding of the length -1, which stands for null.
 const NULL: u32 = 1;
 
-/// The outline of an unpacked payload of `count` records; `None` says nothing about them.
+/// Summarizes an uncompressed payload of `count` records. `None` does not mean that the records
+/// are invalid, only that the iterator must decide.
 pub fn outline(mut payload: &[u8], count: u32) -> Option<Outline> {
     let mut delta_min = i64::MAX;
     let mut delta_max = i64::MIN;
     let mut is_keyed = true;
     for index in 0..count {
-        let length = zigzagged(&mut payload)?;
-        let (_attributes, mut record) = take(&mut payload, length)?.split_first()?;
-        let delta = i64::from(zigzagged(&mut record)?);
-        let delta = (delta >> 1) ^ -(delta & 1);
-        delta_min = delta_min.min(delta);
-        delta_max = delta_max.max(delta);
-        let is_numbered = natural(zigzagged(&mut record)?)? == index;
-        is_keyed &= skip_field(&mut record)?;
-        skip_field(&mut record)?;
-        for _ in 0..natural(zigzagged(&mut record)?)? {
-            skip_field(&mut record).filter(|has_key| *has_key)?;
-            skip_field(&mut record)?;
+        let zigzag_length = take_zigzag(&mut payload)?;
+        let (_attributes, mut record) = take_bytes(&mut payload, zigzag_length)?.split_first()?;
+
+        let zigzag_delta = i64::from(take_zigzag(&mut record)?);
+        let timestamp_delta = (zigzag_delta >> 1) ^ -(zigzag_delta & 1);
+        delta_min = delta_min.min(timestamp_delta);
+        delta_max = delta_max.max(timestamp_delta);
+
+        let offset_delta = decode_non_negative(take_zigzag(&mut record)?)?;
+        let key = skip_field(&mut record)?;
+        is_keyed &= key == Field::Present;
+        let _value = skip_field(&mut record)?;
+
+        let header_count = decode_non_negative(take_zigzag(&mut record)?)?;
+        for _ in 0..header_count {
+            let header_key = skip_field(&mut record)?;
+            if header_key == Field::Null {
+                return None;
+            }
+            let _header_value = skip_field(&mut record)?;
         }
-        if !is_numbered || !record.is_empty() {
+        if offset_delta != index || !record.is_empty() {
             return None;
         }
     }
-    (payload.is_empty() && count != 0).then_some(Outline { delta_min, delta_max, is_keyed })
-}
 
-/// Passes over a key or value; `false` for a null.
-#[expect(clippy::inline_always, reason = "a call would put the slice into memory")]
-#[inline(always)]
-fn skip_field(bytes: &mut &[u8]) -> Option<bool> {
-    match zigzagged(bytes)? {
-        NULL => Some(false),
-        length => take(bytes, length).map(|_| true),
+    if count == 0 || !payload.is_empty() {
+        return None;
     }
+    Some(Outline { delta_min, delta_max, is_keyed })
 }
 
-fn take<'a>(bytes: &mut &'a [u8], zigzagged: u32) -> Option<&'a [u8]> {
-    bytes.split_off(..usize::try_from(natural(zigzagged)?).ok()?)
+/// A key or value that was skipped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Null,
+    Present,
 }
 
-fn natural(zigzagged: u32) -> Option<u32> {
-    (zigzagged & 1 == 0).then_some(zigzagged >> 1)
-}
-
-/// A [number](super::varint) of up to four bytes: lengths to 128 MiB, deltas to 37 hours.
+/// Skips a key or value. Returns `None` if its length is invalid.
 #[expect(clippy::inline_always, reason = "a call would put the slice into memory")]
 #[inline(always)]
-fn zigzagged(bytes: &mut &[u8]) -> Option<u32> {
+fn skip_field(bytes: &mut &[u8]) -> Option<Field> {
+    let zigzag_length = take_zigzag(bytes)?;
+    if zigzag_length == NULL {
+        return Some(Field::Null);
+    }
+    take_bytes(bytes, zigzag_length)?;
+    Some(Field::Present)
+}
+
+fn take_bytes<'a>(bytes: &mut &'a [u8], zigzag_length: u32) -> Option<&'a [u8]> {
+    let length = decode_non_negative(zigzag_length)?;
+    let length = usize::try_from(length).ok()?;
+    bytes.split_off(..length)
+}
+
+/// Undoes the zigzag encoding. Returns `None` for a negative number.
+fn decode_non_negative(zigzag: u32) -> Option<u32> {
+    let is_negative = zigzag & 1 != 0;
+    if is_negative { None } else { Some(zigzag >> 1) }
+}
+
+/// Takes a [varint](super::varint) off the front, and leaves it in its zigzag encoding. Accepts at
+/// most four bytes, which is enough for lengths of 128 MiB and timestamp deltas of 37 hours.
+#[expect(clippy::inline_always, reason = "a call would put the slice into memory")]
+#[inline(always)]
+fn take_zigzag(bytes: &mut &[u8]) -> Option<u32> {
     let mut value = 0;
     for group in 0..4 {
         let byte = *bytes.split_off_first()?;
@@ -97,12 +124,14 @@ mod tests {
 
     fn by_the_iterator(header: &BatchHeader, payload: &[u8]) -> Option<Outline> {
         let records = RecordsIter::new(header, payload).collect::<Result<Vec<_>, _>>().ok()?;
-        let deltas = || records.iter().map(|it| it.timestamp_delta);
-        records.iter().zip(0..).all(|(it, index)| it.offset_delta == index).then_some(Outline {
-            delta_min: deltas().min()?,
-            delta_max: deltas().max()?,
-            is_keyed: records.iter().all(|it| it.key.is_some()),
-        })
+        let deltas = || records.iter().map(|record| record.timestamp_delta);
+        records.iter().zip(0..).all(|(record, index)| record.offset_delta == index).then_some(
+            Outline {
+                delta_min: deltas().min()?,
+                delta_max: deltas().max()?,
+                is_keyed: records.iter().all(|record| record.key.is_some()),
+            },
+        )
     }
 
     #[test]

@@ -12,10 +12,10 @@ use crate::units::TopicId;
 /// Name of the file.
 pub const FILE_NAME: &str = "partition.metadata";
 
-/// Why the file can't be read.
+/// The reason why the file cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PartitionMetadataError {
-    /// Not UTF-8.
+    /// The file is not UTF-8.
     #[error("partition.metadata is not text")]
     NotText,
     /// The first line isn't `version: N` with N of 0 or more.
@@ -27,45 +27,49 @@ pub enum PartitionMetadataError {
     /// The topic id doesn't parse.
     #[error("partition.metadata: {0}")]
     Id(#[from] IdError),
-    /// The id is the one that means none.
+    /// The topic id is all zeros, which means "none".
     #[error("partition.metadata has the topic id that means none")]
     Zero,
 }
 
-/// Reads the file. A version above 0 is taken, as Kafka does.
+/// Parses the file. Like Kafka, it accepts a version above 0.
 ///
 /// # Errors
 /// [`PartitionMetadataError`].
 pub fn parse(bytes: &[u8]) -> Result<TopicId, PartitionMetadataError> {
     let text = text::of(bytes).ok_or(PartitionMetadataError::NotText)?;
     let mut lines = text::lines(text).map(|(_, line)| line);
-    let version = lines.next().and_then(|line| value(line, "version"));
-    let is_number = |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_digit());
-    if !version.is_some_and(is_number) {
+    let mut next_value = |key: &str| value_of(lines.next()?, key);
+
+    let version = next_value("version").ok_or(PartitionMetadataError::Version)?;
+    let is_number = !version.is_empty() && version.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_number {
         return Err(PartitionMetadataError::Version);
     }
-    let text = lines.next().and_then(|line| value(line, "topic_id"));
-    let topic_id = TopicId(id::decode(text.ok_or(PartitionMetadataError::NoId)?)?);
+
+    let encoded_id = next_value("topic_id").ok_or(PartitionMetadataError::NoId)?;
+    let topic_id = TopicId(id::decode(encoded_id)?);
     if topic_id == TopicId::ZERO {
         return Err(PartitionMetadataError::Zero);
     }
     Ok(topic_id)
 }
 
-/// Writes the file.
+/// Returns the file's content.
 pub fn print(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {}", id::encode(topic_id.0))
 }
 
-/// Whether the bytes are this topic's file but for one byte at most. Topic ids are random, so no
-/// other topic's file is that close.
+/// Whether `bytes` differ from this topic's file in at most one byte. Topic ids are random, so no
+/// other topic's file is that similar.
 pub fn is_nearly(bytes: &[u8], topic_id: TopicId) -> bool {
     flipped_bit::is_within_a_byte(bytes, print(topic_id).as_bytes())
 }
 
-fn value<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+/// The value of a `key: value` line, if the line has the expected key.
+fn value_of<'a>(line: &'a str, expected_key: &str) -> Option<&'a str> {
     let (key, value) = line.split_once(':')?;
-    (key == name).then_some(value.trim())
+    (key == expected_key).then_some(value.trim())
 }
 
 #[cfg(test)]

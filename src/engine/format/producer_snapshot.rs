@@ -1,4 +1,4 @@
-//! `.snapshot`: what a partition knows of its producers at an offset (`ProducerStateManager`).
+//! `.snapshot`: the state of a partition's producers at an offset (Kafka's `ProducerStateManager`).
 //!
 //! ```text
 //! 0 version i16 = 1    2 crc u32 = CRC-32C of all that follows    6 count i32    10 entries
@@ -6,7 +6,7 @@
 //!        timestamp i64, coordinator epoch i32, first offset of the open transaction i64 or -1
 //! ```
 //!
-//! Big-endian, 46 bytes an entry. Only the last batch of a producer is kept.
+//! Numbers are big-endian, and an entry has 46 bytes. Only the last batch of each producer is kept.
 
 use crate::format::compact::{CompactError, Reader};
 use crate::sorting::DynSort;
@@ -33,53 +33,55 @@ pub struct LastBatch {
 }
 
 impl LastBatch {
-    /// Sequence of its first record; sequences begin again at 0 behind 2^31 - 1.
+    /// The sequence of the batch's first record. Sequences wrap to 0 after 2^31 - 1.
     pub fn first_sequence(&self) -> Sequence {
         match self.last_sequence.0.checked_sub(self.offset_delta) {
-            Some(first) if 0 <= first => Sequence(first),
-            Some(first) => Sequence(i32::MAX - (-1 - first)),
+            Some(first) if first >= 0 => Sequence(first),
+            // The sequences have wrapped inside the batch, so -1 stands for `i32::MAX`.
+            Some(negative) => Sequence(i32::MAX + (negative + 1)),
             None => Sequence(-1),
         }
     }
 }
 
-/// What is known of a producer.
+/// The state of one producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerEntry {
-    /// Who it is.
+    /// The producer's id.
     pub producer_id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's newest epoch.
     pub epoch: ProducerEpoch,
-    /// Epoch of the coordinator that wrote its last marker, -1 before the first one.
+    /// The epoch of the coordinator that wrote the producer's last transaction marker, or -1 before
+    /// the first marker.
     pub coordinator_epoch: i32,
-    /// Time of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub timestamp: Timestamp,
-    /// Its last batch; a marker that raises the epoch leaves none.
+    /// The producer's last batch. A marker that raises the epoch resets it to `None`.
     pub batch: Option<LastBatch>,
-    /// Where its open transaction began.
+    /// The first offset of the producer's open transaction.
     pub transaction: Option<Offset>,
 }
 
-/// Why bytes are no snapshot.
+/// The reason why bytes are not a valid snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// Not version 1.
+    /// The version is not 1.
     #[error("version {0} of a producer snapshot, where only {VERSION} is known")]
     Version(i16),
-    /// The stored CRC-32C isn't that of the bytes.
+    /// The stored CRC-32C does not match the bytes.
     #[error("CRC-32C is {stored:#010x}, the bytes have {computed:#010x}")]
     Crc {
-        /// As stored.
+        /// The CRC in the file.
         stored: u32,
-        /// As the bytes are.
+        /// The CRC of the bytes.
         computed: u32,
     },
-    /// More entries than there are bytes, or fewer than none.
+    /// The number of entries is negative, or larger than the number of bytes.
     #[error("{count} producers are announced with {bytes} bytes after the header")]
     Count {
-        /// As announced.
+        /// The announced number of entries.
         count: i32,
-        /// Bytes at hand.
+        /// The number of bytes after the header.
         bytes: u64,
     },
     /// The bytes end inside a field.
@@ -87,40 +89,45 @@ pub enum SnapshotError {
     Bytes(#[from] CompactError),
 }
 
-/// The file's bytes, of producers in the order in which they came; `most` is how many of them were
-/// known at once, now or before. Kafka gets the same from the same producers, since they are put in
-/// Kafka's order.
-pub fn encode(entries: &[ProducerEntry], most: usize) -> Vec<u8> {
-    let sorted = in_order(entries, most);
+/// Encodes a snapshot. `entries` must be in the order in which the producers first appeared.
+/// `peak_count` is the largest number of producers that the partition has known at one time.
+///
+/// The entries are written in Kafka's order, so the file is identical to the one that Kafka writes.
+pub fn encode(entries: &[ProducerEntry], peak_count: usize) -> Vec<u8> {
+    let sorted = in_order(entries, peak_count);
     let mut out = Vec::with_capacity(ENTRIES_AT + entries.len() * ENTRY_BYTES);
     out.extend_from_slice(&VERSION.to_be_bytes());
     out.extend_from_slice(&[0; size_of::<u32>()]);
     let count = i32::try_from(entries.len()).expect("producers are limited far below");
     out.extend_from_slice(&count.to_be_bytes());
     for entry in &sorted {
-        put(&mut out, entry);
+        put_entry(&mut out, entry);
     }
     let crc = crc32c::crc32c(&out[COUNT_AT..]);
     out[CRC_AT..COUNT_AT].copy_from_slice(&crc.to_be_bytes());
     out
 }
 
-/// The producers as the file that [`encode`] makes lists them.
-pub fn in_order(entries: &[ProducerEntry], most: usize) -> Vec<ProducerEntry> {
+/// Returns the entries in the order in which [`encode`] writes them.
+///
+/// That is the iteration order of a Java `HashMap<Long, _>`: by bucket, and within a bucket by the
+/// time of insertion.
+pub fn in_order(entries: &[ProducerEntry], peak_count: usize) -> Vec<ProducerEntry> {
+    let buckets = java_bucket_count(entries, peak_count);
     let mut sorted = entries.to_vec();
-    java_order(&mut sorted, most);
+    sorted.dyn_sort_by_key(|entry| bucket(entry.producer_id, buckets));
     sorted
 }
 
-fn put(out: &mut Vec<u8>, entry: &ProducerEntry) {
-    let none = LastBatch {
+fn put_entry(out: &mut Vec<u8>, entry: &ProducerEntry) {
+    let no_batch = LastBatch {
         last_sequence: Sequence(-1),
         last_offset: Offset(0),
         offset_delta: 0,
         timestamp: entry.timestamp,
     };
-    let batch = entry.batch.unwrap_or(none);
-    let last_offset = entry.batch.map_or(-1, |it| it.last_offset.to_wire());
+    let batch = entry.batch.unwrap_or(no_batch);
+    let last_offset = if entry.batch.is_some() { batch.last_offset.to_wire() } else { -1 };
     out.extend_from_slice(&entry.producer_id.0.to_be_bytes());
     out.extend_from_slice(&entry.epoch.0.to_be_bytes());
     out.extend_from_slice(&batch.last_sequence.0.to_be_bytes());
@@ -131,8 +138,8 @@ fn put(out: &mut Vec<u8>, entry: &ProducerEntry) {
     out.extend_from_slice(&entry.transaction.map_or(-1, Offset::to_wire).to_be_bytes());
 }
 
-/// Reads a file. An error is what Kafka takes for damage, and in its order: the entries before the
-/// checksum. It passes over bytes behind the announced producers, which the checksum covers.
+/// Decodes a snapshot. It reports the same damage as Kafka, and in the same order: the entries are
+/// checked before the CRC. Bytes after the announced entries are ignored, but the CRC covers them.
 ///
 /// # Errors
 /// [`SnapshotError`].
@@ -145,10 +152,16 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
     let stored = u32::from_be_bytes(reader.array()?);
     let count = reader.i32()?;
     let left = reader.left();
-    if !usize::try_from(count).is_ok_and(|it| it <= left) {
+    let is_count_plausible = usize::try_from(count).is_ok_and(|count| count <= left);
+    if !is_count_plausible {
         return Err(SnapshotError::Count { count, bytes: u64_of(left) });
     }
-    let entries = (0..count).map(|_| take(&mut reader)).collect::<Result<_, _>>()?;
+
+    let mut entries = Vec::new();
+    for _ in 0..count {
+        entries.push(read_entry(&mut reader)?);
+    }
+
     let computed = crc32c::crc32c(&bytes[COUNT_AT..]);
     if stored != computed {
         return Err(SnapshotError::Crc { stored, computed });
@@ -156,12 +169,12 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
     Ok(entries)
 }
 
-/// Length of a file with so many producers.
+/// The size of a snapshot with this many entries.
 pub fn file_bytes(entries: usize) -> usize {
     ENTRIES_AT + entries * ENTRY_BYTES
 }
 
-fn take(reader: &mut Reader<'_>) -> Result<ProducerEntry, CompactError> {
+fn read_entry(reader: &mut Reader<'_>) -> Result<ProducerEntry, CompactError> {
     let producer_id = ProducerId(reader.i64()?);
     let epoch = ProducerEpoch(reader.i16()?);
     let last_sequence = Sequence(reader.i32()?);
@@ -184,34 +197,36 @@ fn take(reader: &mut Reader<'_>) -> Result<ProducerEntry, CompactError> {
     })
 }
 
-/// The order in which a Java `HashMap<Long, ...>` goes through these keys: by bucket, and within
-/// a bucket in the order in which they came. The table has 16 buckets at first, doubles when more
-/// than three quarters as many keys are in it, and never shrinks.
-fn java_order(entries: &mut [ProducerEntry], most: usize) {
+/// The number of buckets of a Java `HashMap` that holds these producers, and once held
+/// `peak_count`. The map starts with 16 buckets, doubles them when it is more than three quarters
+/// full, and never shrinks.
+fn java_bucket_count(entries: &[ProducerEntry], peak_count: usize) -> usize {
+    let key_count = peak_count.max(entries.len());
     let mut buckets = 16_usize;
-    while buckets / 4 * 3 < most.max(entries.len()) {
+    while key_count > buckets / 4 * 3 {
         buckets *= 2;
     }
-    while buckets < BUCKETS_OF_TREES && is_crowded(entries, buckets) {
+    while buckets < TREE_BUCKETS_MIN && has_crowded_bucket(entries, buckets) {
         buckets *= 2;
     }
-    entries.dyn_sort_by_key(|entry| bucket(entry.producer_id, buckets));
+    buckets
 }
 
-/// Tables of so many buckets or more keep a crowded one as a tree; smaller ones grow instead.
-const BUCKETS_OF_TREES: usize = 64;
+/// A map with at least this many buckets turns a crowded bucket into a tree. A smaller map grows.
+const TREE_BUCKETS_MIN: usize = 64;
 /// A bucket with more keys is crowded.
 const KEYS_PER_BUCKET: usize = 8;
 
-fn is_crowded(entries: &[ProducerEntry], buckets: usize) -> bool {
-    let mut counts = [0_usize; BUCKETS_OF_TREES];
+fn has_crowded_bucket(entries: &[ProducerEntry], buckets: usize) -> bool {
+    let mut key_counts = [0_usize; TREE_BUCKETS_MIN];
     for entry in entries {
-        counts[bucket(entry.producer_id, buckets)] += 1;
+        key_counts[bucket(entry.producer_id, buckets)] += 1;
     }
-    counts.iter().any(|count| KEYS_PER_BUCKET < *count)
+    key_counts.iter().any(|count| *count > KEYS_PER_BUCKET)
 }
 
 fn bucket(id: ProducerId, buckets: usize) -> usize {
+    // Java's `Long.hashCode` combines the upper and the lower half of the number.
     let [a, b, c, d, e, f, g, h] = id.0.to_be_bytes();
     let hash = u32::from_be_bytes([a, b, c, d]) ^ u32::from_be_bytes([e, f, g, h]);
     let spread = hash ^ (hash >> 16);
@@ -255,14 +270,14 @@ mod tests {
         let ids = |ids: &[i64]| {
             let entries: Vec<_> = ids.iter().copied().map(entry).collect();
             let read = decode(&encode(&entries, 0)).expect("just written");
-            read.iter().map(|it| it.producer_id.0).collect::<Vec<_>>()
+            read.iter().map(|entry| entry.producer_id.0).collect::<Vec<_>>()
         };
         assert_eq!(ids(&[65_536, 17, 2, 1, 16]), [16, 65_536, 17, 1, 2]);
         // With 13 of them there are 32 buckets, and 16 comes behind 15.
         let many: Vec<i64> = (4..17).collect();
         assert_eq!(ids(&many), many);
         // Nine in a bucket make a table of 32, although it is not three quarters full.
-        let nine: Vec<i64> = (0..9).map(|it| 16 * it).collect();
+        let nine: Vec<i64> = (0..9).map(|number| 16 * number).collect();
         assert_eq!(ids(&nine), [0, 32, 64, 96, 128, 16, 48, 80, 112]);
     }
 

@@ -1,4 +1,4 @@
-//! `meta.properties`: whose log directory this is. Text in the manner of Java's properties.
+//! `meta.properties`: the cluster and the broker that own a log directory, as Java properties.
 //!
 //! ```text
 //! #
@@ -20,8 +20,8 @@ use crate::units::{BrokerId, Timestamp};
 /// Name of the file.
 pub const FILE_NAME: &str = "meta.properties";
 
-/// Stands in the file until `uringlog restore` has copied all else. Kafka and every release of
-/// uringlog refuse a directory with such a version.
+/// The file holds this line until `uringlog restore` has copied everything else. Kafka and every
+/// release of uringlog refuse a directory with this version.
 pub const UNFINISHED_RESTORE: &str = "version=unfinished-restore\n";
 
 /// A log directory's own id.
@@ -29,54 +29,54 @@ pub const UNFINISHED_RESTORE: &str = "version=unfinished-restore\n";
 pub struct DirectoryId(pub [u8; 16]);
 
 impl DirectoryId {
-    /// In a partition's registration: one from before directories had ids.
+    /// In a partition's registration, marks a replica that was created before directories had ids.
     pub const MIGRATING: DirectoryId = DirectoryId(0_u128.to_be_bytes());
-    /// There: the broker has not chosen one yet.
+    /// In a partition's registration, marks a replica whose broker has not yet chosen a directory.
     pub const UNASSIGNED: DirectoryId = DirectoryId(1_u128.to_be_bytes());
-    /// There: the replica is offline.
+    /// In a partition's registration, marks a replica that is offline.
     pub const LOST: DirectoryId = DirectoryId(2_u128.to_be_bytes());
 }
 
-/// As the file has it.
+/// Prints the id as the file stores it.
 impl std::fmt::Display for DirectoryId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&id::encode(self.0))
     }
 }
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetaProperties {
-    /// Usually 22 characters of base64, but any text is taken.
+    /// The cluster's id. It usually has 22 characters of base64, but any text is accepted.
     pub cluster_id: String,
     /// The broker that owns the directory.
     pub node_id: BrokerId,
-    /// `None` in a directory that an older Kafka formatted.
+    /// The directory's id, or `None` if an older Kafka has formatted the directory.
     pub directory_id: Option<DirectoryId>,
 }
 
-/// Why the file can't be used.
+/// The reason why the file cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MetaPropertiesError {
-    /// Not UTF-8.
+    /// The file is not UTF-8.
     #[error("meta.properties is not text")]
     NotText,
-    /// A `\u` that stands for no character, in this line.
+    /// This line has an invalid `\u` escape.
     #[error("line {0} of meta.properties has a \\u that stands for no character")]
     Escape(usize),
-    /// A version other than 1. Version 0 belongs to ZooKeeper's times.
+    /// The version is not 1. Brokers that used ZooKeeper wrote version 0.
     #[error("meta.properties has version {0:?}, only 1 is supported (0 is a ZooKeeper broker's)")]
     Version(String),
-    /// A key without which the directory has no owner.
+    /// A required key is missing.
     #[error("meta.properties has no {0}")]
     Missing(&'static str),
-    /// Not a number of 0 or more.
+    /// The node id is negative or not a number.
     #[error("node.id {0:?} of meta.properties is not a number from 0 to 2147483647")]
     NodeId(String),
     /// The directory's id doesn't parse.
     #[error("directory.id of meta.properties: {0}")]
     DirectoryId(#[from] IdError),
-    /// An id that Kafka keeps for "lost", "unassigned" and the like.
+    /// The directory's id is one that Kafka reserves, such as "lost" or "unassigned".
     #[error("directory.id of meta.properties is one of the reserved ids")]
     Reserved,
 }
@@ -87,29 +87,35 @@ pub enum MetaPropertiesError {
 /// [`MetaPropertiesError`].
 pub fn parse(bytes: &[u8]) -> Result<MetaProperties, MetaPropertiesError> {
     let text = text::of(bytes).ok_or(MetaPropertiesError::NotText)?;
-    let mut pairs = pairs(text)?;
-    let version = pairs.remove("version").ok_or(MetaPropertiesError::Missing("version"))?;
+    let mut values = values_by_name(text)?;
+
+    let version = values.remove("version").ok_or(MetaPropertiesError::Missing("version"))?;
     if version != "1" {
         return Err(MetaPropertiesError::Version(version));
     }
-    let node_id = pairs.remove("node.id").ok_or(MetaPropertiesError::Missing("node.id"))?;
-    let number = node_id.parse::<i32>().ok().filter(|id| *id >= 0);
-    let number = number.ok_or(MetaPropertiesError::NodeId(node_id))?;
-    let directory_id = pairs.remove("directory.id").map(|text| id::decode(&text)).transpose()?;
+
+    let node_text = values.remove("node.id").ok_or(MetaPropertiesError::Missing("node.id"))?;
+    let node_id = match node_text.parse::<i32>() {
+        Ok(number) if number >= 0 => BrokerId(number),
+        _ => return Err(MetaPropertiesError::NodeId(node_text)),
+    };
+
+    let directory_id = match values.remove("directory.id") {
+        Some(encoded_id) => Some(id::decode(&encoded_id)?),
+        None => None,
+    };
     if directory_id.is_some_and(id::is_reserved) {
         return Err(MetaPropertiesError::Reserved);
     }
-    Ok(MetaProperties {
-        cluster_id: pairs
-            .remove("cluster.id")
-            .filter(|id| !id.is_empty())
-            .ok_or(MetaPropertiesError::Missing("cluster.id"))?,
-        node_id: BrokerId(number),
-        directory_id: directory_id.map(DirectoryId),
-    })
+
+    let cluster_id = values.remove("cluster.id").unwrap_or_default();
+    if cluster_id.is_empty() {
+        return Err(MetaPropertiesError::Missing("cluster.id"));
+    }
+    Ok(MetaProperties { cluster_id, node_id, directory_id: directory_id.map(DirectoryId) })
 }
 
-/// Writes the file; `now` goes into its second line.
+/// Returns the file's content. The comment in its second line shows `now`.
 pub fn print(properties: &MetaProperties, now: Timestamp) -> String {
     let mut text = format!("#\n#{}\n", date(now));
     let _ = writeln!(text, "node.id={}", properties.node_id);
@@ -120,14 +126,19 @@ pub fn print(properties: &MetaProperties, now: Timestamp) -> String {
     text
 }
 
-/// The last value of a name counts.
-fn pairs(text: &str) -> Result<BTreeMap<String, String>, MetaPropertiesError> {
-    let pair = |Property { line, pair, .. }| pair.ok_or(MetaPropertiesError::Escape(line));
-    java_properties::parse(text).into_iter().map(pair).collect()
+/// Parses the properties. If a name is repeated, its last value wins.
+fn values_by_name(text: &str) -> Result<BTreeMap<String, String>, MetaPropertiesError> {
+    let mut values = BTreeMap::new();
+    for Property { line, pair, .. } in java_properties::parse(text) {
+        let (name, value) = pair.ok_or(MetaPropertiesError::Escape(line))?;
+        values.insert(name, value);
+    }
+    Ok(values)
 }
 
-/// A moment as Java's `Date` prints it, in UTC: `Mon Nov 30 00:31:23 UTC 2026`.
+/// Formats a time as Java's `Date` does, in UTC: `Mon Nov 30 00:31:23 UTC 2026`.
 fn date(now: Timestamp) -> String {
+    /// The list begins with the weekday of 1 January 1970.
     const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [(&str, u64); 12] = [
         ("Jan", 31),
@@ -143,34 +154,42 @@ fn date(now: Timestamp) -> String {
         ("Nov", 30),
         ("Dec", 31),
     ];
-    /// The year 9999: nothing later makes sense, and the loops below end.
+    /// The end of the year 9999. Later times are clamped, which bounds the loop over the years.
     const SECONDS_MAX: u64 = 253_402_300_799;
     let seconds = u64::try_from(now.0 / 1000).unwrap_or(0).min(SECONDS_MAX);
     let days = seconds / 86_400;
-    let second = seconds % 86_400;
     let weekday = WEEKDAYS[usize::try_from(days % 7).expect("below seven")];
-    let is_leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
+
+    // Subtract whole years, and then whole months.
+    let mut days_left = days;
     let mut year = 1970;
-    let mut day = days;
-    while day >= 365 + u64::from(is_leap(year)) {
-        day -= 365 + u64::from(is_leap(year));
+    while days_left >= 365 + leap_days(year) {
+        days_left -= 365 + leap_days(year);
         year += 1;
     }
     let mut month = "Jan";
-    for (name, length) in MONTHS {
+    for (name, mut days_in_month) in MONTHS {
         month = name;
-        let length = length + u64::from(name == "Feb" && is_leap(year));
-        if day < length {
+        if name == "Feb" {
+            days_in_month += leap_days(year);
+        }
+        if days_left < days_in_month {
             break;
         }
-        day -= length;
+        days_left -= days_in_month;
     }
-    let hour = second / 3600;
-    let minute = second / 60 % 60;
-    let second = second % 60;
-    format!("{weekday} {month} {:02} {hour:02}:{minute:02}:{second:02} UTC {year}", day + 1)
+
+    let day = days_left + 1;
+    let hour = seconds / 3600 % 24;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
+    format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
+}
+
+/// Returns 1 for a leap year, and 0 for any other year.
+fn leap_days(year: u64) -> u64 {
+    let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
+    u64::from(is_leap)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Records inside a batch, and building a batch from records.
 //!
 //! ```text
-//! length varint             bytes behind it
+//! length varint             the number of bytes after this field
 //! attributes i8             unused
 //! timestamp delta varlong   from the batch's base timestamp
 //! offset delta varint       from the batch's base offset
@@ -10,7 +10,8 @@
 //! header count varint       each: key length varint, key, value length varint (-1: null), value
 //! ```
 //!
-//! As strict as Kafka's `DefaultRecord`: a record is consumed exactly, and so is the batch.
+//! Decoding is as strict as Kafka's `DefaultRecord`: no bytes may be left over in a record or in
+//! the batch.
 
 use bytes::BytesMut;
 
@@ -21,76 +22,77 @@ use crate::units::{
     ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of, usize_of,
 };
 
-/// Why the records of a batch aren't valid.
+/// The reason why the records of a batch are invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// A number of variable length that isn't one.
+    /// A varint is malformed.
     #[error(transparent)]
     Varint(#[from] VarintError),
-    /// The record's length is negative or beyond the bytes left.
+    /// The record's length is negative or exceeds the remaining bytes.
     #[error("record length {length} with {left} bytes left")]
     Length {
-        /// As announced.
+        /// The announced length.
         length: i32,
-        /// Bytes at hand.
+        /// The number of bytes left in the payload.
         left: u64,
     },
-    /// The length of a key, value or header is below -1 (below 0 for a header's key) or beyond the
-    /// record.
+    /// A key, value or header extends beyond its record, or a header's key is null.
     #[error("length {length} of a key, value or header with {left} bytes of the record left")]
     Field {
-        /// As announced.
+        /// The announced length.
         length: i32,
         /// Bytes left in the record.
         left: u64,
     },
-    /// A negative number of headers, or more than the bytes left could hold.
+    /// The number of headers is negative, or larger than the remaining bytes could hold.
     #[error("{count} record headers with {left} bytes of the record left")]
     HeaderCount {
-        /// As announced.
+        /// The announced number of headers.
         count: i32,
         /// Bytes left in the record.
         left: u64,
     },
-    /// Bytes behind the last header of a record.
+    /// This many bytes are left after the last header of a record.
     #[error("{0} bytes of a record are left over")]
     RecordSurplus(u64),
-    /// Bytes behind the batch's last record.
+    /// This many bytes are left after the batch's last record.
     #[error("{0} bytes are left after the last record of the batch")]
     BatchSurplus(u64),
     /// The bytes end before the announced number of records.
     #[error("the batch announces {announced} records and has {present}")]
     Missing {
-        /// As the header says.
+        /// The number of records in the batch's header.
         announced: i32,
-        /// As there are.
+        /// The number of records in the payload.
         present: i32,
     },
-    /// A negative number of records.
+    /// The number of records is negative.
     #[error("the batch announces {0} records")]
     Count(i32),
 }
 
-/// One record; its bytes lie in the batch's payload.
+/// A decoded record, which borrows from the batch's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordView<'a> {
-    /// The record's time: the batch's max timestamp in a LogAppendTime batch.
+    /// The record's timestamp. In a LogAppendTime batch, that is the batch's max timestamp.
     pub timestamp: Timestamp,
-    /// Timestamp minus the batch's base timestamp, as it stands in the record.
+    /// The stored difference between the timestamp and the batch's base timestamp.
     pub timestamp_delta: i64,
     /// Offset minus the batch's base offset.
     pub offset_delta: i32,
     /// The key.
     pub key: Option<&'a [u8]>,
-    /// The value; none is a tombstone in a compacted topic.
+    /// The value. In a compacted topic, `None` is a tombstone.
     pub value: Option<&'a [u8]>,
     /// The headers.
     pub headers: Headers<'a>,
 }
 
-/// A record's headers in their order: keys (UTF-8 as a rule, not checked) and values.
+/// An iterator over the keys and values of a record's headers. The keys should be UTF-8, but that
+/// is not checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Headers<'a> {
+    /// The number of headers that the iterator has not yet returned.
     left: u32,
     bytes: &'a [u8],
 }
@@ -112,25 +114,26 @@ impl<'a> Iterator for Headers<'a> {
 
 impl ExactSizeIterator for Headers<'_> {}
 
-/// Iterates the records of an unpacked payload; ends after the first error.
+/// An iterator over the records of an uncompressed payload. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct RecordsIter<'a> {
     rest: &'a [u8],
-    announced: i32,
-    present: i32,
+    announced_count: i32,
+    decoded_count: i32,
     base_timestamp: Timestamp,
+    /// The timestamp of every record, if the batch uses LogAppendTime.
     append_time: Option<Timestamp>,
     is_done: bool,
 }
 
 impl<'a> RecordsIter<'a> {
-    /// Starts at the first record. `payload` is unpacked; the header says how many records there
-    /// are and what their times count from.
+    /// Starts at the first record of `payload`, which must be uncompressed. The header supplies the
+    /// number of records and the base of their timestamps.
     pub fn new(header: &BatchHeader, payload: &'a [u8]) -> RecordsIter<'a> {
         RecordsIter {
             rest: payload,
-            announced: header.record_count,
-            present: 0,
+            announced_count: header.record_count,
+            decoded_count: 0,
             base_timestamp: header.base_timestamp,
             append_time: header.is_log_append_time().then_some(header.max_timestamp),
             is_done: false,
@@ -142,27 +145,29 @@ impl<'a> RecordsIter<'a> {
         self.rest.len()
     }
 
-    fn step(&mut self) -> Result<Option<RecordView<'a>>, RecordError> {
-        if self.announced < 0 {
-            return Err(RecordError::Count(self.announced));
+    fn try_next(&mut self) -> Result<Option<RecordView<'a>>, RecordError> {
+        if self.announced_count < 0 {
+            return Err(RecordError::Count(self.announced_count));
         }
-        if self.present == self.announced {
+        if self.decoded_count == self.announced_count {
             return match self.rest.len() {
                 0 => Ok(None),
                 left => Err(RecordError::BatchSurplus(u64_of(left))),
             };
         }
         if self.rest.is_empty() {
-            let announced = self.announced;
-            let present = self.present;
-            return Err(RecordError::Missing { announced, present });
+            return Err(RecordError::Missing {
+                announced: self.announced_count,
+                present: self.decoded_count,
+            });
         }
+
         let body = take_body(&mut self.rest)?;
         let mut record = decode(body, self.base_timestamp)?;
         if let Some(append_time) = self.append_time {
             record.timestamp = append_time;
         }
-        self.present += 1;
+        self.decoded_count += 1;
         Ok(Some(record))
     }
 }
@@ -174,43 +179,43 @@ impl<'a> Iterator for RecordsIter<'a> {
         if self.is_done {
             return None;
         }
-        let item = self.step().transpose();
+        let item = self.try_next().transpose();
         self.is_done = !matches!(item, Some(Ok(_)));
         item
     }
 }
 
+/// Takes one record off the front, and returns its *body*: the bytes after its length field.
 fn take_body<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], RecordError> {
     let length = varint::take_i32(rest)?;
-    let left = u64_of(rest.len());
-    let body = usize::try_from(length).ok().and_then(|length| rest.split_at_checked(length));
-    let (body, behind) = body.ok_or(RecordError::Length { length, left })?;
-    *rest = behind;
-    Ok(body)
+    let invalid_length = RecordError::Length { length, left: u64_of(rest.len()) };
+    let body_bytes = usize::try_from(length).map_err(|_| invalid_length)?;
+    rest.split_off(..body_bytes).ok_or(invalid_length)
 }
 
 fn decode(body: &[u8], base_timestamp: Timestamp) -> Result<RecordView<'_>, RecordError> {
-    // The attributes are unused, and Kafka takes any.
-    let (_, mut rest) = body.split_first().ok_or(VarintError::Truncated)?;
+    // The attributes are unused, and Kafka accepts any value.
+    let (_attributes, mut rest) = body.split_first().ok_or(VarintError::Truncated)?;
     let timestamp_delta = varint::take_i64(&mut rest)?;
     let offset_delta = varint::take_i32(&mut rest)?;
     let key = take_nullable(&mut rest)?;
     let value = take_nullable(&mut rest)?;
-    let count = varint::take_i32(&mut rest)?;
-    let left = u64_of(rest.len());
-    let is_possible = usize::try_from(count).is_ok_and(|count| count <= rest.len());
-    if !is_possible {
-        return Err(RecordError::HeaderCount { count, left });
+
+    // Validate the headers now, so that iterating over them cannot fail later.
+    let header_count = varint::take_i32(&mut rest)?;
+    let headers_can_fit = usize::try_from(header_count).is_ok_and(|count| count <= rest.len());
+    if !headers_can_fit {
+        return Err(RecordError::HeaderCount { count: header_count, left: u64_of(rest.len()) });
     }
-    let headers = Headers { left: count.unsigned_abs(), bytes: rest };
-    for _ in 0..count {
+    let headers = Headers { left: header_count.unsigned_abs(), bytes: rest };
+    for _ in 0..header_count {
         take_header(&mut rest)?;
     }
     if !rest.is_empty() {
         return Err(RecordError::RecordSurplus(u64_of(rest.len())));
     }
     Ok(RecordView {
-        // Java's addition wraps; a batch whose times do so is refused by its timestamp rules.
+        // Java's addition wraps. The timestamp rules reject a batch in which that happens.
         timestamp: Timestamp(base_timestamp.0.wrapping_add(timestamp_delta)),
         timestamp_delta,
         offset_delta,
@@ -226,30 +231,29 @@ pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 fn take_header<'a>(rest: &mut &'a [u8]) -> Result<Header<'a>, RecordError> {
     let left = u64_of(rest.len());
     let key = take_nullable(rest)?.ok_or(RecordError::Field { length: -1, left })?;
-    Ok((key, take_nullable(rest)?))
+    let value = take_nullable(rest)?;
+    Ok((key, value))
 }
 
-/// A length and so many bytes; Kafka takes any negative length of a key or value for null.
+/// Takes a length and that many bytes off the front. As in Kafka, any negative length means null.
 fn take_nullable<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordError> {
     let length = varint::take_i32(rest)?;
-    let Ok(wanted) = usize::try_from(length) else { return Ok(None) };
+    let Ok(field_bytes) = usize::try_from(length) else { return Ok(None) };
     let left = u64_of(rest.len());
-    let (bytes, behind) =
-        rest.split_at_checked(wanted).ok_or(RecordError::Field { length, left })?;
-    *rest = behind;
-    Ok(Some(bytes))
+    let field = rest.split_off(..field_bytes).ok_or(RecordError::Field { length, left })?;
+    Ok(Some(field))
 }
 
 /// A record to be put into a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewRecord<'a> {
-    /// Its time.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The name and the value of each header.
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
@@ -259,20 +263,24 @@ impl<'a> NewRecord<'a> {
         NewRecord { timestamp, key: None, value: Some(value), headers: &[] }
     }
 
-    /// Bytes that the record takes in a batch at most, before compression.
+    /// An upper bound for the record's size in a batch, before compression.
     pub fn bytes_max(&self) -> usize {
-        const NUMBERS: usize = 4 * varint::VARINT_BYTES_MAX + varint::VARLONG_BYTES_MAX + 6;
-        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let header =
-            |(key, value): &Header<'_>| key.len() + length(*value) + 2 * varint::VARINT_BYTES_MAX;
-        NUMBERS
-            + length(self.key)
-            + length(self.value)
-            + self.headers.iter().map(header).sum::<usize>()
+        /// Three lengths, the offset delta and the number of headers are varints. The timestamp
+        /// delta is a varlong, and the attributes take one byte.
+        const RECORD_OVERHEAD: usize = 5 * varint::VARINT_BYTES_MAX + varint::VARLONG_BYTES_MAX + 1;
+        /// A header has two lengths.
+        const HEADER_OVERHEAD: usize = 2 * varint::VARINT_BYTES_MAX;
+        let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+
+        let mut bytes = RECORD_OVERHEAD + length(self.key) + length(self.value);
+        for (key, value) in self.headers {
+            bytes += HEADER_OVERHEAD + key.len() + length(*value);
+        }
+        bytes
     }
 }
 
-/// Bytes that a record takes in a payload.
+/// The encoded size of a record, including its length field.
 ///
 /// # Panics
 /// When a key, value or header has 2^31 bytes or more.
@@ -281,30 +289,35 @@ pub fn size(offset_delta: i32, timestamp_delta: i64, record: &NewRecord<'_>) -> 
     varint::length_i32(body) + usize::try_from(body).expect("a length")
 }
 
+/// The encoded size of a record, without its length field.
 fn body_size(offset_delta: i32, timestamp_delta: i64, record: &NewRecord<'_>) -> i32 {
-    let nullable = |bytes: Option<&[u8]>| {
-        let length = bytes.map_or(-1, length_of);
-        varint::length_i32(length) + bytes.map_or(0, <[u8]>::len)
-    };
-    let count = length_of(record.headers);
-    let headers = record.headers.iter().map(|(key, value)| nullable(Some(key)) + nullable(*value));
-    let length = 1
+    let mut size = size_of::<i8>() // The attributes.
         + varint::length_i64(timestamp_delta)
         + varint::length_i32(offset_delta)
-        + nullable(record.key)
-        + nullable(record.value)
-        + varint::length_i32(count)
-        + headers.sum::<usize>();
-    i32::try_from(length).expect("a record is shorter than 2^31 bytes")
+        + nullable_size(record.key)
+        + nullable_size(record.value)
+        + varint::length_i32(length_of(record.headers));
+    for (key, value) in record.headers {
+        size += nullable_size(Some(key)) + nullable_size(*value);
+    }
+    i32::try_from(size).expect("a record is shorter than 2^31 bytes")
 }
 
-/// Appends one record as it stands in a payload.
+/// The number of bytes that [`put_nullable`] appends.
+fn nullable_size(field: Option<&[u8]>) -> usize {
+    match field {
+        Some(bytes) => varint::length_i32(length_of(bytes)) + bytes.len(),
+        None => varint::length_i32(-1),
+    }
+}
+
+/// Appends one record to an uncompressed payload.
 ///
 /// # Panics
 /// When a key, value or header has 2^31 bytes or more.
 pub fn encode(out: &mut Vec<u8>, offset_delta: i32, timestamp_delta: i64, record: &NewRecord<'_>) {
     varint::put_i32(out, body_size(offset_delta, timestamp_delta, record));
-    out.push(0);
+    out.push(0); // The attributes.
     varint::put_i64(out, timestamp_delta);
     varint::put_i32(out, offset_delta);
     put_nullable(out, record.key);
@@ -331,7 +344,9 @@ pub struct BatchBuilder {
     codec: Codec,
     levels: Levels,
     flags: i16,
-    producer: (ProducerId, ProducerEpoch, Sequence),
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    base_sequence: Sequence,
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
     count: i32,
@@ -345,7 +360,9 @@ impl BatchBuilder {
             codec,
             levels: Levels::default(),
             flags: 0,
-            producer: (ProducerId::NONE, ProducerEpoch(-1), Sequence(-1)),
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch(-1),
+            base_sequence: Sequence(-1),
             base_timestamp: Timestamp::NONE,
             max_timestamp: Timestamp::NONE,
             count: 0,
@@ -353,32 +370,32 @@ impl BatchBuilder {
         }
     }
 
-    /// With these levels of compression.
+    /// Sets the compression levels.
     pub fn with_levels(self, levels: Levels) -> BatchBuilder {
         BatchBuilder { levels, ..self }
     }
 
-    /// As an idempotent producer's batch.
+    /// Marks the batch as one from an idempotent producer.
     pub fn with_producer(
         self,
         id: ProducerId,
         epoch: ProducerEpoch,
         base_sequence: Sequence,
     ) -> BatchBuilder {
-        BatchBuilder { producer: (id, epoch, base_sequence), ..self }
+        BatchBuilder { producer_id: id, producer_epoch: epoch, base_sequence, ..self }
     }
 
-    /// As part of a transaction.
+    /// Marks the batch as part of a transaction.
     pub fn transactional(self) -> BatchBuilder {
         BatchBuilder { flags: self.flags | batch::TRANSACTIONAL, ..self }
     }
 
-    /// As a batch of control records.
+    /// Marks the batch as one of control records.
     pub fn control(self) -> BatchBuilder {
         BatchBuilder { flags: self.flags | batch::CONTROL, ..self }
     }
 
-    /// Adds a record. The first one's time is the base of the others'.
+    /// Adds a record. The first record's timestamp becomes the batch's base timestamp.
     pub fn push(&mut self, record: &NewRecord<'_>) {
         if self.count == 0 {
             self.base_timestamp = record.timestamp;
@@ -389,7 +406,7 @@ impl BatchBuilder {
         self.count = self.count.checked_add(1).expect("a batch has less than 2^31 records");
     }
 
-    /// How many records there are.
+    /// The number of records added so far.
     pub fn count(&self) -> i32 {
         self.count
     }
@@ -399,18 +416,18 @@ impl BatchBuilder {
         batch::HEADER_BYTES + self.records.len()
     }
 
-    /// The batch.
+    /// Compresses the records and encodes the batch.
     ///
     /// # Panics
-    /// Without a record, and when 2^31 bytes are exceeded.
+    /// If the batch has no record, or exceeds 2^31 bytes.
     pub fn build(self) -> RecordBatch {
         assert!(self.count > 0);
-        let packed;
+        let compressed;
         let payload = match self.codec {
             Codec::None => &self.records,
             Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => {
-                packed = codec::compress(self.codec, self.levels, &self.records);
-                packed.as_ref().expect("packing bytes in memory fails for none that are known")
+                compressed = codec::compress(self.codec, self.levels, &self.records);
+                compressed.as_ref().expect("packing bytes in memory fails for none that are known")
             }
         };
         let bytes: BytesMut = batch::encode(&self.header(), payload);
@@ -418,7 +435,6 @@ impl BatchBuilder {
     }
 
     fn header(&self) -> BatchHeader {
-        let (producer_id, producer_epoch, base_sequence) = self.producer;
         BatchHeader {
             base_offset: 0,
             size: ByteCount(0),
@@ -428,9 +444,9 @@ impl BatchBuilder {
             last_offset_delta: self.count - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,
-            producer_id,
-            producer_epoch,
-            base_sequence,
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
+            base_sequence: self.base_sequence,
             record_count: self.count,
         }
     }

@@ -1,8 +1,8 @@
 //! The names at the root of a data directory, other than partitions' folders.
 //!
-//! A file with a codec in this layer has its name beside the codec. The other names are here.
-//! [`is_own`] has the table of both kinds: add a new file to it, or a backup takes that file for
-//! the operator's.
+//! If this layer has a module for a file's format, that module defines the file's name. The other
+//! names are defined here. [`is_own`] knows both groups. Add each new file to its table, or a
+//! backup will treat that file as one of the operator's.
 
 use crate::format::{
     checkpoint, checksums, clean_shutdown, durable_points, journal, journal_count, loss_report,
@@ -24,9 +24,9 @@ pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
 pub const BOOT_ID: &str = "boot-id";
 /// The marker of a directory that a member of a cluster has used.
 pub const CLUSTER_MEMBER: &str = "cluster-member";
-/// The findings of a member that outlast its run.
+/// The findings of a cluster member that must survive a restart.
 pub const CLUSTER_MARKS: &str = "cluster-marks.json";
-/// The end of the name of each file with committed batches that a follower has cut.
+/// The suffix of each file that preserves committed batches which a follower has truncated.
 pub const TRUNCATED_SUFFIX: &str = ".truncated";
 /// The name of such a file until it is complete.
 pub const TRUNCATED_DRAFT: &str = "unfinished.truncated.tmp";
@@ -36,9 +36,9 @@ pub const CLUSTER_FOUNDING: &str = "cluster-founding.checkpoint";
 pub const SETTINGS: &str = "uringlog-settings.json";
 /// The retention of the other brokers of a cluster.
 pub const CLUSTER_RETENTION: &str = "cluster-retention.json";
-/// The place at which the scrubber resumes an unfinished pass.
+/// The position at which the scrubber, which verifies stored batches, resumes an unfinished pass.
 pub const SCRUB_POSITION: &str = "scrub-position";
-/// The space that a running server holds back for a full disk.
+/// The file with which a running server reserves space for the case of a full disk.
 pub const RESERVE: &str = "uringlog-reserve";
 /// The manifest that makes a directory a backup.
 pub const BACKUP_MANIFEST: &str = "uringlog-backup.json";
@@ -48,7 +48,7 @@ pub const BACKUP_RESTORED: &str = "uringlog-backup.restored";
 pub const BACKUP_SERVED: &str = "uringlog-backup.served";
 /// The bucket and prefix of the tiered topics.
 pub const REMOTE_LOCATION: &str = "uringlog-remote.json";
-/// The proof that this very directory owns that prefix.
+/// The proof that this directory, and not a copy of it, owns the prefix in [`REMOTE_LOCATION`].
 pub const REMOTE_OWNER: &str = "uringlog-remote-owner.json";
 /// The tiered partitions, and when their records were deleted.
 pub const REMOTE_DELETIONS: &str = "uringlog-remote-deletions.json";
@@ -91,13 +91,18 @@ const OWN: &[&str] = &[
     store::MARKER_NAME,
 ];
 
-/// Whether a server or a tool gives this name to something at the root. Journals and temporary
-/// files count too.
+/// Whether a server or a tool creates a file or folder of this name at the root. That includes
+/// journals and temporary files.
 pub fn is_own(name: &str) -> bool {
     if name.starts_with(journal_count::SETTINGS_MARKER_NAME) {
         return true;
     }
-    let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
-    let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
-    OWN.contains(&name) || journal::shard_of(journal).is_some()
+    let final_name =
+        name.strip_suffix(".tmp").or_else(|| name.strip_suffix(".new")).unwrap_or(name);
+    // A damaged journal is kept under its name, followed by `.damaged-` and more.
+    let journal_name = match final_name.split_once(".damaged-") {
+        Some((original_name, _)) => original_name,
+        None => final_name,
+    };
+    OWN.contains(&final_name) || journal::shard_of(journal_name).is_some()
 }

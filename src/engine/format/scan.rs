@@ -1,5 +1,6 @@
-//! Walking from batch to batch through a window of a `.log` file: recovery, reads and the offline
-//! tools step with these two functions and read more of the file when told to.
+//! Finds the batches in a part of a `.log` file that is in memory. Recovery, reads and the offline
+//! tools step from batch to batch with [`header_at`] or [`batch_at`], and read more of the file
+//! when they get [`Scan::NeedMore`].
 
 use crate::format::batch::{BatchError, BatchHeader, HEADER_BYTES};
 use crate::format::stored::{self, check_crc};
@@ -10,57 +11,58 @@ use crate::units::{ByteCount, Position, u64_of, usize_of};
 pub struct Window<'a> {
     /// The bytes.
     pub bytes: &'a [u8],
-    /// Where the first of them lies in the file.
+    /// The position of the first byte in the file.
     pub at: Position,
 }
 
-/// What lies at a position.
+/// The result of examining a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scan {
-    /// The end of the file or of what may be read of it.
+    /// The position is at or after the end of the file, or of the part that may be read.
     End,
-    /// A batch; it ends at or before the end of the file.
+    /// A batch begins at the position, and ends within the file.
     Batch {
-        /// Its header.
+        /// The batch's header.
         header: BatchHeader,
-        /// Its first byte.
+        /// The position of the batch.
         at: Position,
-        /// The byte behind it.
+        /// The position after the batch.
         next: Position,
     },
-    /// The window doesn't reach: so many bytes from the position on must be in it.
+    /// The window is too short to decide.
     NeedMore {
-        /// Bytes needed from the position on; never beyond the end of the file.
+        /// The number of bytes, from the position on, that the window must hold. They never extend
+        /// beyond the end of the file.
         bytes: ByteCount,
     },
-    /// No batch.
+    /// No valid batch begins at the position.
     Invalid(ScanFault),
 }
 
-/// Why there is no batch at a position.
+/// The reason why no valid batch begins at a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ScanFault {
-    /// The file ends before a header would.
+    /// The file ends inside the header.
     #[error("{left} bytes are left, a batch header has {HEADER_BYTES}")]
     PartialHeader {
         /// Bytes from the position to the end.
         left: ByteCount,
     },
-    /// The file ends before the batch would.
+    /// The file ends inside the batch.
     #[error("the batch has {size} bytes, {left} are left")]
     PartialBatch {
-        /// Size that the header says.
+        /// The size that the header announces.
         size: ByteCount,
         /// Bytes from the position to the end.
         left: ByteCount,
     },
-    /// The bytes are none of a batch.
+    /// The bytes are not a valid batch.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }
 
-/// Looks at the header at `at`; of the file, bytes up to `end` count. The records need not be in
-/// the window and aren't checked.
+/// Decodes the header at `at`. Only the file's bytes before `end` count. The records are not
+/// checked, and need not be in the window.
 ///
 /// # Panics
 /// When the window begins after `at`.
@@ -70,9 +72,9 @@ pub fn header_at(window: Window<'_>, at: Position, end: Position) -> Scan {
     }
     let left = end - at;
     // A message of an old format may be shorter than a header of format 2.
-    let wanted = left.min(ByteCount(u64_of(HEADER_BYTES)));
-    let Some(head) = bytes_from(window, at).get(..usize_of(wanted.0)) else {
-        return Scan::NeedMore { bytes: wanted };
+    let header_bytes = left.min(ByteCount(u64_of(HEADER_BYTES)));
+    let Some(head) = bytes_from(window, at).get(..usize_of(header_bytes.0)) else {
+        return Scan::NeedMore { bytes: header_bytes };
     };
     match stored::header(head) {
         Err(BatchError::Truncated { .. }) => Scan::Invalid(ScanFault::PartialHeader { left }),
@@ -92,8 +94,7 @@ pub fn header_at(window: Window<'_>, at: Position, end: Position) -> Scan {
 pub fn batch_at(window: Window<'_>, at: Position, end: Position) -> Scan {
     let scan = header_at(window, at, end);
     let Scan::Batch { header, .. } = scan else { return scan };
-    let present = bytes_from(window, at);
-    let Some(batch) = present.get(..usize_of(header.size.0)) else {
+    let Some(batch) = bytes_from(window, at).get(..usize_of(header.size.0)) else {
         return Scan::NeedMore { bytes: header.size };
     };
     match check_crc(&header, batch).and_then(|()| header.codec()) {
@@ -110,15 +111,18 @@ pub fn bytes_of<'a>(window: Window<'a>, at: Position, header: &BatchHeader) -> &
     &bytes_from(window, at)[..usize_of(header.size.0)]
 }
 
+/// The window's bytes from the file position `at` on. They are empty if the window ends earlier.
 fn bytes_from(window: Window<'_>, at: Position) -> &[u8] {
     let skipped = usize_of((at - window.at).0);
     window.bytes.get(skipped..).unwrap_or(&[])
 }
 
-/// Whether all bytes are zero. Comparing them with themselves, shifted by one, uses `memcmp`, which
-/// is fast on a preallocated tail.
+/// Whether all bytes are zero.
 pub fn are_zeros(bytes: &[u8]) -> bool {
-    bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
+    let Some((first, rest)) = bytes.split_first() else { return true };
+    // All bytes are equal if the slice matches itself shifted by one. That comparison uses
+    // `memcmp`, which is fast on the long tail of a preallocated file.
+    *first == 0 && bytes.starts_with(rest)
 }
 
 #[cfg(test)]

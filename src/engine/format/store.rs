@@ -1,4 +1,5 @@
-//! The two files that make a data directory a store. Kafka ignores both.
+//! The two files that mark a data directory as a *store*: a directory that the library's `store`
+//! layer manages. Kafka ignores both.
 //!
 //! ```text
 //! uringlog-store, at the root     uringlog-config, in each log's folder
@@ -22,15 +23,15 @@ pub const MARKER_NAME: &str = "uringlog-store";
 pub const MARKER: &str = "1\n";
 /// The name of a log's [`StoredConfig`].
 pub const CONFIG_NAME: &str = "uringlog-config";
-/// A longer file is neither of the two.
+/// The maximum size of either file.
 pub const BYTES_MAX: u64 = 4096;
 
 /// Whether these are the bytes of a marker whose version this release reads.
 pub fn is_known_marker(bytes: &[u8]) -> bool {
-    text::of(bytes).is_some_and(|it| it.trim() == MARKER.trim())
+    text::of(bytes).is_some_and(|content| content.trim() == MARKER.trim())
 }
 
-/// What a store knows of one log, beyond its segments.
+/// The state that a store keeps for one log, apart from its segments.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredConfig {
     /// The id in the folder's `partition.metadata`.
@@ -44,7 +45,7 @@ pub struct StoredConfig {
 }
 
 impl StoredConfig {
-    /// Writes the file.
+    /// Returns the file's content.
     pub fn print(&self) -> String {
         let mut lines = format!("{}\n{} {}\n", self.topic, self.log_start, self.was_compacted);
         for (name, value) in &self.configs {
@@ -58,15 +59,16 @@ impl StoredConfig {
         let mut lines = without_crc(bytes)?.lines();
         let topic = TopicId(id::decode(lines.next()?).ok()?);
         let (log_start, was_compacted) = lines.next()?.split_once(' ')?;
-        let config = |line: &str| {
+        let mut configs = BTreeMap::new();
+        for line in lines {
             let (name, value) = line.split_once('=')?;
-            Some((name.to_owned(), value.to_owned()))
-        };
+            configs.insert(name.to_owned(), value.to_owned());
+        }
         Some(StoredConfig {
             topic,
             log_start: Offset::from_wire(log_start.parse().ok()?)?,
             was_compacted: was_compacted.parse().ok()?,
-            configs: lines.map(config).collect::<Option<_>>()?,
+            configs,
         })
     }
 }

@@ -1,5 +1,6 @@
-//! Batches as a log may hold them: format 2, or the messages of [`legacy`] in its terms. What
-//! clients send is read by [`batch`] alone.
+//! Reads stored batches in any format. A log may hold batches of format 2, and also the older
+//! messages of [`legacy`], which this module presents as batches of format 2. Batches from clients
+//! are read by [`batch`] alone.
 
 use std::borrow::Cow;
 
@@ -10,22 +11,22 @@ use crate::format::codec::{self, CodecError};
 use crate::format::legacy::{self, OldFault};
 use crate::units::{ByteCount, u64_of, usize_of};
 
-/// Why the records of a batch can't be had.
+/// The reason why the records of a batch cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UnpackError {
-    /// Its header.
+    /// The batch itself is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// Its packed records.
+    /// The records cannot be decompressed.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// A message of an old format.
+    /// A message of an old format is invalid.
     #[error(transparent)]
     Old(#[from] OldFault),
 }
 
 impl UnpackError {
-    /// The caller's limit, if the records are longer than it.
+    /// Returns the caller's size limit if the error is that the records exceed it.
     pub fn exceeded_limit(&self) -> Option<ByteCount> {
         match self {
             UnpackError::Codec(CodecError::TooLarge { limit })
@@ -35,8 +36,8 @@ impl UnpackError {
     }
 }
 
-/// The header at the start of `bytes`; [`HEADER_BYTES`] of them are always enough. That of an old
-/// message names its last offset only.
+/// Decodes the header at the start of `bytes`. [`HEADER_BYTES`] bytes are always enough. The header
+/// of an old message covers only the message's last offset.
 ///
 /// # Errors
 /// As [`BatchHeader::decode`].
@@ -54,21 +55,27 @@ pub fn header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
 /// # Errors
 /// As [`batch::check_crc`].
 pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
-    let covered = bytes.get(legacy::CRC_FROM..usize_of(header.size.0));
-    let Some(covered) = covered.filter(|_| legacy::is_at(bytes)) else {
+    if !legacy::is_at(bytes) {
+        return batch::check_crc(header, bytes);
+    }
+    let Some(covered_bytes) = bytes.get(legacy::CRC_FROM..usize_of(header.size.0)) else {
+        // The message is incomplete, which the check of format 2 reports as well.
         return batch::check_crc(header, bytes);
     };
+
+    // The old formats use CRC-32, not CRC-32C.
     let mut crc = flate2::Crc::new();
-    crc.update(covered);
+    crc.update(covered_bytes);
     let stored = header.crc;
     let computed = crc.sum();
     if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
 }
 
-/// The unpacked records of exactly one batch, in format 2, and the header to read them by.
+/// Decompresses the records of the one batch in `bytes`. Returns them in format 2, with the header
+/// that describes them.
 ///
 /// # Errors
-/// [`UnpackError`]; also when they are longer than `bytes_max`.
+/// [`UnpackError`], also if the decompressed records exceed `bytes_max`.
 pub fn unpack<'a>(
     header: &BatchHeader,
     bytes: &'a [u8],
@@ -78,11 +85,13 @@ pub fn unpack<'a>(
         let (header, payload) = legacy::upgrade(header, bytes, bytes_max)?;
         return Ok((header, payload.into()));
     }
-    let packed = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    Ok((*header, codec::decompress(header.codec()?, packed, bytes_max)?))
+    let compressed = bytes.get(HEADER_BYTES..).unwrap_or_default();
+    let payload = codec::decompress(header.codec()?, compressed, bytes_max)?;
+    Ok((*header, payload))
 }
 
-/// Splits the first batch off; an old message becomes a batch of format 2 that isn't packed.
+/// Splits the first batch off `rest`. An old message is converted to an uncompressed batch of
+/// format 2.
 ///
 /// # Errors
 /// [`UnpackError`].

@@ -9,27 +9,27 @@ use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 /// A transactional id. Cheap to clone.
 pub type TransactionalId = Arc<str>;
 
-/// How far a transaction is.
+/// The stage that a transaction has reached.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum State {
     /// The producer has an id and no transaction yet.
     Empty,
-    /// It has partitions.
+    /// The transaction is open, and has partitions.
     Ongoing,
-    /// It will be committed, whatever happens.
+    /// The commit is decided, but some partitions may still lack their marker.
     PrepareCommit,
-    /// It will be aborted, whatever happens.
+    /// The abort is decided, but some partitions may still lack their marker.
     PrepareAbort,
-    /// All partitions know that it is committed.
+    /// All partitions have their commit marker.
     CompleteCommit,
-    /// All partitions know that it is aborted.
+    /// All partitions have their abort marker.
     CompleteAbort,
-    /// The id is being forgotten; never in a record.
+    /// The transactional id is being deleted. No record has this state.
     Dead,
 }
 
 impl State {
-    /// Every state, by its number.
+    /// All states, in the order of their numbers.
     pub const ALL: [State; 7] = [
         State::Empty,
         State::Ongoing,
@@ -40,7 +40,7 @@ impl State {
         State::Dead,
     ];
 
-    /// Its number in records.
+    /// The number that stands for the state in a record.
     pub fn to_wire(self) -> i8 {
         match self {
             State::Empty => 0,
@@ -58,7 +58,7 @@ impl State {
         State::ALL.into_iter().find(|state| state.to_wire() == number)
     }
 
-    /// As Kafka's tools print it.
+    /// The state's name, as Kafka's tools print it.
     pub fn name(self) -> &'static str {
         match self {
             State::Empty => "Empty",
@@ -71,20 +71,21 @@ impl State {
         }
     }
 
-    /// Whether it is decided, and not every partition knows.
+    /// Whether the outcome is decided, but some partitions may still lack their marker.
     pub fn is_prepared(self) -> bool {
         matches!(self, State::PrepareCommit | State::PrepareAbort)
     }
 }
 
-/// Which transaction protocol a client speaks, or the broker has finalized (`transaction.version`).
+/// The version of the transaction protocol that a client speaks, or that the broker has finalized
+/// (`transaction.version`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TransactionVersion {
     /// Records without tagged fields.
     Zero,
     /// Records with tagged fields.
     One,
-    /// Every end raises the epoch (KIP-890, part 2).
+    /// Every commit or abort raises the producer's epoch (KIP-890, part 2).
     Two,
 }
 
@@ -110,43 +111,46 @@ impl TransactionVersion {
     }
 }
 
-/// What a record says of a transactional id, and two things that only memory has.
+/// The state of a transactional id: the content of its last record, and details that exist only in
+/// memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
-    /// The id that the producer has.
+    /// The producer's current id.
     pub producer_id: ProducerId,
-    /// The one that it had before the last record.
+    /// The producer's id before the last record.
     pub previous_producer_id: ProducerId,
-    /// The one that it will have when this transaction is over, since the epochs are used up.
+    /// The id that the producer gets after this transaction, if the current id has run out of
+    /// epochs.
     pub next_producer_id: ProducerId,
-    /// The epoch that the producer has.
+    /// The producer's current epoch.
     pub epoch: ProducerEpoch,
-    /// The one before, to recognise a request that comes twice; not in records.
+    /// The previous epoch, by which a retried request is recognized. Records do not store it.
     pub last_epoch: ProducerEpoch,
     /// The coordinator aborts a transaction that is open for longer.
     pub timeout_ms: i32,
-    /// How far the transaction is.
+    /// The stage that the transaction has reached.
     pub state: State,
-    /// What it wrote to; while it is being ended, those that don't know of it yet.
+    /// The partitions that the transaction has written to. While the transaction is ending, only
+    /// those that still lack their marker remain.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When the first partition was added.
+    /// The time at which the first partition was added.
     pub started: Timestamp,
-    /// When it last changed.
+    /// The time of the last change.
     pub updated: Timestamp,
-    /// What the client spoke at the last change.
+    /// The protocol version that the client used for the last change.
     pub version: TransactionVersion,
 }
 
-/// The largest epoch but one: a producer never gets the largest, so that it can be shut out.
+/// A producer never gets the epoch `i16::MAX`, so that a higher epoch remains to fence it with.
 const LAST_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// Whether the epochs of a producer id are used up.
 pub fn is_exhausted(epoch: ProducerEpoch) -> bool {
-    LAST_USABLE_EPOCH <= epoch
+    epoch >= LAST_USABLE_EPOCH
 }
 
 impl Transaction {
-    /// That of an id that is new to the coordinator, before its first record.
+    /// The state of a transactional id that is new to the coordinator, and has no record yet.
     pub fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Transaction {
         Transaction {
             producer_id,
@@ -163,13 +167,14 @@ impl Transaction {
         }
     }
 
-    /// Where each change starts from: what is now, with the present producer id as the former one.
+    /// The starting point of every transition: a copy in the new state, whose previous producer id
+    /// is the current one.
     pub fn next(&self, state: State) -> Transaction {
         Transaction { state, previous_producer_id: self.producer_id, ..self.clone() }
     }
 }
 
-/// One more, or the largest.
+/// Returns the next epoch, and saturates at `i16::MAX`.
 pub fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }

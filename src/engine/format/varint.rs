@@ -1,23 +1,27 @@
-//! Numbers of variable length: base-128 groups, the least significant first; signed ones are
-//! zigzagged. Five bytes at most carry 32 bits, ten carry 64.
+//! Varints: numbers of variable length. Each byte holds a *group* of seven bits, and the least
+//! significant group comes first. A 32-bit number takes at most five bytes, and a 64-bit one ten.
+//!
+//! Signed numbers use the zigzag encoding, which maps 0, -1, 1, -2 to 0, 1, 2, 3, so that small
+//! negative numbers stay short.
 
 use bytes::BufMut;
 
 const GROUP_BITS: u32 = 7;
 const GROUP_MASK: u8 = 0x7f;
+/// This bit is set in every byte of a varint but the last.
 const MORE: u8 = 0x80;
-/// Longest number of 32 bits.
+/// The maximum encoded size of a 32-bit number.
 pub const VARINT_BYTES_MAX: usize = 5;
-/// Longest number of 64 bits.
+/// The maximum encoded size of a 64-bit number.
 pub const VARLONG_BYTES_MAX: usize = 10;
 
-/// Why bytes are no number.
+/// The reason why bytes are not a varint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum VarintError {
     /// The bytes end inside the number.
     #[error("the bytes end inside a number of variable length")]
     Truncated,
-    /// More groups than the type has room for.
+    /// The varint is longer than this maximum for its type.
     #[error("a number of variable length is longer than {0} bytes")]
     Long(usize),
 }
@@ -26,7 +30,7 @@ pub enum VarintError {
 /// does.
 ///
 /// # Errors
-/// [`VarintError`]; the bytes are left in an unspecified place then.
+/// [`VarintError`]. After an error, the position of `bytes` is unspecified.
 #[inline]
 pub fn take_u32(bytes: &mut &[u8]) -> Result<u32, VarintError> {
     let mut value = 0;
@@ -96,28 +100,36 @@ pub fn put_u64(out: &mut impl BufMut, mut value: u64) {
 
 /// Appends a zigzagged number of 32 bits.
 pub fn put_i32(out: &mut Vec<u8>, value: i32) {
-    put_u32(out, ((value << 1) ^ (value >> 31)).cast_unsigned());
+    put_u32(out, zigzag_i32(value));
 }
 
 /// Appends a zigzagged number of 64 bits.
 pub fn put_i64(out: &mut Vec<u8>, value: i64) {
-    put_u64(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
+    put_u64(out, zigzag_i64(value));
 }
 
-/// Bytes of a zigzagged number of 32 bits.
+/// The encoded size of a signed 32-bit number.
 pub fn length_i32(value: i32) -> usize {
-    length(u64::from(((value << 1) ^ (value >> 31)).cast_unsigned()))
+    length(u64::from(zigzag_i32(value)))
 }
 
-/// Bytes of a zigzagged number of 64 bits.
+/// The encoded size of a signed 64-bit number.
 pub fn length_i64(value: i64) -> usize {
-    length(((value << 1) ^ (value >> 63)).cast_unsigned())
+    length(zigzag_i64(value))
 }
 
-/// Bytes of an unsigned number.
+/// The encoded size of an unsigned number.
 pub fn length(value: u64) -> usize {
     let bits = (u64::BITS - value.leading_zeros()).max(1);
     usize::try_from(bits.div_ceil(GROUP_BITS)).expect("at most ten")
+}
+
+fn zigzag_i32(value: i32) -> u32 {
+    ((value << 1) ^ (value >> 31)).cast_unsigned()
+}
+
+fn zigzag_i64(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
 #[cfg(test)]

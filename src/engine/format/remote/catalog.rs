@@ -22,9 +22,9 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, Topic
 pub const CATALOG_NAME: &str = "uringlog-remote";
 /// A repair keeps the catalog that it replaces under this name, followed by a number.
 pub const OLD_CATALOG_PREFIX: &str = "uringlog-remote.old-";
-/// The most segments that one partition has in the bucket. Each change rewrites the catalog.
+/// The maximum number of a partition's segments in the bucket. Each change rewrites the catalog.
 pub const SEGMENTS_MAX: usize = 100_000;
-/// A longer file is no catalog.
+/// The maximum size of the file.
 pub const CATALOG_BYTES_MAX: u64 = 32 << 20;
 
 const VERSION: i32 = 1;
@@ -41,32 +41,33 @@ pub struct Catalog {
     /// The leader epochs before `end`.
     pub epochs: Vec<EpochStart>,
     /// The segments, with rising base offsets. Replicas roll at different offsets, so segments may
-    /// overlap; the later one then counts. A gap stands for records that are lost.
+    /// overlap, and then the later segment wins. A gap stands for records that are lost.
     pub segments: Vec<RemoteSegment>,
 }
 
-/// A segment, as far as it belongs to the log.
+/// The part of a segment that belongs to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
     /// The segment.
     pub segment: RemoteSegment,
-    /// Its offsets from here on are in the next segment, or were truncated.
+    /// The end of that part. The segment's later offsets are in the next segment, or were
+    /// truncated.
     pub end: Offset,
 }
 
-/// Why a catalog cannot be used.
+/// The reason why a catalog cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CatalogError {
-    /// Its checksum or its structure is wrong.
+    /// The catalog's checksum or structure is wrong.
     #[error("{CATALOG_NAME} is damaged; {REPAIR}")]
     Damaged,
-    /// It has a later version.
+    /// The catalog has a later version.
     #[error("{CATALOG_NAME} has version {0}; use the newer uringlog that wrote it")]
     Newer(i32),
-    /// It has another topic id or partition than its folder.
+    /// The catalog has another topic id or partition than its folder.
     #[error("{CATALOG_NAME} belongs to another partition; put the right file back, or {REPAIR}")]
     Foreign,
-    /// It ends before the first local segment begins.
+    /// The catalog ends before the first local segment begins.
     #[error("offsets {0} to before {1} are neither in {CATALOG_NAME} nor on the disk; {REPAIR}")]
     Gap(Offset, Offset),
 }
@@ -81,22 +82,31 @@ impl Catalog {
 
     /// The spans that end after `offset`, oldest first.
     pub fn spans_from(&self, offset: Offset) -> impl Iterator<Item = Span> + '_ {
-        let first = self.segments.partition_point(|it| it.base <= offset).saturating_sub(1);
-        let span = |number: usize| {
-            let next = self.segments.get(number + 1).map_or(self.end, |it| it.base);
-            Span { segment: self.segments[number], end: self.segments[number].end.min(next) }
-        };
-        (first..self.segments.len()).map(span).filter(move |it| offset < it.end)
+        let first_after = self.segments.partition_point(|segment| segment.base <= offset);
+        let first_candidate = first_after.saturating_sub(1);
+        let candidates = (first_candidate..self.segments.len()).map(|index| self.span(index));
+        candidates.filter(move |span| span.end > offset)
+    }
+
+    fn span(&self, index: usize) -> Span {
+        let segment = self.segments[index];
+        let next_base = self.segments.get(index + 1).map_or(self.end, |next| next.base);
+        Span { segment, end: segment.end.min(next_base) }
+    }
+
+    /// The number of segments whose base offset is below `offset`.
+    fn count_starting_before(&self, offset: Offset) -> usize {
+        self.segments.partition_point(|segment| segment.base < offset)
     }
 
     /// The size of all `.log` objects.
     pub fn size(&self) -> ByteCount {
-        ByteCount(self.segments.iter().map(|it| it.size.0).sum())
+        ByteCount(self.segments.iter().map(|segment| segment.size.0).sum())
     }
 
     /// Adds a segment, which replaces all offsets from its base on.
     pub fn push(&mut self, segment: RemoteSegment) {
-        self.segments.truncate(self.segments.partition_point(|it| it.base < segment.base));
+        self.segments.truncate(self.count_starting_before(segment.base));
         self.segments.push(segment);
         self.end = segment.end;
     }
@@ -104,8 +114,9 @@ impl Catalog {
     /// Drops the offsets from `end` on.
     pub fn truncate(&mut self, end: Offset) {
         self.end = self.end.min(end);
-        self.segments.truncate(self.segments.partition_point(|it| it.base < end));
-        self.epochs.retain(|it| it.start < end);
+        self.segments.truncate(self.count_starting_before(end));
+        self.epochs.retain(|epoch| epoch.start < end);
+        // The last span may now end at or before the log start, and must then be dropped.
         self.advance_log_start(self.log_start);
     }
 
@@ -115,13 +126,16 @@ impl Catalog {
         self.segments.drain(..self.count_before(self.log_start));
     }
 
-    /// How many segments lie wholly before `offset`.
+    /// The number of segments that lie wholly before `offset`.
     pub fn count_before(&self, offset: Offset) -> usize {
-        let kept = self.spans_from(offset).next().map_or(Offset::MAX, |it| it.segment.base);
-        self.segments.partition_point(|it| it.base < kept)
+        let first_kept_base = match self.spans_from(offset).next() {
+            Some(span) => span.segment.base,
+            None => Offset::MAX,
+        };
+        self.count_starting_before(first_kept_base)
     }
 
-    /// The file's content.
+    /// Returns the file's content.
     pub fn encode(&self) -> Vec<u8> {
         let count = |length: usize| i32::try_from(length).expect("the lists have limits");
         let mut out = VERSION.to_be_bytes().to_vec();
@@ -151,49 +165,71 @@ impl Catalog {
     /// # Errors
     /// [`CatalogError::Damaged`] or [`CatalogError::Newer`].
     pub fn decode(bytes: &[u8]) -> Result<Catalog, CatalogError> {
-        let is_sound = |it: &(&[u8], &[u8; 4])| crc32c::crc32c(it.0).to_be_bytes() == *it.1;
-        let (covered, _) =
-            bytes.split_last_chunk().filter(is_sound).ok_or(CatalogError::Damaged)?;
+        let (covered, stored_crc) = bytes.split_last_chunk().ok_or(CatalogError::Damaged)?;
+        if crc32c::crc32c(covered) != u32::from_be_bytes(*stored_crc) {
+            return Err(CatalogError::Damaged);
+        }
+
         let mut reader = Reader::new(covered);
         match reader.i32() {
-            Ok(VERSION) => read(reader).filter(Catalog::is_valid).ok_or(CatalogError::Damaged),
-            Ok(version) if VERSION < version => Err(CatalogError::Newer(version)),
+            Ok(VERSION) => match read_catalog(reader) {
+                Some(catalog) if catalog.is_valid() => Ok(catalog),
+                _ => Err(CatalogError::Damaged),
+            },
+            Ok(version) if version > VERSION => Err(CatalogError::Newer(version)),
             Ok(_) | Err(_) => Err(CatalogError::Damaged),
         }
     }
 
     fn is_valid(&self) -> bool {
-        self.segments.is_sorted_by(|a, b| a.base < b.base)
-            && self.segments.iter().all(|it| it.is_valid() && it.base < self.end)
+        self.segments.is_sorted_by(|segment, next| segment.base < next.base)
+            && self.segments.iter().all(|segment| segment.is_valid() && segment.base < self.end)
     }
 }
 
-fn read(mut reader: Reader<'_>) -> Option<Catalog> {
-    let offset = |reader: &mut Reader<'_>| Offset::from_wire(reader.i64().ok()?);
+/// Reads the fields between the version and the CRC.
+fn read_catalog(mut reader: Reader<'_>) -> Option<Catalog> {
     let partition = RemotePartition {
         topic: TopicName::new(reader.plain_string().ok()?).ok()?,
         topic_id: TopicId(reader.array().ok()?),
         partition: PartitionId(reader.i32().ok()?.try_into().ok()?),
     };
-    let mut catalog = Catalog::new(partition, offset(&mut reader)?);
-    catalog.end = offset(&mut reader)?;
-    for _ in 0..reader.i32().ok()? {
+    let log_start = read_offset(&mut reader)?;
+    let end = read_offset(&mut reader)?;
+
+    let epoch_count = reader.i32().ok()?;
+    let mut epochs = Vec::new();
+    for _ in 0..epoch_count {
         let epoch = LeaderEpoch(reader.i32().ok()?);
-        catalog.epochs.push(EpochStart { epoch, start: offset(&mut reader)? });
+        let start = read_offset(&mut reader)?;
+        epochs.push(EpochStart { epoch, start });
     }
-    for _ in 0..reader.i32().ok()? {
-        let mut segment = RemoteSegment {
-            id: SegmentId::from_bytes(reader.array().ok()?),
-            base: offset(&mut reader)?,
-            end: offset(&mut reader)?,
-            size: ByteCount(reader.i64().ok()?.cast_unsigned()),
-            max_timestamp: Timestamp(reader.i64().ok()?),
-            index_bytes: [0; 5],
-        };
-        for size in &mut segment.index_bytes {
-            *size = reader.i32().ok()?.cast_unsigned();
-        }
-        catalog.segments.push(segment);
+
+    let segment_count = reader.i32().ok()?;
+    let mut segments = Vec::new();
+    for _ in 0..segment_count {
+        segments.push(read_segment(&mut reader)?);
     }
-    reader.end().ok().map(|()| catalog)
+
+    reader.end().ok()?;
+    Some(Catalog { partition, log_start, end, epochs, segments })
+}
+
+fn read_segment(reader: &mut Reader<'_>) -> Option<RemoteSegment> {
+    let mut segment = RemoteSegment {
+        id: SegmentId::from_bytes(reader.array().ok()?),
+        base: read_offset(reader)?,
+        end: read_offset(reader)?,
+        size: ByteCount(reader.i64().ok()?.cast_unsigned()),
+        max_timestamp: Timestamp(reader.i64().ok()?),
+        index_bytes: [0; 5],
+    };
+    for size in &mut segment.index_bytes {
+        *size = reader.i32().ok()?.cast_unsigned();
+    }
+    Some(segment)
+}
+
+fn read_offset(reader: &mut Reader<'_>) -> Option<Offset> {
+    Offset::from_wire(reader.i64().ok()?)
 }

@@ -1,5 +1,5 @@
-//! A segment's `.rsm-manifest`: the JSON that Aiven's plugin writes without compression and
-//! encryption, with no key added.
+//! A segment's `.rsm-manifest`. It is the JSON that Aiven's tiered storage plugin writes when
+//! compression and encryption are off, and uringlog adds no keys to it.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::format::id;
 use crate::format::names::TopicName;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
-/// A longer object is no manifest.
+/// The maximum size of a manifest.
 pub const MANIFEST_BYTES_MAX: u64 = 2 << 20;
 
 /// The size of the ranges in which the plugin would read the `.log`.
@@ -36,10 +36,11 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// The CRC-32C of the segment's fields and epochs, which ends the segment's id.
+    /// The CRC-32C of the segment's fields and epochs. It is the last part of the segment's id.
     pub fn checksum(&self) -> [u8; 4] {
         let mut bytes = self.partition.prefix().into_bytes();
-        bytes.extend(self.segment.id.log.iter().chain(&self.segment.id.indexes));
+        bytes.extend(self.segment.id.log);
+        bytes.extend(self.segment.id.indexes);
         self.segment.encode_fields(&mut bytes);
         for entry in &self.epochs {
             bytes.extend(entry.epoch.0.to_be_bytes());
@@ -48,29 +49,46 @@ impl Manifest {
         crc32c::crc32c(&bytes).to_be_bytes()
     }
 
-    /// The object's content.
+    /// Returns the object's content.
     pub fn encode(&self) -> Vec<u8> {
         self.to_json().to_string().into_bytes()
     }
 
-    /// Returns `None` if the object is damaged, or another program has written it.
+    /// Decodes the object. Returns `None` if it is damaged, or another program has written it.
     pub fn decode(bytes: &[u8]) -> Option<Manifest> {
         let json: Value = serde_json::from_slice(bytes).ok()?;
-        let manifest = read(&json).filter(|it| it.segment.is_valid())?;
-        let is_sound = manifest.checksum() == manifest.segment.id.manifest;
-        (is_sound && manifest.to_json() == json).then_some(manifest)
+        let manifest = from_json(&json)?;
+        if !manifest.segment.is_valid() || manifest.checksum() != manifest.segment.id.manifest {
+            return None;
+        }
+        // Encoding the manifest again checks the keys that `from_json` does not read.
+        (manifest.to_json() == json).then_some(manifest)
     }
 
     fn to_json(&self) -> Value {
         let Manifest { partition, segment, .. } = self;
-        let parts = IndexPart::ALL.into_iter().zip(PART_KEYS).map(|(part, key)| {
+
+        let mut indexes = Map::new();
+        for (part, key) in IndexPart::ALL.into_iter().zip(PART_KEYS) {
             let range = segment.range_of(part);
-            let place = json!({"position": range.start, "size": range.end - range.start});
             let is_absent = part == IndexPart::Transactions && range.is_empty();
-            (key.to_owned(), if is_absent { Value::Null } else { place })
-        });
-        let epochs = self.epochs.iter().map(|it| (it.epoch.0.to_string(), json!(it.start.0)));
-        let last_chunk = segment.size.0.checked_sub(1).map_or(0, |it| it % CHUNK_BYTES + 1);
+            let location = if is_absent {
+                Value::Null
+            } else {
+                json!({"position": range.start, "size": range.end - range.start})
+            };
+            indexes.insert(key.to_owned(), location);
+        }
+
+        let mut epochs = Map::new();
+        for EpochStart { epoch, start } in &self.epochs {
+            epochs.insert(epoch.0.to_string(), json!(start.0));
+        }
+
+        let last_chunk_bytes = match segment.size.0 {
+            0 => 0,
+            size => (size - 1) % CHUNK_BYTES + 1,
+        };
         let name = json!({"topic": partition.topic.as_str(), "partition": partition.partition.0});
         json!({
             "version": "1",
@@ -79,9 +97,9 @@ impl Manifest {
                 "originalChunkSize": CHUNK_BYTES,
                 "originalFileSize": segment.size.0,
                 "transformedChunkSize": CHUNK_BYTES,
-                "finalTransformedChunkSize": last_chunk,
+                "finalTransformedChunkSize": last_chunk_bytes,
             },
-            "segmentIndexes": Map::from_iter(parts),
+            "segmentIndexes": indexes,
             "compression": false,
             "remoteLogSegmentMetadata": {
                 "remoteLogSegmentId": {
@@ -96,38 +114,48 @@ impl Manifest {
                 "maxTimestampMs": segment.max_timestamp.0,
                 "brokerId": self.broker.0,
                 "eventTimestampMs": self.uploaded.0,
-                "segmentLeaderEpochs": Map::from_iter(epochs),
+                "segmentLeaderEpochs": epochs,
             },
         })
     }
 }
 
-fn read(json: &Value) -> Option<Manifest> {
-    let offset = |value: &Value| Offset::from_wire(value.as_i64()?);
-    let id = |value: &Value| id::decode(value.as_str()?).ok();
+/// Extracts a manifest's fields, without checking that they are consistent.
+fn from_json(json: &Value) -> Option<Manifest> {
+    let offset_of = |value: &Value| Offset::from_wire(value.as_i64()?);
+    let id_of = |value: &Value| id::decode(value.as_str()?).ok();
+    let index_size = |key: &str| u32::try_from(json["segmentIndexes"][key]["size"].as_u64()?).ok();
     let metadata = &json["remoteLogSegmentMetadata"];
-    let of_topic = &metadata["remoteLogSegmentId"]["topicIdPartition"];
-    let name = &of_topic["topicPartition"];
-    let size = |key: &str| u32::try_from(json["segmentIndexes"][key]["size"].as_u64()?).ok();
-    let mut epochs = BTreeMap::new();
+
+    let topic_id_partition = &metadata["remoteLogSegmentId"]["topicIdPartition"];
+    let name = &topic_id_partition["topicPartition"];
+    let partition = RemotePartition {
+        topic: TopicName::new(name["topic"].as_str()?).ok()?,
+        topic_id: TopicId(id_of(&topic_id_partition["topicId"])?),
+        partition: PartitionId(name["partition"].as_u64()?.try_into().ok()?),
+    };
+
+    let last_offset = offset_of(&metadata["endOffset"])?;
+    let segment = RemoteSegment {
+        id: SegmentId::from_bytes(id_of(&metadata["remoteLogSegmentId"]["id"])?),
+        base: offset_of(&metadata["startOffset"])?,
+        end: last_offset + 1,
+        size: ByteCount(json["chunkIndex"]["originalFileSize"].as_u64()?),
+        max_timestamp: Timestamp(metadata["maxTimestampMs"].as_i64()?),
+        index_bytes: PART_KEYS.map(|key| index_size(key).unwrap_or(0)),
+    };
+
+    // The keys in the JSON are strings, so the epochs must be sorted again as numbers.
+    let mut starts_by_epoch = BTreeMap::new();
     for (epoch, start) in metadata["segmentLeaderEpochs"].as_object()? {
-        epochs.insert(LeaderEpoch(epoch.parse().ok()?), offset(start)?);
+        starts_by_epoch.insert(LeaderEpoch(epoch.parse().ok()?), offset_of(start)?);
     }
+    let epochs = starts_by_epoch.into_iter().map(|(epoch, start)| EpochStart { epoch, start });
+
     Some(Manifest {
-        partition: RemotePartition {
-            topic: TopicName::new(name["topic"].as_str()?).ok()?,
-            topic_id: TopicId(id(&of_topic["topicId"])?),
-            partition: PartitionId(name["partition"].as_u64()?.try_into().ok()?),
-        },
-        segment: RemoteSegment {
-            id: SegmentId::from_bytes(id(&metadata["remoteLogSegmentId"]["id"])?),
-            base: offset(&metadata["startOffset"])?,
-            end: Offset(offset(&metadata["endOffset"])?.0 + 1),
-            size: ByteCount(json["chunkIndex"]["originalFileSize"].as_u64()?),
-            max_timestamp: Timestamp(metadata["maxTimestampMs"].as_i64()?),
-            index_bytes: PART_KEYS.map(|key| size(key).unwrap_or(0)),
-        },
-        epochs: epochs.into_iter().map(|(epoch, start)| EpochStart { epoch, start }).collect(),
+        partition,
+        segment,
+        epochs: epochs.collect(),
         broker: BrokerId(metadata["brokerId"].as_i64()?.try_into().ok()?),
         uploaded: Timestamp(metadata["eventTimestampMs"].as_i64()?),
     })

@@ -1,4 +1,5 @@
-//! The formats of tiered storage. A segment has three objects, named as Aiven's plugin names them:
+//! The formats of tiered storage. A segment has three objects in the bucket. They are named as in
+//! Aiven's tiered storage plugin for Kafka:
 //!
 //! ```text
 //! TOPIC-TOPICID/PARTITION/BASEOFFSET-SEGMENTID.log | .indexes | .rsm-manifest
@@ -52,15 +53,15 @@ pub struct SegmentId {
 /// A segment in the bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemoteSegment {
-    /// Its id.
+    /// The segment's id.
     pub id: SegmentId,
-    /// Its base offset.
+    /// The segment's base offset.
     pub base: Offset,
     /// The base offset of the segment that followed it on the uploading broker.
     pub end: Offset,
     /// The size of its `.log`.
     pub size: ByteCount,
-    /// Its largest timestamp, or its file's time if no record has one.
+    /// The largest timestamp, or the file's time if no record has a timestamp.
     pub max_timestamp: Timestamp,
     /// The sizes of [`IndexPart::ALL`].
     pub index_bytes: [u32; 5],
@@ -73,7 +74,7 @@ pub enum ObjectKind {
     Log,
     /// The indexes and the state at the segment's end.
     Indexes,
-    /// The description, which is written last and deleted first.
+    /// The segment's [`Manifest`], which is written last and deleted first.
     Manifest,
 }
 
@@ -99,7 +100,7 @@ pub struct ObjectName {
     pub base: Offset,
     /// The segment's id.
     pub id: SegmentId,
-    /// Which of the segment's objects it is.
+    /// The kind of the object.
     pub kind: ObjectKind,
 }
 
@@ -146,11 +147,11 @@ impl fmt::Display for SegmentId {
 }
 
 impl RemoteSegment {
-    /// The place of a part in the `.indexes` object.
+    /// The byte range of a part in the `.indexes` object.
     pub fn range_of(&self, part: IndexPart) -> Range<u64> {
-        let number = IndexPart::ALL.iter().take_while(|it| **it != part).count();
-        let start: u64 = self.index_bytes[..number].iter().copied().map(u64::from).sum();
-        start..start + u64::from(self.index_bytes[number])
+        let index = IndexPart::ALL.into_iter().take_while(|earlier| *earlier != part).count();
+        let start: u64 = self.index_bytes[..index].iter().copied().map(u64::from).sum();
+        start..start + u64::from(self.index_bytes[index])
     }
 
     /// The size of the `.indexes` object.
@@ -158,7 +159,8 @@ impl RemoteSegment {
         self.table_range().end
     }
 
-    /// The end of the `.indexes` object, which [`BlockTable::decode`] takes.
+    /// The byte range of the `.txnindex` and the block table, which end the `.indexes` object.
+    /// [`BlockTable::decode`] takes these bytes.
     pub fn table_range(&self) -> Range<u64> {
         let transactions = self.range_of(IndexPart::Transactions);
         transactions.start..transactions.end + blocks::table_bytes(self.size)
@@ -166,9 +168,13 @@ impl RemoteSegment {
 
     /// Appends all fields but the id.
     fn encode_fields(&self, out: &mut Vec<u8>) {
-        let numbers = [self.base.0, self.end.0, self.size.0, self.max_timestamp.0.cast_unsigned()];
-        numbers.iter().for_each(|it| out.extend_from_slice(&it.to_be_bytes()));
-        self.index_bytes.iter().for_each(|it| out.extend_from_slice(&it.to_be_bytes()));
+        out.extend_from_slice(&self.base.0.to_be_bytes());
+        out.extend_from_slice(&self.end.0.to_be_bytes());
+        out.extend_from_slice(&self.size.0.to_be_bytes());
+        out.extend_from_slice(&self.max_timestamp.0.to_be_bytes());
+        for size in self.index_bytes {
+            out.extend_from_slice(&size.to_be_bytes());
+        }
     }
 
     fn is_valid(&self) -> bool {
@@ -202,16 +208,17 @@ impl IndexPart {
 }
 
 impl ObjectName {
-    /// Returns `None` for a name that no segment's object has.
+    /// Parses the name of a segment's object. Returns `None` for any other name.
     pub fn parse(name: &str) -> Option<ObjectName> {
         let (base, rest) = name.split_once('-')?;
-        let (segment, extension) = rest.split_once('.')?;
-        let parsed = ObjectName {
+        let (segment_id, extension) = rest.split_once('.')?;
+        let object = ObjectName {
             base: Offset::from_wire(base.parse().ok()?)?,
-            id: SegmentId::from_bytes(id::decode(segment).ok()?),
-            kind: ObjectKind::ALL.into_iter().find(|it| it.extension() == extension)?,
+            id: SegmentId::from_bytes(id::decode(segment_id).ok()?),
+            kind: ObjectKind::ALL.into_iter().find(|kind| kind.extension() == extension)?,
         };
-        (parsed.to_string() == name).then_some(parsed)
+        let is_canonical_name = object.to_string() == name;
+        is_canonical_name.then_some(object)
     }
 }
 

@@ -20,13 +20,15 @@ fn catalog(segments: &[(u64, u64)]) -> Catalog {
     let topic_id = TopicId([7; 16]);
     let partition = RemotePartition { topic, topic_id, partition: PartitionId(3) };
     let mut catalog = Catalog::new(partition, Offset(0));
-    segments.iter().for_each(|it| catalog.push(segment(it.0, it.1)));
+    for &(base, end) in segments {
+        catalog.push(segment(base, end));
+    }
     let entry = |(epoch, start)| EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) };
     Catalog { epochs: [(9, 0), (10, 4)].map(entry).into(), ..catalog }
 }
 
 fn spans(catalog: &Catalog, from: u64) -> Vec<(u64, u64)> {
-    catalog.spans_from(Offset(from)).map(|it| (it.segment.base.0, it.end.0)).collect()
+    catalog.spans_from(Offset(from)).map(|span| (span.segment.base.0, span.end.0)).collect()
 }
 
 /// Each proper prefix of the bytes, and each variant with one bit flipped.
@@ -56,7 +58,7 @@ fn a_damaged_catalog_is_refused() {
     let catalog = catalog(&[(0, 10), (10, 20)]);
     let bytes = catalog.encode();
     assert_eq!(Catalog::decode(&bytes), Ok(catalog));
-    assert!(damaged(&bytes).all(|it| Catalog::decode(&it) == Err(CatalogError::Damaged)));
+    assert!(damaged(&bytes).all(|copy| Catalog::decode(&copy) == Err(CatalogError::Damaged)));
     let newer = [2_i32.to_be_bytes(), crc32c::crc32c(&[0, 0, 0, 2]).to_be_bytes()].concat();
     assert_eq!(Catalog::decode(&newer), Err(CatalogError::Newer(2)));
 }
@@ -70,7 +72,7 @@ fn a_damaged_manifest_never_describes_another_segment() {
     manifest.segment.id.manifest = manifest.checksum();
     let bytes = manifest.encode();
     assert_eq!(Manifest::decode(&bytes).as_ref(), Some(&manifest));
-    for read in damaged(&bytes).filter_map(|it| Manifest::decode(&it)) {
+    for read in damaged(&bytes).filter_map(|copy| Manifest::decode(&copy)) {
         assert_eq!(Manifest { broker, uploaded, ..read }, manifest);
     }
 }
@@ -90,7 +92,7 @@ fn the_table_has_room_for_the_worst_sizes_of_batches() {
         assert_eq!(u64_of(bytes.len()), range.end - range.start);
         assert_eq!(BlockTable::decode(&segment, &table.encode([9; 8])), None);
         assert_eq!(BlockTable::decode(&segment, &bytes), Some(table));
-        assert!(damaged(&bytes).all(|it| BlockTable::decode(&segment, &it).is_none()));
+        assert!(damaged(&bytes).all(|copy| BlockTable::decode(&segment, &copy).is_none()));
     }
 }
 
@@ -99,6 +101,6 @@ fn keys_are_those_of_the_plugin() {
     let key = catalog(&[]).partition.key(&segment(10, 20), ObjectKind::Manifest);
     let name = "00000000000000000010-AQEBAQEBAQECAgICAwMDAw.rsm-manifest";
     assert_eq!(key, format!("a-b-BwcHBwcHBwcHBwcHBwcHBw/3/{name}"));
-    assert_eq!(ObjectName::parse(name).map(|it| it.id), Some(segment(10, 20).id));
+    assert_eq!(ObjectName::parse(name).map(|object| object.id), Some(segment(10, 20).id));
     assert_eq!(ObjectName::parse(&name[1..]), None);
 }

@@ -1,9 +1,10 @@
-//! Field lists: the one notation for the shapes of Kafka's records and messages. Tools read the
-//! records of internal topics by them, and `wire::guard` checks requests and answers against them.
+//! Field lists describe the layout of Kafka's records and messages. Tools decode the records of
+//! internal topics with them, and `wire::guard` checks requests and responses against them.
 //!
-//! The lists are text files. An entry begins with what it is, its number, its name, the versions
-//! that exist and those with the flexible encoding. A message leaves out both ranges, which
-//! `wire::versions` has. The fields follow, indented, in the order in which they are encoded:
+//! The lists are text files. An entry begins with a heading: the kind of entry, its number, its
+//! name, the versions that exist, and the versions that use the flexible encoding. The heading of a
+//! message omits both version ranges, because `wire::versions` has them. The fields follow,
+//! indented, in the order in which they are encoded:
 //!
 //! ```text
 //! record 3 PARTITION_RECORD 0-2 flexible 0+
@@ -24,31 +25,31 @@ use std::sync::LazyLock;
 
 use crate::format::compact::CompactError;
 
-/// Why bytes are none of the record that they should be.
+/// The reason why bytes cannot be decoded as the expected record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SchemaError {
-    /// No such version is known.
+    /// The record has an unknown version.
     #[error("{record} has no version {version} here")]
     Version {
         /// The record's name.
         record: &'static str,
-        /// As found.
+        /// The unknown version.
         version: i16,
     },
-    /// A field isn't what its type says.
+    /// A field's bytes are not a value of its type.
     #[error("field {field}: {error}")]
     Field {
         /// The field's name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The reason why the field cannot be decoded.
         error: CompactError,
     },
-    /// Bytes behind the record, or no record.
+    /// Bytes are left after the record, or bytes outside any field are malformed.
     #[error(transparent)]
     Bytes(#[from] CompactError),
 }
 
-/// Versions from the first to the last one, both included.
+/// An inclusive range of versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
     first: i16,
@@ -59,11 +60,12 @@ impl Versions {
     const NONE: Versions = Versions { first: 0, last: -1 };
     const ALL: Versions = Versions { first: 0, last: i16::MAX };
 
-    /// Whether the version is among them.
+    /// Whether the range contains the version.
     pub fn contains(self, version: i16) -> bool {
         (self.first..=self.last).contains(&version)
     }
 
+    /// Parses `none`, an open range such as `1+`, a closed one such as `1-3`, or a single version.
     fn parse(text: &str) -> Option<Versions> {
         if text == "none" {
             return Some(Versions::NONE);
@@ -95,7 +97,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Bytes of a value, unless that depends on the value.
+    /// The encoded size of a value in bytes, or `None` if the size varies.
     pub fn width(&self) -> Option<usize> {
         match self {
             Kind::Bool | Kind::Int8 => Some(1),
@@ -111,42 +113,53 @@ impl Kind {
 /// One line of a field list.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Field {
-    /// What errors and tools call it.
+    /// The name that errors and tools show.
     pub name: &'static str,
-    /// Its type.
+    /// The field's type.
     pub kind: Kind,
-    /// The versions that have it.
+    /// The versions that have the field.
     pub versions: Versions,
-    /// The versions in which it may be null.
+    /// The versions in which the field may be null.
     pub nullable: Versions,
-    tag: Option<(u32, Versions)>,
+    tag: Option<Tag>,
+    /// The default value, as the field list spells it.
     default: Option<&'static str>,
 }
 
+/// The tag of a tagged field. Tagged fields are optional, and follow the *inline* fields of their
+/// struct.
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct Tag {
+    number: u32,
+    /// The versions in which the field is tagged.
+    versions: Versions,
+}
+
 impl Field {
-    /// Whether this version has the field in line, and not among the tagged fields.
+    /// Whether this version has the field, and encodes it without a tag.
     pub fn is_inline(&self, version: i16) -> bool {
         self.versions.contains(version) && self.tag_in(version).is_none()
     }
 
-    /// The tag under which the field stands at the end of the struct, if it doesn't stand in line.
+    /// The number of the field's tag, or `None` if the field is not tagged in this version.
     fn tag_in(&self, version: i16) -> Option<u32> {
-        self.tag.filter(|(_, versions)| versions.contains(version)).map(|(tag, _)| tag)
+        let tag = self.tag?;
+        tag.versions.contains(version).then_some(tag.number)
     }
 }
 
-/// How one record or message is encoded.
+/// The layout of one record or message.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Schema {
-    /// In capitals, as Kafka's tools print the type of a metadata record.
+    /// The name in capitals, as Kafka's tools print the type of a metadata record.
     pub name: &'static str,
     versions: Versions,
     flexible: Versions,
-    /// In the order in which they are encoded.
+    /// The fields, in the order in which they are encoded.
     pub fields: Vec<Field>,
 }
 
-/// Schemas of one kind by their numbers.
+/// Schemas, by the number in their heading.
 pub type Schemas = BTreeMap<i16, Schema>;
 
 /// The records of an internal topic.
@@ -158,7 +171,8 @@ pub struct Topic {
     pub values: Schemas,
 }
 
-/// `__transaction_state`, which recovery reads for a partition that has lost markers.
+/// The schemas of `__transaction_state`. Recovery reads that topic when a partition has lost
+/// transaction markers.
 pub static TRANSACTIONS: LazyLock<Topic> =
     LazyLock::new(|| topic(include_str!("transactions.txt")));
 
@@ -176,24 +190,34 @@ pub fn messages(text: &'static str) -> Schemas {
 /// When the text, which is part of the program, breaks the notation.
 pub fn topic(text: &'static str) -> Topic {
     let mut topic = Topic { keys: Schemas::new(), values: Schemas::new() };
-    let lines = text.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
-    let mut lines = lines.peekable();
-    while let Some(head) = lines.next() {
+    let is_content = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    let mut lines = text.lines().filter(is_content).peekable();
+    while let Some(heading) = lines.next() {
         let mut body = Vec::new();
-        while let Some(line) = lines.next_if(|it| it.starts_with(' ')) {
+        while let Some(line) = lines.next_if(|line| line.starts_with(' ')) {
             body.push(line);
         }
-        let (what, number, schema) = schema(head, &body)
-            .unwrap_or_else(|| panic!("the field list of `{head}` breaks its own notation"));
-        let schemas = if what == "key" { &mut topic.keys } else { &mut topic.values };
-        assert!(schemas.insert(number, schema).is_none(), "`{head}` comes twice");
+        let Some(entry) = parse_entry(heading, &body) else {
+            panic!("the field list of `{heading}` breaks its own notation");
+        };
+        let schemas = if entry.is_key { &mut topic.keys } else { &mut topic.values };
+        let duplicate = schemas.insert(entry.number, entry.schema);
+        assert!(duplicate.is_none(), "`{heading}` comes twice");
     }
     topic
 }
 
-fn schema(head: &'static str, body: &[&'static str]) -> Option<(&'static str, i16, Schema)> {
-    let words: Vec<&str> = head.split_whitespace().collect();
-    let (&[what, number, name], ranges) = words.split_first_chunk()?;
+/// A heading with the fields below it.
+struct Entry {
+    /// Whether the entry describes a record's key, and not a value or a message.
+    is_key: bool,
+    number: i16,
+    schema: Schema,
+}
+
+fn parse_entry(heading: &'static str, body: &[&'static str]) -> Option<Entry> {
+    let words: Vec<&str> = heading.split_whitespace().collect();
+    let (&[entry_kind, number, name], ranges) = words.split_first_chunk()?;
     let (versions, flexible) = match ranges {
         [] => (Versions::ALL, Versions::NONE),
         [versions, "flexible", flexible] => {
@@ -201,49 +225,60 @@ fn schema(head: &'static str, body: &[&'static str]) -> Option<(&'static str, i1
         }
         _ => return None,
     };
+
     let mut rest = body;
-    let schema = Schema { name, versions, flexible, fields: fields(&mut rest, 1)? };
-    rest.is_empty().then_some((what, number.parse().ok()?, schema))
+    let fields = take_fields(&mut rest, 1)?;
+    if !rest.is_empty() {
+        return None;
+    }
+    Some(Entry {
+        is_key: entry_kind == "key",
+        number: number.parse().ok()?,
+        schema: Schema { name, versions, flexible, fields },
+    })
 }
 
-/// The lines that are indented by `depth`, with what is below them.
-fn fields(rest: &mut &[&'static str], depth: usize) -> Option<Vec<Field>> {
-    let mut found = Vec::new();
-    while let [line, others @ ..] = *rest {
-        if line.len() - line.trim_start().len() != 2 * depth {
+/// Takes the fields of one struct off the front of `rest`, together with their nested fields. The
+/// struct's own lines are indented by `depth` levels of two spaces.
+fn take_fields(rest: &mut &[&'static str], depth: usize) -> Option<Vec<Field>> {
+    let mut fields = Vec::new();
+    while let [line, later_lines @ ..] = *rest {
+        let indentation = line.len() - line.trim_start().len();
+        if indentation != 2 * depth {
             break;
         }
-        *rest = others;
+        *rest = later_lines;
+
         let mut words = line.split_whitespace();
         let name = words.next()?;
-        let kind = words.next()?;
-        let mut field = Field {
-            name,
-            kind: kind_of(kind, rest, depth)?,
-            versions: Versions::parse(words.next()?)?,
-            nullable: Versions::NONE,
-            tag: None,
-            default: None,
-        };
-        while let Some(word) = words.next() {
+        let kind = parse_kind(words.next()?, rest, depth)?;
+        let versions = Versions::parse(words.next()?)?;
+        let mut field =
+            Field { name, kind, versions, nullable: Versions::NONE, tag: None, default: None };
+
+        while let Some(option) = words.next() {
             let argument = words.next()?;
-            match word {
+            match option {
                 "null" => field.nullable = Versions::parse(argument)?,
                 "tag" => {
-                    field.tag = Some((argument.parse().ok()?, Versions::parse(words.next()?)?))
+                    let number = argument.parse().ok()?;
+                    let tagged_versions = Versions::parse(words.next()?)?;
+                    field.tag = Some(Tag { number, versions: tagged_versions });
                 }
                 "default" => field.default = Some(argument),
                 _ => return None,
             }
         }
-        found.push(field);
+        fields.push(field);
     }
-    Some(found)
+    Some(fields)
 }
 
-fn kind_of(text: &'static str, rest: &mut &[&'static str], depth: usize) -> Option<Kind> {
-    if let Some(item) = text.strip_prefix("[]") {
-        return Some(Kind::Array(Box::new(kind_of(item, rest, depth)?)));
+/// Parses the type of a field at `depth`. If the type is a struct, takes its fields off `rest`.
+fn parse_kind(text: &'static str, rest: &mut &[&'static str], depth: usize) -> Option<Kind> {
+    if let Some(item_type) = text.strip_prefix("[]") {
+        let item_kind = parse_kind(item_type, rest, depth)?;
+        return Some(Kind::Array(Box::new(item_kind)));
     }
     Some(match text {
         "bool" => Kind::Bool,
@@ -256,7 +291,7 @@ fn kind_of(text: &'static str, rest: &mut &[&'static str], depth: usize) -> Opti
         "uuid" => Kind::Uuid,
         "string" => Kind::String,
         "bytes" => Kind::Bytes,
-        "{}" => Kind::Struct(fields(rest, depth + 1)?),
+        "{}" => Kind::Struct(take_fields(rest, depth + 1)?),
         _ => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! Decoded values, and the JSON that Kafka's tools print of them.
+//! Decoded values, and their JSON as Kafka's tools print it.
 
 use std::fmt::Write;
 
@@ -9,13 +9,13 @@ const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz
 pub enum Value {
     /// No value.
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
     /// A number of any width.
     Number(i64),
     /// A floating point number.
     Float(f64),
-    /// A string, or an id as Kafka writes ids.
+    /// A string, or a UUID in Kafka's base64 notation.
     Text(String),
     /// Bytes; base64 in JSON.
     Bytes(Vec<u8>),
@@ -26,38 +26,41 @@ pub enum Value {
 }
 
 impl Value {
-    /// The field of a struct; `None` when there is none of that name, or this is no struct.
+    /// Returns a struct's field of this name, or `None` if there is no such field or the value is
+    /// not a struct.
     pub fn get(&self, name: &str) -> Option<&Value> {
         let Value::Struct(fields) = self else { return None };
-        fields.iter().find(|field| field.0 == name).map(|field| &field.1)
+        let (_, value) = fields.iter().find(|(field_name, _)| *field_name == name)?;
+        Some(value)
     }
 
     /// Returns a mutable reference to a struct's field of this name.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         let Value::Struct(fields) = self else { return None };
-        fields.iter_mut().find(|field| field.0 == name).map(|field| &mut field.1)
+        let (_, value) = fields.iter_mut().find(|(field_name, _)| *field_name == name)?;
+        Some(value)
     }
 
-    /// JSON on one line without spaces.
+    /// Returns the value as JSON, on one line and without spaces.
     pub fn to_json(&self) -> String {
         let mut out = String::new();
         self.write_json(&mut out);
         out
     }
 
-    /// Appends the JSON.
+    /// Appends the value as JSON.
     pub fn write_json(&self, out: &mut String) {
         match self {
             Value::Null => out.push_str("null"),
-            Value::Bool(it) => out.push_str(if *it { "true" } else { "false" }),
+            Value::Bool(is_true) => out.push_str(if *is_true { "true" } else { "false" }),
             Value::Number(number) => push(out, format_args!("{number}")),
             Value::Float(number) => out.push_str(&java_double(*number)),
             Value::Text(text) => write_text(text, out),
             Value::Bytes(bytes) => write_base64(bytes, out),
             Value::List(items) => {
                 out.push('[');
-                for (at, item) in items.iter().enumerate() {
-                    if at != 0 {
+                for (index, item) in items.iter().enumerate() {
+                    if index != 0 {
                         out.push(',');
                     }
                     item.write_json(out);
@@ -66,8 +69,8 @@ impl Value {
             }
             Value::Struct(fields) => {
                 out.push('{');
-                for (at, (name, value)) in fields.iter().enumerate() {
-                    if at != 0 {
+                for (index, (name, value)) in fields.iter().enumerate() {
+                    if index != 0 {
                         out.push(',');
                     }
                     write_text(name, out);
@@ -80,11 +83,12 @@ impl Value {
     }
 }
 
-fn push(out: &mut String, what: std::fmt::Arguments<'_>) {
-    out.write_fmt(what).expect("a string takes everything");
+fn push(out: &mut String, formatted: std::fmt::Arguments<'_>) {
+    out.write_fmt(formatted).expect("a string takes everything");
 }
 
-/// A JSON string, escaped as Jackson does: what JSON asks for, with capitals in `\u001F`.
+/// Appends a JSON string. Like Java's Jackson library, it escapes only the characters that JSON
+/// requires, and writes hexadecimal digits in capitals (`\u001F`).
 pub fn write_text(text: &str, out: &mut String) {
     out.push('"');
     for character in text.chars() {
@@ -103,30 +107,41 @@ pub fn write_text(text: &str, out: &mut String) {
     out.push('"');
 }
 
+/// Appends a JSON string with the bytes in padded base64.
 fn write_base64(bytes: &[u8], out: &mut String) {
     out.push('"');
     for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or_default());
+        let byte = |index: usize| u32::from(group.get(index).copied().unwrap_or_default());
         let bits = (byte(0) << 16) | (byte(1) << 8) | byte(2);
-        for at in 0..4 {
-            let sextet = usize::try_from((bits >> (18 - 6 * at)) & 0x3f).expect("six bits");
-            // The third and fourth character need the second and third byte.
-            out.push(if group.len() < at { '=' } else { char::from(BASE64[sextet]) });
+        // A group of n bytes needs n + 1 characters, and is padded to four.
+        let characters = group.len() + 1;
+        for index in 0..characters {
+            let sextet = (bits >> (18 - 6 * index)) & 0x3f;
+            let sextet = usize::try_from(sextet).expect("six bits");
+            out.push(char::from(BASE64[sextet]));
+        }
+        for _ in characters..4 {
+            out.push('=');
         }
     }
     out.push('"');
 }
 
-/// As Java's `Double.toString` writes a number.
+/// Formats a number as Java's `Double.toString` does.
 fn java_double(number: f64) -> String {
     let magnitude = number.abs();
     if number == 0.0 || (1e-3..1e7).contains(&magnitude) {
         return format!("{number:?}");
     }
-    if !number.is_finite() {
-        let sign = if number < 0.0 { "-" } else { "" };
-        return if number.is_nan() { "NaN".to_owned() } else { format!("{sign}Infinity") };
+    if number.is_nan() {
+        return "NaN".to_owned();
     }
+    if number.is_infinite() {
+        let sign = if number < 0.0 { "-" } else { "" };
+        return format!("{sign}Infinity");
+    }
+
+    // In scientific notation, Java always writes a decimal point.
     let text = format!("{number:e}");
     let (digits, exponent) = text.split_once('e').expect("the form has an exponent");
     let point = if digits.contains('.') { "" } else { ".0" };

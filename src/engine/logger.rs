@@ -1,9 +1,9 @@
 //! `tracing`'s macros, with the targets that operators filter by.
 //!
-//! `tracing` names an event's target after the module's path, which begins with its crate. Log
-//! filters and Kafka's logger names know one program, so the macros here put `uringlog` in place of
-//! the crate: an event in `uringlog_engine::log` has the target `uringlog::log`. The compiler
-//! computes the target, so every subscriber sees it.
+//! By default, an event's target is its module's path, which begins with the crate's name. Log
+//! filters and Kafka's logger names treat uringlog as one program, so these macros replace the
+//! crate's name with `uringlog`: an event in `uringlog_engine::log` has the target `uringlog::log`.
+//! The target is computed at compile time, so every subscriber sees it.
 
 const PROGRAM: &str = "uringlog";
 
@@ -11,7 +11,7 @@ const PROGRAM: &str = "uringlog";
 pub struct Target<const BYTES: usize>([u8; BYTES]);
 
 impl<const BYTES: usize> Target<BYTES> {
-    /// `BYTES` must be the module's [`target_bytes`].
+    /// Builds the target for a module's path. `BYTES` must be the module's [`target_bytes`].
     pub const fn of(module: &str) -> Target<BYTES> {
         let mut bytes = [0; BYTES];
         let (program, path) = bytes.split_at_mut(PROGRAM.len());

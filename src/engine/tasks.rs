@@ -1,7 +1,8 @@
-//! Starts tokio's tasks from boxes.
+//! Spawns tokio tasks in boxes, to keep the binary small.
 //!
 //! tokio compiles its task machinery, about 6 KB, for each type of future or closure that is
-//! spawned. Boxed ones share a copy, at the price of one allocation for each task.
+//! spawned. Boxed futures and closures share one copy, at the price of one allocation for each
+//! task.
 
 use std::any::Any;
 use std::pin::Pin;
@@ -21,6 +22,9 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let work: Box<dyn FnOnce() -> AnyOutput + Send> = Box::new(|| Box::new(work()));
-    let running = tokio::task::spawn_blocking(work);
-    async { Ok(*running.await?.downcast::<T>().expect("the work returns a T")) }
+    let handle = tokio::task::spawn_blocking(work);
+    async {
+        let output = handle.await?;
+        Ok(*output.downcast::<T>().expect("the work returns a T"))
+    }
 }

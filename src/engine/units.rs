@@ -2,7 +2,7 @@
 //!
 //! Integer conversions live here and nowhere else: the rest of the crate never writes `as`.
 //!
-//! Only what the crate root re-exports from here is a stable interface.
+//! Only the items that the crate root re-exports are a stable interface.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
@@ -22,16 +22,16 @@ macro_rules! unit {
 }
 
 unit! {
-    /// Logical number of a record in its partition. Never negative inside the engine; the wire's
-    /// negative values are separate cases there.
+    /// The logical number of a record in its partition. It is never negative: the engine represents
+    /// the protocol's negative special values as separate cases.
     Offset(u64)
 }
 unit! {
-    /// A byte in a file.
+    /// The position of a byte in a file.
     Position(u64)
 }
 unit! {
-    /// How many bytes.
+    /// A number of bytes.
     ByteCount(u64)
 }
 unit! {
@@ -43,7 +43,7 @@ unit! {
     LeaderEpoch(i32)
 }
 unit! {
-    /// A broker's number on the wire.
+    /// A broker's id, as the protocol carries it.
     BrokerId(i32)
 }
 unit! {
@@ -66,12 +66,12 @@ unit! {
 
 impl Offset {
     /// The largest offset that the wire's signed 64 bits can carry.
-    pub const MAX: Offset = Offset(u64_of_i64_max());
+    pub const MAX: Offset = Offset(i64::MAX.unsigned_abs());
 
     /// The offset as the wire and the files carry it.
     ///
     /// # Panics
-    /// When the offset exceeds [`Offset::MAX`], which nothing can assign.
+    /// If the offset exceeds [`Offset::MAX`]. No log assigns such an offset.
     pub fn to_wire(self) -> i64 {
         i64::try_from(self.0).expect("offsets stay below 2^63")
     }
@@ -80,10 +80,6 @@ impl Offset {
     pub fn from_wire(value: i64) -> Option<Offset> {
         u64::try_from(value).ok().map(Offset)
     }
-}
-
-const fn u64_of_i64_max() -> u64 {
-    i64::MAX.unsigned_abs()
 }
 
 impl Add<u64> for Offset {
@@ -97,7 +93,7 @@ impl Add<u64> for Offset {
 impl Sub for Offset {
     type Output = u64;
 
-    /// How many offsets lie between the two.
+    /// The number of offsets from `earlier` up to, but not including, `self`.
     fn sub(self, earlier: Offset) -> u64 {
         self.0.checked_sub(earlier.0).expect("the later offset stands on the left")
     }
@@ -140,7 +136,7 @@ impl AddAssign for ByteCount {
 }
 
 impl Timestamp {
-    /// No timestamp, as a batch without one carries it.
+    /// The timestamp of a batch that has none.
     pub const NONE: Timestamp = Timestamp(-1);
 }
 
@@ -150,16 +146,17 @@ impl LeaderEpoch {
 }
 
 impl ProducerId {
-    /// The batch of a producer that is not idempotent.
+    /// The id in a batch whose producer is not idempotent.
     pub const NONE: ProducerId = ProducerId(-1);
 }
 
 impl Sequence {
-    /// The sequence `records` after this one: after 2^31 - 1 comes 0
+    /// Advances the sequence by `records`. After 2^31 - 1 comes 0
     /// (`DefaultRecordBatch.incrementSequence`).
     pub fn plus(self, records: u32) -> Sequence {
-        let sum = (i64::from(self.0) + i64::from(records)) % (i64::from(i32::MAX) + 1);
-        Sequence(i32::try_from(sum).expect("the remainder of 2^31 fits 31 bits"))
+        let sum = i64::from(self.0) + i64::from(records);
+        let wrapped_sum = sum % (1 << 31);
+        Sequence(i32::try_from(wrapped_sum).expect("the remainder of 2^31 fits 31 bits"))
     }
 }
 
@@ -177,20 +174,20 @@ impl TopicId {
     }
 }
 
-/// A length that indexes memory, as 64 bits.
+/// Converts a length or an index to `u64`.
 pub fn u64_of(length: usize) -> u64 {
     u64::try_from(length).expect("memory is addressed with at most 64 bits")
 }
 
-/// A number that is known to fit memory, as an index.
+/// Converts a number to a length or an index.
 ///
 /// # Panics
-/// When it doesn't fit, which on 64-bit Linux cannot happen.
+/// If the number does not fit `usize`, which cannot happen on 64-bit Linux.
 pub fn usize_of(number: u64) -> usize {
     usize::try_from(number).expect("this crate builds for 64-bit Linux only")
 }
 
-/// A length of something in memory as bytes.
+/// Converts a length in memory to a [`ByteCount`].
 pub fn byte_count(length: usize) -> ByteCount {
     ByteCount(u64_of(length))
 }

@@ -9,8 +9,8 @@ use crate::format::journal::PartitionName;
 use crate::log::{LogSpec, PartitionLog};
 use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadSlice};
 
-/// The private field and methods of [`Engine`] that the broker needs. Their definitions in `shard`
-/// describe them.
+/// Exposes the private field and methods of [`Engine`] that the broker needs. Each method forwards
+/// to the item of the same name in `shard`, where it is documented.
 pub trait EngineInternals {
     fn core(&self) -> &Rc<Core>;
     fn cached_descriptors(&self) -> usize;

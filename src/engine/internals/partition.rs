@@ -16,8 +16,8 @@ use crate::log::{
 use crate::shard::{Feed, Partition, ReadError, ReadSlice, ReaderEnd, Subscription, TruncateError};
 use crate::units::{ByteCount, Offset, ProducerId};
 
-/// The private field and methods of [`Partition`] that the broker needs. Their definitions in
-/// `shard` describe them.
+/// Exposes the private field and methods of [`Partition`] that the broker needs. Each method
+/// forwards to the item of the same name in `shard`, where it is documented.
 pub trait PartitionInternals {
     fn cell(&self) -> &Rc<PartitionCell>;
     fn report(&self, finding: Finding) -> oneshot::Receiver<()>;

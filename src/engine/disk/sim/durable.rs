@@ -1,4 +1,5 @@
-//! What becomes durable on the simulated disk: syncs and durable writes. And damage on demand.
+//! Syncs and durable writes on the simulated disk, and the means to inspect and damage its durable
+//! state.
 
 use std::path::Path;
 
@@ -6,36 +7,43 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::plan::{DiskError, FileId, Step};
-use crate::disk::sim::files::Node;
+use crate::disk::sim::files::{LostSectors, Node};
 use crate::disk::sim::{Outcome, SimDisk};
 use crate::units::{u64_of, usize_of};
 
+struct DurableWrite<'a> {
+    node: Node,
+    at: u64,
+    bytes: &'a [u8],
+}
+
 impl SimDisk {
     /// Flips bit `bit` (0 to 7) of byte `byte` of the file at `path`, in the cached state and in
-    /// the durable one: damage that only a checksum finds.
+    /// the durable one. Only a checksum finds such damage.
     ///
     /// # Panics
-    /// When no file stands there, or it has no such byte: then a test damages nothing.
+    /// When there is no such file or no such byte, because the test would then damage nothing.
     pub fn flip_bit(&mut self, path: &Path, byte: u64, bit: u8) {
         assert!(bit < 8, "a byte has 8 bits");
         let node = self.files.file_at(path).expect("a file stands at the path");
-        assert!(self.files.flip_bit(node, byte, bit), "{} ends before {byte}", path.display());
+        let is_flipped = self.files.flip_bit(node, byte, bit);
+        assert!(is_flipped, "{} ends before {byte}", path.display());
     }
 
-    /// The durable bytes of the file that reads find at `path`: what a power cut leaves of it, but
-    /// for unsynced changes that happen to get through. `None` when no file stands there.
+    /// Returns the durable bytes of the file that is now at `path`, or `None` if there is no such
+    /// file. A power cut leaves these bytes, and on top of them any unsynced changes that survive.
     pub fn durable_bytes(&self, path: &Path) -> Option<Vec<u8>> {
         self.files.file_at(path).map(|node| self.files.durable_bytes(node))
     }
 
-    /// A sync, with the faults that are set to happen to it.
-    pub(super) fn faulty_sync(&mut self, file: FileId) -> Outcome {
+    /// Runs a sync, with the faults that are set to happen to it.
+    pub(super) fn sync_with_faults(&mut self, file: FileId) -> Outcome {
         let node = match self.node(file) {
             Ok(node) => node,
             Err(error) => return Outcome::failed(error),
         };
         let fault = self.options.faults.as_ref().map_or(SyncFault::None, FaultHook::before_sync);
-        let fails = self.random.one_in(self.options.sync_fails_one_in);
+        let fails_at_random = self.random.one_in(self.options.sync_fails_one_in);
         match fault {
             SyncFault::Hold => {
                 self.options.faults.as_ref().expect("a hook holds it").sync_waits();
@@ -45,10 +53,11 @@ impl SimDisk {
                 self.files.fail_sync(node, &mut self.random);
                 return Outcome::failed(errors::classify(errno));
             }
-            // There is no time here that a sync could take.
+            // The simulated disk has no clock, so it ignores delays.
             SyncFault::None | SyncFault::Delay(_) => {}
         }
-        if fails {
+
+        if fails_at_random {
             self.files.fail_sync(node, &mut self.random);
             return Outcome::failed(errors::input_output());
         }
@@ -56,10 +65,10 @@ impl SimDisk {
         Outcome::Done
     }
 
-    /// A durable write, with the faults that are set to happen to it.
-    pub(super) fn faulty_write_durable(&mut self, step: &Step) -> Outcome {
-        let (node, at, bytes) = match self.target(step) {
-            Ok(target) => target,
+    /// Runs a durable write, with the faults that are set to happen to it.
+    pub(super) fn write_durable_with_faults(&mut self, step: &Step) -> Outcome {
+        let DurableWrite { node, at, bytes } = match self.durable_write_of(step) {
+            Ok(write) => write,
             Err(error) => return Outcome::failed(error),
         };
         if let Some(faults) = &self.options.faults {
@@ -69,7 +78,7 @@ impl SimDisk {
                     return Outcome::Held;
                 }
                 SyncFault::Fail(errno) => return Outcome::failed(errors::classify(errno)),
-                // There is no time here that it could take.
+                // The simulated disk has no clock, so it ignores delays.
                 SyncFault::None | SyncFault::Delay(_) => {}
             }
             if let WriteFault::Short { bytes: bytes_max, errno } = faults.before_write() {
@@ -78,31 +87,34 @@ impl SimDisk {
                 return Outcome::Failed { done, error: errors::classify(errno) };
             }
         }
+
         let write_fails = self.random.one_in(self.options.write_fails_one_in);
         let sync_fails = self.random.one_in(self.options.sync_fails_one_in);
         if write_fails || sync_fails {
-            // When only the sync failed, the device had all of it, and reads see that.
-            self.files.tear_durable(node, at, bytes, !write_fails, &mut self.random);
+            // If only the sync fails, the device has received all sectors, and reads see them.
+            let lost_sectors =
+                if write_fails { LostSectors::ReadAsOld } else { LostSectors::ReadAsNew };
+            self.files.tear_durable(node, at, bytes, lost_sectors, &mut self.random);
             return Outcome::failed(errors::input_output());
         }
         self.files.write_durable(node, at, bytes);
         Outcome::Done
     }
 
-    /// The power fails during a durable write: each sector of it is old or new.
+    /// Simulates a power failure during a durable write, which leaves each sector old or new.
     pub(super) fn tear_durable(&mut self, step: &Step) {
-        if let Ok((node, at, bytes)) = self.target(step) {
-            self.files.tear_durable(node, at, bytes, false, &mut self.random);
+        if let Ok(DurableWrite { node, at, bytes }) = self.durable_write_of(step) {
+            self.files.tear_durable(node, at, bytes, LostSectors::ReadAsOld, &mut self.random);
         }
     }
 
-    /// The file, the position and the bytes of a durable write.
-    fn target<'a>(&self, step: &'a Step) -> Result<(Node, u64, &'a [u8]), DiskError> {
+    /// Extracts the write from a step, and checks its position.
+    fn durable_write_of<'a>(&self, step: &'a Step) -> Result<DurableWrite<'a>, DiskError> {
         let Step::WriteDurable { file, at, buffer } = step else { unreachable!("a durable write") };
         let node = self.node(*file)?;
         check_alignment(*at)?;
         let end = at.0 + u64_of(buffer.length());
         assert!(end <= self.files.length(node), "a durable write stays inside its file: {step:?}");
-        Ok((node, at.0, buffer.bytes()))
+        Ok(DurableWrite { node, at: at.0, bytes: buffer.bytes() })
     }
 }

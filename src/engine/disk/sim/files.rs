@@ -1,21 +1,23 @@
-//! The simulated file system: what is cached, what is durable, and what a power cut leaves.
+//! The simulated file system, which knows what a power cut would leave.
 //!
-//! Data and names are kept twice. Reads see the cached state. A sync moves a file's changes to its
-//! durable state; a directory's sync moves the names in it. At a power cut every change that was
-//! not moved survives or not, by the seed:
+//! Data and names are kept in two states, cached and durable. Reads see the cached state. A file's
+//! sync applies the file's changes to the durable state, and a directory's sync does so for the
+//! names in the directory. At a power cut, the seed decides which unsynced changes survive:
 //!
-//! - Unsynced writes of a file: all lost, all kept, or a mix that tears at sectors of 512 bytes,
-//!   in which later sectors may survive earlier ones and the length may survive the data (zeros).
-//!   The kernel writes whole sectors, so each is as it was at some moment.
-//! - Unsynced names: each operation survives or not. A rename is one operation, also between
-//!   directories: never half of it.
+//! - The unsynced writes of a file are all lost, all kept, or torn at sectors of 512 bytes. In a
+//!   torn file, a later sector may survive without an earlier one, and the length may survive
+//!   without the data, which then reads as zeros. The kernel writes whole sectors, so each sector
+//!   is as it was at some moment.
+//! - Each unsynced operation on names survives as a whole or not at all. A rename is one operation,
+//!   also between directories.
 //!
-//! A sync that fails drops its file's unsynced changes, after it has made some of them durable:
-//! reads still see them all, until the file's cached state is forgotten.
+//! A sync that fails makes some of its file's unsynced changes durable, and drops the others. Reads
+//! still see all of them, until [`SimFiles::forget`] evicts the file's cached state.
 //!
-//! A durable write changes both states at once, whole; cut off, each of its sectors is old or new.
+//! A durable write changes both states at once. If it is interrupted, each sector is old or new.
 //!
-//! A file's sync doesn't make its name durable. Real file systems often do; POSIX doesn't promise.
+//! A file's sync doesn't make the file's name durable. Real file systems often do that, but POSIX
+//! doesn't promise it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,9 +29,9 @@ use crate::disk::sim::random::Random;
 use crate::disk::sim::sparse::Sparse;
 use crate::units::{ByteCount, u64_of, usize_of};
 
-pub(super) const SECTOR_BYTES: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
-/// Number of a file or a directory, whatever its names.
+/// The inode number of a file or a directory, which a rename doesn't change.
 pub(crate) type Node = u64;
 
 const ROOT: Node = 0;
@@ -64,10 +66,40 @@ struct Directory {
     durable: BTreeMap<String, Node>,
 }
 
-/// An operation on names: each entry set to a node, or removed. All of it survives or none.
+/// An operation on names. A power cut keeps all of its updates or none.
 #[derive(Clone, Debug)]
 struct NameChange {
-    sets: Vec<(Node, String, Option<Node>)>,
+    updates: Vec<EntryUpdate>,
+}
+
+/// Sets or removes one entry of a directory.
+#[derive(Clone, Debug)]
+struct EntryUpdate {
+    parent: Node,
+    name: String,
+    /// The node that the name refers to afterwards. `None` removes the name.
+    node: Option<Node>,
+}
+
+/// The result of looking up a place.
+struct Lookup {
+    parent: Node,
+    /// The file or directory that has the name, if any.
+    node: Option<Node>,
+}
+
+/// The behaviour of [`SimFiles::open`] for a file that doesn't exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfMissing {
+    Create,
+    Fail,
+}
+
+/// The contents that reads see in the sectors which a torn write has not made durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LostSectors {
+    ReadAsOld,
+    ReadAsNew,
 }
 
 fn not_a_directory() -> DiskError {
@@ -104,7 +136,7 @@ impl SimFiles {
         self.next_node
     }
 
-    fn directory(&self, path: &Path) -> Result<Node, DiskError> {
+    fn directory_at(&self, path: &Path) -> Result<Node, DiskError> {
         let mut node = ROOT;
         for name in names_of(path) {
             let directory = self.directories.get(&node).ok_or_else(not_a_directory)?;
@@ -113,44 +145,43 @@ impl SimFiles {
         if self.directories.contains_key(&node) { Ok(node) } else { Err(not_a_directory()) }
     }
 
-    /// The directory of a place, and what stands there.
-    fn look_up(&self, place: &Place) -> Result<(Node, Option<Node>), DiskError> {
-        let parent = self.directory(&place.directory)?;
-        Ok((parent, self.directories[&parent].cached.get(&*place.name).copied()))
+    fn look_up(&self, place: &Place) -> Result<Lookup, DiskError> {
+        let parent = self.directory_at(&place.directory)?;
+        let node = self.directories[&parent].cached.get(&*place.name).copied();
+        Ok(Lookup { parent, node })
     }
 
-    fn change_names(&mut self, sets: Vec<(Node, String, Option<Node>)>) {
-        for (parent, name, node) in &sets {
-            let directory = self.directories.get_mut(parent).expect("directories are looked up");
-            set(&mut directory.cached, name, *node);
+    /// Applies one operation on names to the cached state, and queues it for a directory's sync.
+    fn change_names(&mut self, updates: Vec<EntryUpdate>) {
+        for update in &updates {
+            let directory =
+                self.directories.get_mut(&update.parent).expect("directories are looked up");
+            update.apply(&mut directory.cached);
         }
-        self.unsynced_names.push(NameChange { sets });
+        self.unsynced_names.push(NameChange { updates });
     }
 
     pub(crate) fn create_directory(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, existing) = self.look_up(place)?;
-        match existing {
-            // As the other disks: EEXIST is fine, whatever stands there.
-            Some(_) => Ok(()),
-            None => {
-                let node = self.new_node();
-                self.directories.insert(node, Directory::default());
-                self.change_names(vec![(parent, place.name.to_string(), Some(node))]);
-                Ok(())
-            }
+        let Lookup { parent, node: existing } = self.look_up(place)?;
+        // As on the other disks, `EEXIST` counts as success, even if a file has the name.
+        if existing.is_some() {
+            return Ok(());
         }
+        let node = self.new_node();
+        self.directories.insert(node, Directory::default());
+        self.change_names(vec![EntryUpdate::link(parent, place, node)]);
+        Ok(())
     }
 
-    /// Opens a file; makes it when `create` says so and it is absent.
-    pub(crate) fn open(&mut self, place: &Place, create: bool) -> Result<Node, DiskError> {
-        let (parent, existing) = self.look_up(place)?;
+    pub(crate) fn open(&mut self, place: &Place, if_missing: IfMissing) -> Result<Node, DiskError> {
+        let Lookup { parent, node: existing } = self.look_up(place)?;
         match existing {
             Some(node) if self.directories.contains_key(&node) => Err(is_a_directory()),
             Some(node) => Ok(node),
-            None if create => {
+            None if if_missing == IfMissing::Create => {
                 let node = self.new_node();
                 self.files.insert(node, SimFile::default());
-                self.change_names(vec![(parent, place.name.to_string(), Some(node))]);
+                self.change_names(vec![EntryUpdate::link(parent, place, node)]);
                 Ok(node)
             }
             None => Err(DiskError::NotFound),
@@ -158,24 +189,26 @@ impl SimFiles {
     }
 
     pub(crate) fn rename(&mut self, from: &Place, to: &Place) -> Result<(), DiskError> {
-        let (from_parent, moved) = self.look_up(from)?;
-        let (to_parent, replaced) = self.look_up(to)?;
-        let moved = moved.ok_or(DiskError::NotFound)?;
-        if let Some(replaced) = replaced {
-            self.may_replace(moved, replaced)?;
+        let source = self.look_up(from)?;
+        let target = self.look_up(to)?;
+        let moved = source.node.ok_or(DiskError::NotFound)?;
+        if let Some(replaced) = target.node {
+            self.check_replaceable(moved, replaced)?;
             if moved == replaced {
                 return Ok(());
             }
         }
         self.change_names(vec![
-            (from_parent, from.name.to_string(), None),
-            (to_parent, to.name.to_string(), Some(moved)),
+            EntryUpdate::unlink(source.parent, from),
+            EntryUpdate::link(target.parent, to, moved),
         ]);
         Ok(())
     }
 
-    fn may_replace(&self, moved: Node, replaced: Node) -> Result<(), DiskError> {
-        match (self.directories.contains_key(&moved), self.directories.get(&replaced)) {
+    fn check_replaceable(&self, moved: Node, replaced: Node) -> Result<(), DiskError> {
+        let moves_directory = self.directories.contains_key(&moved);
+        let replaced_directory = self.directories.get(&replaced);
+        match (moves_directory, replaced_directory) {
             (true, None) => Err(not_a_directory()),
             (false, Some(_)) => Err(is_a_directory()),
             (true, Some(directory)) if !directory.cached.is_empty() => Err(not_empty()),
@@ -183,53 +216,54 @@ impl SimFiles {
         }
     }
 
+    /// Unlinks a file. It is not an error if the file or its directory is missing.
     pub(crate) fn remove(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, existing) = match self.look_up(place) {
+        let lookup = match self.look_up(place) {
             Err(DiskError::NotFound) => return Ok(()),
-            other => other?,
+            result => result?,
         };
-        let Some(node) = existing else { return Ok(()) };
+        let Some(node) = lookup.node else { return Ok(()) };
         if self.directories.contains_key(&node) {
             return Err(is_a_directory());
         }
-        self.change_names(vec![(parent, place.name.to_string(), None)]);
+        self.change_names(vec![EntryUpdate::unlink(lookup.parent, place)]);
         Ok(())
     }
 
-    /// Not made durable, and not lost either: nothing that must hold rests on it.
+    /// Sets a file's modification time. No guarantee depends on that time, so it is kept only once
+    /// and always survives a power cut.
     pub(crate) fn set_modified(
         &mut self,
         place: &Place,
         modified_ms: i64,
     ) -> Result<(), DiskError> {
-        let (_, existing) = self.look_up(place)?;
-        let node = existing.ok_or(DiskError::NotFound)?;
+        let node = self.look_up(place)?.node.ok_or(DiskError::NotFound)?;
         let file = self.files.get_mut(&node).ok_or_else(is_a_directory)?;
         file.modified_ms = modified_ms;
         Ok(())
     }
 
+    /// Removes an empty directory. It is not an error if the directory is missing.
     pub(crate) fn remove_directory(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, existing) = match self.look_up(place) {
+        let lookup = match self.look_up(place) {
             Err(DiskError::NotFound) => return Ok(()),
-            other => other?,
+            result => result?,
         };
-        let Some(node) = existing else { return Ok(()) };
-        match self.directories.get(&node) {
-            None => Err(not_a_directory()),
-            Some(directory) if !directory.cached.is_empty() => Err(not_empty()),
-            Some(_) => {
-                self.change_names(vec![(parent, place.name.to_string(), None)]);
-                Ok(())
-            }
+        let Some(node) = lookup.node else { return Ok(()) };
+        let directory = self.directories.get(&node).ok_or_else(not_a_directory)?;
+        if !directory.cached.is_empty() {
+            return Err(not_empty());
         }
+        self.change_names(vec![EntryUpdate::unlink(lookup.parent, place)]);
+        Ok(())
     }
 
-    /// Makes the names in a directory durable; a rename that touches another one, wholly.
+    /// Makes the names in a directory durable. A rename from or to another directory becomes
+    /// durable in both.
     pub(crate) fn sync_directory(&mut self, path: &Path) -> Result<(), DiskError> {
-        let node = self.directory(path)?;
+        let node = self.directory_at(path)?;
         for change in std::mem::take(&mut self.unsynced_names) {
-            if change.sets.iter().any(|(parent, ..)| *parent == node) {
+            if change.updates.iter().any(|update| update.parent == node) {
                 self.make_durable(&change);
             } else {
                 self.unsynced_names.push(change);
@@ -239,9 +273,9 @@ impl SimFiles {
     }
 
     fn make_durable(&mut self, change: &NameChange) {
-        for (parent, name, node) in &change.sets {
-            let directory = self.directories.get_mut(parent).expect("nodes are kept");
-            set(&mut directory.durable, name, *node);
+        for update in &change.updates {
+            let directory = self.directories.get_mut(&update.parent).expect("nodes are kept");
+            update.apply(&mut directory.durable);
         }
     }
 
@@ -267,11 +301,12 @@ impl SimFiles {
         file.unsynced.push(Change::Resize { length });
     }
 
-    /// How many bytes from `at` on can be written when `free` bytes of pages may still be made.
+    /// The number of bytes that can be written from `at` on, if new pages may take `free` bytes.
     pub(crate) fn bytes_that_fit(&self, node: Node, at: u64, free: u64) -> u64 {
         self.files[&node].cached.bytes_that_fit(at, free)
     }
 
+    /// Fills `bytes` from position `at` on. Returns `false` if the file is too short.
     pub(crate) fn read(&self, node: Node, at: u64, bytes: &mut [u8]) -> bool {
         self.files[&node].cached.read(at, bytes)
     }
@@ -280,54 +315,54 @@ impl SimFiles {
     pub(crate) fn write_durable(&mut self, node: Node, at: u64, bytes: &[u8]) {
         let file = self.file_mut(node);
         file.cached.write(at, bytes);
-        file.overtake_unsynced(at, at + u64_of(bytes.len()));
+        file.supersede_unsynced(at, at + u64_of(bytes.len()));
         file.durable.write(at, bytes);
     }
 
-    /// As [`SimFiles::write_durable`], of sectors that the seed takes. The others stay as they are,
-    /// durably; `is_seen` says whether reads see them new all the same.
+    /// Applies [`SimFiles::write_durable`] to a random subset of a write's sectors. The other
+    /// sectors keep their old contents in the durable state.
     pub(crate) fn tear_durable(
         &mut self,
         node: Node,
         at: u64,
         bytes: &[u8],
-        is_seen: bool,
+        lost_sectors: LostSectors,
         random: &mut Random,
     ) {
-        for (at, sector) in (at..).step_by(SECTOR_BYTES).zip(bytes.chunks(SECTOR_BYTES)) {
+        for (sector_at, sector) in sectors(at, bytes) {
             if random.one_in(2) {
-                self.write_durable(node, at, sector);
-            } else if is_seen {
-                self.file_mut(node).cached.write(at, sector);
+                self.write_durable(node, sector_at, sector);
+            } else if lost_sectors == LostSectors::ReadAsNew {
+                self.file_mut(node).cached.write(sector_at, sector);
             }
         }
     }
 
-    /// The node of the file at a path, as reads find it.
+    /// The node of the file that has this path in the cached state.
     pub(crate) fn file_at(&self, path: &Path) -> Option<Node> {
-        let parent = self.directory(path.parent()?).ok()?;
+        let parent = self.directory_at(path.parent()?).ok()?;
         let name = path.file_name()?.to_string_lossy();
         let node = self.directories[&parent].cached.get(&*name).copied()?;
         self.files.contains_key(&node).then_some(node)
     }
 
-    /// The bytes of a file that a power cut leaves for sure, unless unsynced ones go over them.
+    /// The bytes that a power cut leaves of a file, unless surviving unsynced changes replace them.
     pub(crate) fn durable_bytes(&self, node: Node) -> Vec<u8> {
         self.files[&node].durable.to_vec()
     }
 
-    /// Flips a bit in both states; false when neither has that byte.
+    /// Flips a bit in both states. Returns `false` if neither state has that byte.
     pub(crate) fn flip_bit(&mut self, node: Node, byte: u64, bit: u8) -> bool {
         let file = self.file_mut(node);
-        let mut was_there = false;
+        let mut is_flipped = false;
         for state in [&mut file.cached, &mut file.durable] {
             let mut value = [0];
             if state.read(byte, &mut value) {
                 state.write(byte, &[value[0] ^ (1 << bit)]);
-                was_there = true;
+                is_flipped = true;
             }
         }
-        was_there
+        is_flipped
     }
 
     pub(crate) fn sync(&mut self, node: Node) {
@@ -337,14 +372,14 @@ impl SimFiles {
         }
     }
 
-    /// A sync that failed: some of the changes are durable, no later sync covers the others, and
-    /// reads still see all of them.
+    /// Simulates a failed sync. Some of the changes become durable, and no later sync covers the
+    /// others. Reads still see all of them.
     pub(crate) fn fail_sync(&mut self, node: Node, random: &mut Random) {
         self.file_mut(node).lose_unsynced(random);
     }
 
-    /// Drops what a failed sync has left in the cache: reads see the durable state, and over it the
-    /// changes that a sync will still move there. The length stays: it is not in the page cache.
+    /// Evicts the changes that a failed sync has left only in the cache. Reads then see the durable
+    /// state with the unsynced changes on top. The length stays, since it is not in the page cache.
     pub(crate) fn forget(&mut self, node: Node) {
         let file = self.file_mut(node);
         let length = file.cached.length();
@@ -355,13 +390,13 @@ impl SimFiles {
         file.cached.resize(length);
     }
 
-    /// Bytes that all files take, as a quota counts them.
+    /// The space that all files take, as a quota counts it.
     pub(crate) fn allocated(&self) -> u64 {
         self.files.values().map(|file| file.cached.allocated()).sum()
     }
 
     pub(crate) fn list(&self, path: &Path) -> Result<Vec<Listed>, DiskError> {
-        let node = self.directory(path)?;
+        let node = self.directory_at(path)?;
         let entries = self.directories[&node].cached.iter();
         let listed = entries.map(|(name, node)| match self.files.get(node) {
             Some(file) => Listed {
@@ -384,24 +419,24 @@ impl SimFiles {
         Ok(listed.collect())
     }
 
-    /// All files below a directory with their bytes, by path relative to it.
-    pub(crate) fn tree(&self, path: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>, DiskError> {
+    /// Returns the contents of all files below a directory, keyed by their relative paths.
+    pub(crate) fn tree(&self, root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>, DiskError> {
         let mut tree = BTreeMap::new();
-        let mut open = vec![(self.directory(path)?, PathBuf::new())];
-        while let Some((node, path)) = open.pop() {
-            for (name, node) in &self.directories[&node].cached {
-                match self.files.get(node) {
-                    Some(file) => {
-                        tree.insert(path.join(name), file.cached.to_vec());
-                    }
-                    None => open.push((*node, path.join(name))),
+        let mut unvisited = vec![(self.directory_at(root)?, PathBuf::new())];
+        while let Some((directory, directory_path)) = unvisited.pop() {
+            for (name, node) in &self.directories[&directory].cached {
+                let path = directory_path.join(name);
+                if let Some(file) = self.files.get(node) {
+                    tree.insert(path, file.cached.to_vec());
+                } else {
+                    unvisited.push((*node, path));
                 }
             }
         }
         Ok(tree)
     }
 
-    /// What a power cut leaves.
+    /// Returns the file system that a power cut leaves.
     pub(crate) fn after_crash(mut self, random: &mut Random) -> SimFiles {
         for change in std::mem::take(&mut self.unsynced_names) {
             if random.one_in(2) {
@@ -420,78 +455,118 @@ impl SimFiles {
 }
 
 impl SimFile {
-    /// Makes way for a direct write of `from..to`: older unsynced writes of these bytes are void,
-    /// and older lengths below `to` are durable, with what came before them.
-    fn overtake_unsynced(&mut self, from: u64, to: u64) {
-        let is_below =
+    /// Ensures that no later sync undoes a durable write of `from..to`.
+    fn supersede_unsynced(&mut self, from: u64, to: u64) {
+        // A resize to less than `to` would cut the write off. So the last such resize becomes
+        // durable now, together with all changes before it.
+        let cuts_write =
             |change: &Change| matches!(change, Change::Resize { length } if *length < to);
-        let ahead = self.unsynced.iter().rposition(is_below).map_or(0, |index| index + 1);
-        for change in self.unsynced.drain(..ahead) {
-            change.apply(&mut self.durable);
+        if let Some(last_cut) = self.unsynced.iter().rposition(cuts_write) {
+            for change in self.unsynced.drain(..=last_cut) {
+                change.apply(&mut self.durable);
+            }
         }
-        let rest = std::mem::take(&mut self.unsynced);
-        self.unsynced = rest.into_iter().flat_map(|change| change.without(from, to)).collect();
+
+        // The remaining unsynced writes lose the bytes that the durable write replaces.
+        let remaining = std::mem::take(&mut self.unsynced);
+        self.unsynced = remaining.into_iter().flat_map(|change| change.without(from, to)).collect();
     }
 
-    /// Makes an arbitrary part of the unsynced changes durable and forgets about the rest.
+    /// Makes a random part of the unsynced changes durable, and drops the rest.
     fn lose_unsynced(&mut self, random: &mut Random) {
+        const ALL_LOST: u64 = 0;
+        const ALL_KEPT: u64 = 1;
         let changes = std::mem::take(&mut self.unsynced);
         match random.below(3) {
-            0 => {}
-            1 => changes.iter().for_each(|change| change.apply(&mut self.durable)),
+            ALL_LOST => {}
+            ALL_KEPT => {
+                for change in &changes {
+                    change.apply(&mut self.durable);
+                }
+            }
             _ => apply_torn(&changes, &mut self.durable, random),
         }
     }
 }
 
 impl Change {
-    /// What is left of it when `from..to` is taken out.
+    /// Returns the parts of a write that lie outside `from..to`. A resize is returned unchanged.
     fn without(self, from: u64, to: u64) -> Vec<Change> {
         let Change::Write { at, bytes } = self else { return vec![self] };
         let end = at + u64_of(bytes.len());
         if to <= at || end <= from {
             return vec![Change::Write { at, bytes }];
         }
-        let before = &bytes[..usize_of(from.saturating_sub(at))];
-        let after = &bytes[usize_of((to - at).min(end - at))..];
-        let pieces = [(at, before), (to, after)].into_iter().filter(|(_, it)| !it.is_empty());
-        pieces.map(|(at, bytes)| Change::Write { at, bytes: bytes.to_vec() }).collect()
+
+        let mut parts = Vec::new();
+        if at < from {
+            parts.push(Change::Write { at, bytes: bytes[..usize_of(from - at)].to_vec() });
+        }
+        if to < end {
+            parts.push(Change::Write { at: to, bytes: bytes[usize_of(to - at)..].to_vec() });
+        }
+        parts
     }
 
-    fn apply(&self, sparse: &mut Sparse) {
+    fn apply(&self, state: &mut Sparse) {
         match self {
-            Change::Write { at, bytes } => sparse.write(*at, bytes),
-            Change::Resize { length } => sparse.resize(*length),
+            Change::Write { at, bytes } => state.write(*at, bytes),
+            Change::Resize { length } => state.resize(*length),
         }
     }
 }
 
-/// Applies the changes sector by sector, each or not.
-fn apply_torn(changes: &[Change], sparse: &mut Sparse, random: &mut Random) {
-    // What a sector has in the cache alone. It arrives with the next write of that sector.
-    let mut cached: BTreeMap<u64, Vec<(u64, &[u8])>> = BTreeMap::new();
+impl EntryUpdate {
+    fn link(parent: Node, place: &Place, node: Node) -> EntryUpdate {
+        EntryUpdate { parent, name: place.name.to_string(), node: Some(node) }
+    }
+
+    fn unlink(parent: Node, place: &Place) -> EntryUpdate {
+        EntryUpdate { parent, name: place.name.to_string(), node: None }
+    }
+
+    fn apply(&self, entries: &mut BTreeMap<String, Node>) {
+        if let Some(node) = self.node {
+            entries.insert(self.name.clone(), node);
+        } else {
+            entries.remove(&self.name);
+        }
+    }
+}
+
+/// The part of a write that lies in one sector.
+struct Fragment<'a> {
+    at: u64,
+    bytes: &'a [u8],
+}
+
+/// Applies the changes sector by sector, and decides at random which sectors reach the device.
+fn apply_torn(changes: &[Change], durable: &mut Sparse, random: &mut Random) {
+    // The fragments that are only in the cache, by sector. They reach the device together with a
+    // later fragment of their sector.
+    let mut pending: BTreeMap<u64, Vec<Fragment<'_>>> = BTreeMap::new();
     for change in changes {
         match change {
             Change::Resize { length } => {
-                for (at, bytes) in cached.values_mut().flatten() {
-                    *bytes = &bytes[..bytes.len().min(usize_of(length.saturating_sub(*at)))];
+                for fragment in pending.values_mut().flatten() {
+                    let bytes_max = usize_of(length.saturating_sub(fragment.at));
+                    fragment.bytes = &fragment.bytes[..fragment.bytes.len().min(bytes_max)];
                 }
                 if random.one_in(2) {
-                    change.apply(sparse);
+                    change.apply(durable);
                 }
             }
             Change::Write { at, bytes } => {
-                // The length may get through though the data doesn't.
+                // The length may reach the device although the data doesn't.
                 let end = at + u64_of(bytes.len());
-                if random.one_in(4) && sparse.length() < end {
-                    sparse.resize(end);
+                if random.one_in(4) && durable.length() < end {
+                    durable.resize(end);
                 }
-                for piece @ (at, _) in by_sector(*at, bytes) {
-                    let pieces = cached.entry(at / u64_of(SECTOR_BYTES)).or_default();
-                    pieces.push(piece);
+                for fragment in fragments(*at, bytes) {
+                    let sector = pending.entry(fragment.at / u64_of(SECTOR_BYTES)).or_default();
+                    sector.push(fragment);
                     if random.one_in(2) {
-                        let left = pieces.drain(..).filter(|(_, bytes)| !bytes.is_empty());
-                        left.for_each(|(at, bytes)| sparse.write(at, bytes));
+                        write_fragments(std::mem::take(sector), durable);
                     }
                 }
             }
@@ -499,29 +574,36 @@ fn apply_torn(changes: &[Change], sparse: &mut Sparse, random: &mut Random) {
     }
 }
 
-/// A write, split at the boundaries of sectors.
-fn by_sector(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    std::iter::from_fn(move || {
-        let room = SECTOR_BYTES - usize_of(at % u64_of(SECTOR_BYTES));
-        let from = at;
-        let (piece, rest) = bytes.split_at(room.min(bytes.len()));
-        at = at + u64_of(piece.len());
-        bytes = rest;
-        (!piece.is_empty()).then_some((from, piece))
-    })
-}
-
-fn set(names: &mut BTreeMap<String, Node>, name: &str, node: Option<Node>) {
-    match node {
-        Some(node) => {
-            names.insert(name.to_owned(), node);
-        }
-        None => {
-            names.remove(name);
+fn write_fragments(fragments: Vec<Fragment<'_>>, durable: &mut Sparse) {
+    for fragment in fragments {
+        // A fragment that a resize has cut off must not extend the file.
+        if !fragment.bytes.is_empty() {
+            durable.write(fragment.at, fragment.bytes);
         }
     }
 }
 
+/// Splits a write at the boundaries of sectors.
+fn fragments(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = Fragment<'_>> {
+    std::iter::from_fn(move || {
+        if bytes.is_empty() {
+            return None;
+        }
+        let left_in_sector = SECTOR_BYTES - usize_of(at % u64_of(SECTOR_BYTES));
+        let (head, rest) = bytes.split_at(left_in_sector.min(bytes.len()));
+        let fragment = Fragment { at, bytes: head };
+        at += u64_of(head.len());
+        bytes = rest;
+        Some(fragment)
+    })
+}
+
+/// Splits a write that starts at a sector boundary into sectors, each with its position.
+pub(super) fn sectors(at: u64, bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    (at..).step_by(SECTOR_BYTES).zip(bytes.chunks(SECTOR_BYTES))
+}
+
+/// The names along a path, from the root down.
 fn names_of(path: &Path) -> impl Iterator<Item = Cow<'_, str>> {
     path.components().filter_map(|component| match component {
         Component::Normal(name) => Some(name.to_string_lossy()),
@@ -556,7 +638,7 @@ mod tests {
     fn to_forget_keeps_what_is_dirty_and_the_length() {
         let mut files = SimFiles::new(Path::new("/"));
         let place = Place { directory: std::sync::Arc::from(Path::new("/")), name: "f".into() };
-        let node = files.open(&place, true).expect("it is made");
+        let node = files.open(&place, IfMissing::Create).expect("it is made");
         let bytes = |files: &SimFiles| files.files[&node].cached.to_vec();
         files.write(node, 0, &[1; 100], 0);
         files.sync(node);
@@ -580,7 +662,7 @@ mod tests {
     fn no_later_sync_brings_back_what_a_durable_write_went_over() {
         let mut files = SimFiles::new(Path::new("/"));
         let place = Place { directory: std::sync::Arc::from(Path::new("/")), name: "f".into() };
-        let node = files.open(&place, true).expect("it is made");
+        let node = files.open(&place, IfMissing::Create).expect("it is made");
         files.resize(node, 2048, 0);
         files.resize(node, 0, 0);
         files.write(node, 0, &[1; 2048], 0);

@@ -1,4 +1,4 @@
-//! The simulated disk: in memory, from one seed, and lying the way real disks do.
+//! The simulated disk, which keeps its files in memory and misbehaves the way real disks do.
 //!
 //! It forgets and tears what was not synced when the power is cut ([`SimDisk::crash`]), runs out of
 //! space, fails writes and syncs, and finishes plans of different owners in any order. The same
@@ -24,32 +24,33 @@ use crate::disk::plain::parts_bytes;
 use crate::disk::plan::{
     Disk, DiskError, FileId, Finished, Lane, Plan, PlanTag, Step, StepFailure,
 };
-use crate::disk::sim::direct::LateWrite;
-use crate::disk::sim::files::{Node, SimFiles};
+use crate::disk::sim::direct::{LateWrite, LockMode};
+use crate::disk::sim::files::{IfMissing, Node, SimFiles};
 use crate::disk::sim::random::Random;
 use crate::units::{ByteCount, Timestamp, u64_of, usize_of};
 
-/// What a simulated disk does besides working.
+/// The settings of a simulated disk, and the faults that it injects.
 #[derive(Clone, Debug)]
 pub struct SimOptions {
-    /// Everything that happens follows from it.
+    /// The seed of all the disk's random choices.
     pub seed: u64,
-    /// A directory that exists from the start, for good.
+    /// A directory that exists from the start, and survives every power cut.
     pub root: PathBuf,
-    /// Bytes (in pages of 4 KiB) that the files may take; a write beyond fails with `ENOSPC`.
+    /// The space that the files may take, counted in whole pages of 4 KiB. A write beyond it fails
+    /// with `ENOSPC`.
     pub quota: Option<ByteCount>,
-    /// One write in this many fails with `EIO` after a part of it; 0: none.
+    /// One write in this many is cut short and fails with `EIO`. With 0, none does.
     pub write_fails_one_in: u64,
-    /// One sync in this many fails with `EIO`; 0: none.
+    /// One sync in this many fails with `EIO`. With 0, none does.
     pub sync_fails_one_in: u64,
     /// Whether plans of different owners and lanes, and reads, overtake each other.
     pub reorders: bool,
-    /// Faults on demand.
+    /// The hook through which a test injects particular faults.
     pub faults: Option<FaultHook>,
 }
 
 impl Default for SimOptions {
-    /// A disk that works, with the root `/`.
+    /// Returns the options of a disk without faults, whose root is `/`.
     fn default() -> SimOptions {
         SimOptions {
             seed: 0,
@@ -69,53 +70,54 @@ pub struct SimDisk {
     options: SimOptions,
     random: Random,
     files: SimFiles,
-    open: HashMap<FileId, Node>,
-    /// The open files that are locked, and whether exclusively.
-    locks: BTreeMap<FileId, bool>,
-    /// Direct writes of killed processes that have not landed yet, oldest first.
-    late: Vec<LateWrite>,
+    open_files: HashMap<FileId, Node>,
+    /// The open files that are locked.
+    locks: BTreeMap<FileId, LockMode>,
+    /// The direct writes of killed processes that have not taken effect yet, oldest first.
+    late_writes: Vec<LateWrite>,
     running: Vec<Running>,
     finished: VecDeque<Finished>,
-    /// Steps until the power fails, which the last of them meets.
-    steps_left: Option<u64>,
+    /// The number of steps that still run normally. The power fails during the step after them.
+    steps_until_crash: Option<u64>,
     is_crashed: bool,
     steps_run: u64,
     now: Timestamp,
 }
 
+/// A submitted plan that has not finished.
 #[derive(Debug)]
 struct Running {
     plan: Plan,
-    next: usize,
-    /// Its next step is a sync that the fault hook holds.
+    next_step: usize,
+    /// Whether the next step is a sync that the fault hook holds.
     is_held: bool,
 }
 
 impl SimDisk {
-    /// A new disk.
+    /// Creates a disk on which only the root directory exists.
     pub fn new(options: SimOptions) -> SimDisk {
         let files = SimFiles::new(&options.root);
-        SimDisk::with(files, options)
+        SimDisk::with_files(files, options)
     }
 
-    fn with(files: SimFiles, options: SimOptions) -> SimDisk {
+    fn with_files(files: SimFiles, options: SimOptions) -> SimDisk {
         SimDisk {
             random: Random::new(options.seed),
             options,
             files,
-            open: HashMap::new(),
+            open_files: HashMap::new(),
             locks: BTreeMap::new(),
-            late: Vec::new(),
+            late_writes: Vec::new(),
             running: Vec::new(),
             finished: VecDeque::new(),
-            steps_left: None,
+            steps_until_crash: None,
             is_crashed: false,
             steps_run: 0,
             now: Timestamp(0),
         }
     }
 
-    /// Sets the time that files are modified at.
+    /// Sets the modification time that later changes give to their files.
     pub fn set_now(&mut self, now: Timestamp) {
         self.now = now;
     }
@@ -125,43 +127,43 @@ impl SimDisk {
         self.options.quota = quota;
     }
 
-    /// The power fails during step number `steps` from now (0: the next). From then on every step
-    /// fails; see [`SimDisk::is_crashed`].
+    /// Makes the power fail after `steps` more steps, during the step that follows them. From then
+    /// on every step fails; see [`SimDisk::is_crashed`].
     pub fn crash_after_steps(&mut self, steps: u64) {
-        self.steps_left = Some(steps);
+        self.steps_until_crash = Some(steps);
     }
 
-    /// Whether the power has failed: then no outcome means anything, and only
-    /// [`SimDisk::crash`] goes on.
+    /// Whether the power has failed. If so, the results of plans are meaningless, and the test has
+    /// to restart the disk with [`SimDisk::crash`].
     pub fn is_crashed(&self) -> bool {
         self.is_crashed
     }
 
-    /// How many steps have run: what a test of every crash point counts to.
+    /// The number of steps that have run. A test that crashes at every step counts up to it.
     pub fn steps_run(&self) -> u64 {
         self.steps_run
     }
 
-    /// Cuts the power now and starts again with what is left: all that was synced, and of the rest
-    /// what the seed says. Plans in flight are gone, faults of the options stay.
+    /// Cuts the power now, and restarts the disk. All synced changes survive, and a random part of
+    /// the others. Plans in flight are gone. The faults that the options set remain.
     pub fn crash(mut self) -> SimDisk {
         let files = self.files.after_crash(&mut self.random);
         let seed = self.random.next();
-        SimDisk::with(files, SimOptions { seed, ..self.options })
+        SimDisk::with_files(files, SimOptions { seed, ..self.options })
     }
 
-    /// Starts again in good order: nothing is lost, synced or not, as after a kill. Direct writes
-    /// that were in flight land later; see [`Step::Lock`].
+    /// Restarts the disk as after a kill of the process, which loses nothing, synced or not. Direct
+    /// writes that were in flight take effect later; see [`Step::Lock`].
     pub fn reopen(mut self) -> SimDisk {
         if !self.is_crashed {
             self.orphan_direct_writes();
         }
         let now = self.now;
-        let late = self.late;
-        SimDisk { now, late, ..SimDisk::with(self.files, self.options) }
+        let late_writes = self.late_writes;
+        SimDisk { now, late_writes, ..SimDisk::with_files(self.files, self.options) }
     }
 
-    /// All files below a directory with their bytes, by path relative to it.
+    /// Returns the contents of all files below a directory, keyed by their relative paths.
     ///
     /// # Errors
     /// When there is no such directory.
@@ -169,56 +171,60 @@ impl SimDisk {
         self.files.tree(directory)
     }
 
-    /// Runs one step of one plan that can go on; false when none can.
+    /// Runs one step of one plan. Returns `false` if no plan can continue.
     fn advance(&mut self) -> bool {
         self.release_held();
-        let eligible: Vec<usize> =
-            (0..self.running.len()).filter(|index| self.is_eligible(*index)).collect();
+        let eligible = self.eligible_plans();
         if eligible.is_empty() {
             return false;
         }
-        let chosen = if self.options.reorders {
-            eligible[usize_of(self.random.below(u64_of(eligible.len())))]
-        } else {
-            eligible[0]
-        };
-        self.advance_plan(chosen);
+        let choice =
+            if self.options.reorders { self.random.below(u64_of(eligible.len())) } else { 0 };
+        self.advance_plan(eligible[usize_of(choice)]);
         true
     }
 
     fn release_held(&mut self) {
-        let Some(faults) = self.options.faults.as_ref().filter(|it| !it.is_holding()) else {
+        let Some(faults) = &self.options.faults else { return };
+        if faults.is_holding() {
             return;
-        };
+        }
         for running in self.running.iter_mut().filter(|running| running.is_held) {
             faults.sync_goes_on();
             running.is_held = false;
         }
     }
 
-    /// Plans of one lane and owner run one at a time, in order; reads in any.
+    /// The indexes in `running` of the plans whose next step may run now.
+    fn eligible_plans(&self) -> Vec<usize> {
+        (0..self.running.len()).filter(|index| self.is_eligible(*index)).collect()
+    }
+
+    /// Plans of one owner and lane run one at a time, in order. Only reads run in any order.
     fn is_eligible(&self, index: usize) -> bool {
         let PlanTag { owner, lane, .. } = self.running[index].plan.tag;
-        let is_same =
+        let shares_lane =
             |other: &Running| other.plan.tag.owner == owner && other.plan.tag.lane == lane;
-        let is_behind = lane != Lane::Read && self.running[..index].iter().any(is_same);
-        !self.running[index].is_held && !is_behind
+        let earlier_plans = &self.running[..index];
+        let has_predecessor = lane != Lane::Read && earlier_plans.iter().any(shares_lane);
+        !self.running[index].is_held && !has_predecessor
     }
 
     fn advance_plan(&mut self, index: usize) {
-        if self.steps_left == Some(0) && !self.is_crashed {
-            // This step ends the process. The caller says afterwards whether it was a kill.
+        if self.steps_until_crash == Some(0) && !self.is_crashed {
+            // This step ends the process. The test decides afterwards whether that was a kill
+            // (`reopen`) or a power cut (`crash`).
             self.orphan_direct_writes();
         }
         let mut running = self.running.remove(index);
-        let step_index = running.next;
-        match self.guarded(&mut running.plan.steps[step_index]) {
+        let step_index = running.next_step;
+        match self.run_step_if_powered(&mut running.plan.steps[step_index]) {
             Outcome::Held => {
                 running.is_held = true;
                 self.running.insert(index, running);
             }
             Outcome::Done if step_index + 1 < running.plan.steps.len() => {
-                running.next += 1;
+                running.next_step += 1;
                 self.running.insert(index, running);
             }
             Outcome::Done => self.finish(running.plan, Ok(())),
@@ -234,30 +240,30 @@ impl SimDisk {
         self.finished.push_back(Finished { plan, result });
     }
 
-    /// One step, unless the power is off or fails during it.
-    fn guarded(&mut self, step: &mut Step) -> Outcome {
+    /// Runs a step, unless the power is off or fails during that step.
+    fn run_step_if_powered(&mut self, step: &mut Step) -> Outcome {
         if self.is_crashed {
             return Outcome::failed(errors::input_output());
         }
         self.steps_run += 1;
-        match &mut self.steps_left {
+        match &mut self.steps_until_crash {
             Some(0) => {
                 self.is_crashed = true;
-                self.cut_by_power(step);
+                self.tear_step(step);
                 return Outcome::failed(errors::input_output());
             }
             Some(left) => *left -= 1,
             None => {}
         }
         self.land_due_writes();
-        self.step(step)
+        self.run_step(step)
     }
 
-    /// What the power's failure leaves of the step that it meets.
-    fn cut_by_power(&mut self, step: &Step) {
+    /// Applies a random part of the step during which the power fails.
+    fn tear_step(&mut self, step: &Step) {
         match step {
             Step::Write { .. } => {
-                // Part of it reached the cache, and what the cache holds may survive.
+                // A prefix of the write reaches the page cache, whose contents may survive.
                 let bytes = self.random.below(u64::from(u16::MAX));
                 self.write(step, bytes);
             }
@@ -267,41 +273,50 @@ impl SimDisk {
         }
     }
 
-    fn step(&mut self, step: &mut Step) -> Outcome {
+    fn run_step(&mut self, step: &mut Step) -> Outcome {
         match step {
-            Step::Write { .. } => self.faulty_write(step),
-            Step::WriteDirect { .. } => self.faulty_write_direct(step),
-            Step::WriteDurable { .. } => self.faulty_write_durable(step),
-            Step::Sync { file } => self.faulty_sync(*file),
-            Step::Read { file, at, bytes } => match self.node(*file) {
-                Ok(node) if bytes.is_empty() || self.files.read(node, at.0, bytes) => Outcome::Done,
-                Ok(_) => Outcome::failed(DiskError::UnexpectedEnd),
-                Err(error) => Outcome::failed(error),
-            },
-            _ => match self.whole_step(step) {
-                Ok(()) => Outcome::Done,
-                Err(error) => Outcome::failed(error),
-            },
+            Step::Write { .. } => self.write_with_faults(step),
+            Step::WriteDirect { .. } => self.write_direct_with_faults(step),
+            Step::WriteDurable { .. } => self.write_durable_with_faults(step),
+            Step::Sync { file } => self.sync_with_faults(*file),
+            Step::Read { file, at, bytes } => Outcome::from(self.read(*file, at.0, bytes)),
+            _ => Outcome::from(self.run_indivisible_step(step)),
         }
     }
 
-    fn whole_step(&mut self, step: &Step) -> Result<(), DiskError> {
+    fn read(&self, file: FileId, at: u64, bytes: &mut [u8]) -> Result<(), DiskError> {
+        let node = self.node(file)?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let is_complete = self.files.read(node, at, bytes);
+        if is_complete { Ok(()) } else { Err(DiskError::UnexpectedEnd) }
+    }
+
+    /// Runs a step that happens as a whole or not at all.
+    fn run_indivisible_step(&mut self, step: &Step) -> Result<(), DiskError> {
         match step {
             Step::CreateDirectory { place } => self.files.create_directory(place),
             Step::Create { file, place }
             | Step::Open { file, place }
             | Step::OpenDirect { file, place } => {
-                assert!(!self.open.contains_key(file), "a file's number is given once");
-                let node = self.files.open(place, matches!(step, Step::Create { .. }))?;
-                self.open.insert(*file, node);
+                assert!(!self.open_files.contains_key(file), "a file's number is given once");
+                let if_missing = match step {
+                    Step::Create { .. } => IfMissing::Create,
+                    _ => IfMissing::Fail,
+                };
+                let node = self.files.open(place, if_missing)?;
+                self.open_files.insert(*file, node);
                 Ok(())
             }
             Step::Allocate { file, length } | Step::Truncate { file, length } => {
                 let node = self.node(*file)?;
-                let is_longer = self.files.length(node) <= length.0;
-                let may_be = matches!(step, Step::Allocate { .. }) == is_longer
-                    || self.files.length(node) == length.0;
-                assert!(may_be, "Allocate never cuts and Truncate never extends: {step:?}");
+                let old_length = self.files.length(node);
+                let is_allowed = match step {
+                    Step::Allocate { .. } => old_length <= length.0,
+                    _ => length.0 <= old_length,
+                };
+                assert!(is_allowed, "Allocate never cuts and Truncate never extends: {step:?}");
                 self.files.resize(node, length.0, self.now.0);
                 Ok(())
             }
@@ -319,10 +334,12 @@ impl SimDisk {
             Step::Remove { place } => self.files.remove(place),
             Step::RemoveDirectory { place } => self.files.remove_directory(place),
             Step::SyncDirectory { directory } => self.files.sync_directory(directory),
-            Step::Lock { file, is_exclusive } => self.lock(*file, *is_exclusive),
+            Step::Lock { file, is_exclusive: true } => self.lock(*file, LockMode::Exclusive),
+            Step::Lock { file, is_exclusive: false } => self.lock(*file, LockMode::Shared),
             Step::Close { file } => {
                 self.locks.remove(file);
-                self.open.remove(file).map(drop).ok_or_else(errors::not_open)
+                self.open_files.remove(file).ok_or_else(errors::not_open)?;
+                Ok(())
             }
             Step::Write { .. }
             | Step::WriteDirect { .. }
@@ -335,24 +352,29 @@ impl SimDisk {
     }
 
     fn node(&self, file: FileId) -> Result<Node, DiskError> {
-        self.open.get(&file).copied().ok_or_else(errors::not_open)
+        self.open_files.get(&file).copied().ok_or_else(errors::not_open)
     }
 
-    fn faulty_write(&mut self, step: &Step) -> Outcome {
-        let fault = self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write);
-        if let WriteFault::Short { bytes, errno } = fault {
-            return self.cut_write(step, bytes, errors::classify(errno));
+    /// Asks the fault hook about the write that is about to run.
+    fn next_write_fault(&self) -> WriteFault {
+        self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write)
+    }
+
+    /// Runs a buffered write, with the faults that are set to happen to it.
+    fn write_with_faults(&mut self, step: &Step) -> Outcome {
+        if let WriteFault::Short { bytes, errno } = self.next_write_fault() {
+            return self.write_then_fail(step, bytes, errors::classify(errno));
         }
         if self.random.one_in(self.options.write_fails_one_in) {
             let Step::Write { parts, .. } = step else { unreachable!("a write") };
             let bytes = self.random.below(parts_bytes(parts).max(1));
-            return self.cut_write(step, bytes, errors::input_output());
+            return self.write_then_fail(step, bytes, errors::input_output());
         }
         self.write(step, u64::MAX)
     }
 
     /// Writes the first `bytes` bytes, then fails.
-    fn cut_write(&mut self, step: &Step, bytes: u64, error: DiskError) -> Outcome {
+    fn write_then_fail(&mut self, step: &Step, bytes: u64, error: DiskError) -> Outcome {
         let Step::Write { parts, .. } = step else { unreachable!("a write") };
         match self.write(step, bytes) {
             Outcome::Done => Outcome::Failed { done: bytes.min(parts_bytes(parts)), error },
@@ -369,28 +391,43 @@ impl SimDisk {
         };
         let mut bytes = parts.concat();
         bytes.truncate(usize::try_from(bytes_max).unwrap_or(usize::MAX));
-        let fitting = self.fitting(node, at.0, bytes.len());
+        let allowed_bytes = self.bytes_within_quota(node, at.0, bytes.len());
         if !bytes.is_empty() {
-            self.files.write(node, at.0, &bytes[..fitting], self.now.0);
+            self.files.write(node, at.0, &bytes[..allowed_bytes], self.now.0);
         }
-        match fitting == bytes.len() {
-            true => Outcome::Done,
-            false => Outcome::Failed { done: u64_of(fitting), error: DiskError::NoSpace },
+        if allowed_bytes < bytes.len() {
+            return Outcome::Failed { done: u64_of(allowed_bytes), error: DiskError::NoSpace };
         }
+        Outcome::Done
     }
 
-    /// How many of the bytes the quota lets through: all, or what fits before it is used up.
-    fn fitting(&self, node: Node, at: u64, bytes: usize) -> usize {
-        let Some(quota) = self.options.quota else { return bytes };
-        let free = quota.0.saturating_sub(self.files.allocated());
-        bytes.min(usize_of(self.files.bytes_that_fit(node, at, free)))
+    /// The number of bytes that a write of `length` bytes gets done before the quota is used up.
+    fn bytes_within_quota(&self, node: Node, at: u64, length: usize) -> usize {
+        let Some(quota) = self.options.quota else { return length };
+        let free_bytes = quota.0.saturating_sub(self.files.allocated());
+        length.min(usize_of(self.files.bytes_that_fit(node, at, free_bytes)))
     }
 }
 
+/// The outcome of one step.
 enum Outcome {
     Done,
+    /// The fault hook holds the step, which is a sync.
     Held,
-    Failed { done: u64, error: DiskError },
+    /// The step has failed after it had written `done` bytes.
+    Failed {
+        done: u64,
+        error: DiskError,
+    },
+}
+
+impl From<Result<(), DiskError>> for Outcome {
+    fn from(result: Result<(), DiskError>) -> Outcome {
+        match result {
+            Ok(()) => Outcome::Done,
+            Err(error) => Outcome::failed(error),
+        }
+    }
 }
 
 impl Outcome {
@@ -402,19 +439,25 @@ impl Outcome {
 impl Disk for SimDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        self.running.push(Running { plan, next: 0, is_held: false });
+        self.running.push(Running { plan, next_step: 0, is_held: false });
     }
 
-    /// Does nothing: time passes in [`Disk::reap`].
+    /// Does nothing: steps run in [`Disk::reap`].
     fn enter(&mut self) {}
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
-        // Without waiting, some steps happen, by the seed; otherwise as many as needed. A plan
-        // whose sync is held never ends here: `None` then, although it is in flight.
-        let mut budget =
-            if wait || !self.options.reorders { u64::MAX } else { self.random.below(8) };
-        while self.finished.is_empty() && 0 < budget && self.advance() {
-            budget -= 1;
+        // A disk that reorders runs only a few steps, unless the caller waits. A plan whose sync is
+        // held never finishes here, so the result can be `None` although a plan is in flight.
+        let steps_max =
+            if self.options.reorders && !wait { self.random.below(8) } else { u64::MAX };
+        for _ in 0..steps_max {
+            if !self.finished.is_empty() {
+                break;
+            }
+            let has_advanced = self.advance();
+            if !has_advanced {
+                break;
+            }
         }
         self.finished.pop_front()
     }
@@ -628,7 +671,7 @@ mod tests {
                 let Step::CreateDirectory { place } = &finished.plan.steps[0] else { panic!() };
                 order.push(place.name.to_string());
             }
-            let position = |name: &str| order.iter().position(|it| it == name);
+            let position = |name: &str| order.iter().position(|finished| finished == name);
             assert!(position("a") < position("c"), "one lane keeps its order");
             orders.insert(order);
         }

@@ -1,4 +1,4 @@
-//! Bytes with holes, as a file has them.
+//! The contents of a simulated file, which may have holes.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ const PAGE_BYTES: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sparse {
     length: u64,
+    /// The pages that were written, by page number.
     pages: BTreeMap<u64, Box<[u8; PAGE_BYTES]>>,
 }
 
@@ -18,17 +19,19 @@ impl Sparse {
         self.length
     }
 
-    /// Bytes of memory that the pages take, as a file system counts blocks.
+    /// The space that the pages take. As on a file system, holes don't count.
     pub(crate) fn allocated(&self) -> u64 {
         u64_of(self.pages.len() * PAGE_BYTES)
     }
 
-    /// How many bytes from `at` on can be written when `free` bytes of pages may still be made.
+    /// The number of bytes that can be written from `at` on, if new pages may take `free` bytes.
     pub(crate) fn bytes_that_fit(&self, at: u64, free: u64) -> u64 {
-        let (mut page, _) = split(at);
+        let (mut page, _) = page_and_offset(at);
         let mut free_pages = free / u64_of(PAGE_BYTES);
-        let last = self.pages.last_key_value().map_or(0, |(page, _)| *page);
-        while page <= last {
+        let last_page = self.pages.keys().next_back().copied().unwrap_or(0);
+
+        // Up to the last existing page, only the holes use up free pages.
+        while page <= last_page {
             if !self.pages.contains_key(&page) {
                 if free_pages == 0 {
                     break;
@@ -37,21 +40,18 @@ impl Sparse {
             }
             page += 1;
         }
-        let end = if last < page { page + free_pages } else { page };
-        (end * u64_of(PAGE_BYTES)).saturating_sub(at)
+        let end_page = page + free_pages;
+        (end_page * u64_of(PAGE_BYTES)).saturating_sub(at)
     }
 
-    /// Cuts or extends. What is cut reads as zeros when the file grows again.
+    /// Truncates or extends the file. Truncated bytes read as zeros when the file grows again.
     pub(crate) fn resize(&mut self, length: u64) {
         if length < self.length {
-            let (page, within) = split(length);
-            if within == 0 {
-                self.pages.split_off(&page);
-            } else {
-                self.pages.split_off(&(page + 1));
-                if let Some(bytes) = self.pages.get_mut(&page) {
-                    bytes[within..].fill(0);
-                }
+            let first_dropped_page = length.div_ceil(u64_of(PAGE_BYTES));
+            self.pages.split_off(&first_dropped_page);
+            let (page, within) = page_and_offset(length);
+            if let Some(partial_page) = self.pages.get_mut(&page) {
+                partial_page[within..].fill(0);
             }
         }
         self.length = length;
@@ -60,7 +60,7 @@ impl Sparse {
     pub(crate) fn write(&mut self, at: u64, mut bytes: &[u8]) {
         let mut position = at;
         while !bytes.is_empty() {
-            let (page, within) = split(position);
+            let (page, within) = page_and_offset(position);
             let count = bytes.len().min(PAGE_BYTES - within);
             let stored = self.pages.entry(page).or_insert_with(|| Box::new([0; PAGE_BYTES]));
             stored[within..within + count].copy_from_slice(&bytes[..count]);
@@ -70,7 +70,7 @@ impl Sparse {
         self.length = self.length.max(position);
     }
 
-    /// Fills `bytes` from `at` on; false when the file ends before that.
+    /// Fills `bytes` from position `at` on. Returns `false` if the file is too short.
     pub(crate) fn read(&self, at: u64, bytes: &mut [u8]) -> bool {
         let end = at + u64_of(bytes.len());
         if self.length < end {
@@ -78,7 +78,7 @@ impl Sparse {
         }
         let mut done = 0;
         while done < bytes.len() {
-            let (page, within) = split(at + u64_of(done));
+            let (page, within) = page_and_offset(at + u64_of(done));
             let count = (bytes.len() - done).min(PAGE_BYTES - within);
             let target = &mut bytes[done..done + count];
             match self.pages.get(&page) {
@@ -92,12 +92,14 @@ impl Sparse {
 
     pub(crate) fn to_vec(&self) -> Vec<u8> {
         let mut bytes = vec![0; usize_of(self.length)];
-        assert!(self.read(0, &mut bytes), "a file has all its bytes");
+        let is_complete = self.read(0, &mut bytes);
+        assert!(is_complete, "a file has all its bytes");
         bytes
     }
 }
 
-fn split(position: u64) -> (u64, usize) {
+/// Returns the number of the page that holds `position`, and the byte's index within that page.
+fn page_and_offset(position: u64) -> (u64, usize) {
     (position / u64_of(PAGE_BYTES), usize_of(position % u64_of(PAGE_BYTES)))
 }
 

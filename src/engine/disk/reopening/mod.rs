@@ -1,11 +1,13 @@
-//! Any number of open files on a disk that can hold only so many.
+//! Offers any number of open files on top of a disk that can hold only a limited number.
 //!
-//! While there is room, a plan passes through whole. Beyond that, the file that was used least is
-//! *parked*: closed below, still open for its owner, and opened again by name when a step needs it.
-//! A plan then runs in pieces, each as long as its files allow.
+//! While the inner disk has room for more files, a plan passes through whole. Beyond that, a file
+//! that was not used recently is *parked*: it is closed on the inner disk, but stays open as far as
+//! its owner can tell. It is reopened by name when a step needs it. A plan then runs in *pieces*,
+//! each of which has as many steps as can run with the files that are open.
 //!
-//! A file that was written is synced before it is parked, and a failure of that is the outcome of
-//! its owner's next sync: the kernel may forget a failed writeback of a file that nobody has open.
+//! A file that was written is synced before it is parked, because the kernel may forget a failed
+//! writeback of a file that nobody has open. If that sync fails, the owner's next sync reports the
+//! error.
 
 mod table;
 
@@ -19,73 +21,92 @@ use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
 use crate::units::{ByteCount, Position, u64_of, usize_of};
-use table::{FileIds, Obstacle, Table};
+use table::{Admission, FileIds, Obstacle, Table};
 
-/// At most one file in so many is held for work that is no plan: that may last for ever.
-const HELD_SHARE: usize = 4;
+/// [`Reopening::hold`] may keep one in this many of the inner disk's files open. The limit exists
+/// because a hold, unlike a plan, may last for ever.
+const FILES_PER_HOLD: usize = 4;
 
-/// A [`Disk`] that keeps at most so many files of another one open.
+/// A [`Disk`] that wraps another one, and limits the number of files that are open there.
 #[derive(Debug)]
 pub struct Reopening<D> {
-    below: D,
+    inner: D,
     table: Table,
-    /// Plans with a piece below, by the number in that piece's tag.
-    running: Vec<Option<(Job, Piece)>>,
-    free: Vec<usize>,
-    /// Plans that wait for a file that can be parked, oldest first.
-    wanting: VecDeque<Job>,
-    /// Plans whose file is being parked or opened for another.
-    following: FxHashMap<FileId, Vec<Job>>,
+    /// The plans that have a piece in flight. A piece's tag carries its index in this vector.
+    running: Vec<Option<Running>>,
+    /// The indexes of the entries of `running` that are `None`.
+    free_indexes: Vec<usize>,
+    /// The plans that wait until some file can be parked, oldest first.
+    waiting_for_room: VecDeque<Job>,
+    /// The plans that wait for a file which is being parked or reopened for another plan.
+    waiting_for_file: FxHashMap<FileId, Vec<Job>>,
     finished: VecDeque<Finished>,
+    /// The number of further holds that [`Reopening::hold`] may grant.
     holds_left: usize,
     /// Whether a piece was submitted in this round of [`Disk::reap`].
     has_submitted: bool,
 }
 
-/// A plan on its way.
+/// A submitted plan that has not finished.
+///
+/// The steps that are in flight are in neither list. So for a plan that passes through whole, both
+/// lists are empty and cost no allocation.
 #[derive(Debug)]
 struct Job {
     tag: PlanTag,
-    /// Both are empty, and cost no allocation, for a plan that passes through whole.
     done: Vec<Step>,
-    rest: VecDeque<Step>,
+    remaining: VecDeque<Step>,
 }
 
-/// What is below on behalf of a plan.
+/// A plan, and its piece that is in flight.
+#[derive(Debug)]
+struct Running {
+    job: Job,
+    piece: Piece,
+}
+
+/// The work that the inner disk does on behalf of a plan.
 #[derive(Debug)]
 enum Piece {
-    /// Some of its steps, and the files that they keep from being parked.
-    Steps(FileIds),
+    /// It runs some of the plan's steps. The files that they need must not be parked meanwhile.
+    Steps { held_files: FileIds },
+    /// It parks a file to make room for the plan's next step.
     Park(FileId),
+    /// It reopens a file that the plan's next step needs.
     Reopen(FileId),
 }
 
 impl<D: Disk> Reopening<D> {
-    /// `below` must be able to hold `files_max` files, and has none yet.
-    pub fn new(below: D, files_max: usize) -> Reopening<D> {
+    /// Wraps a disk, which must have no open files yet and be able to hold `files_max` of them.
+    pub fn new(inner: D, files_max: usize) -> Reopening<D> {
         Reopening {
-            below,
+            inner,
             table: Table::new(files_max),
             running: Vec::new(),
-            free: Vec::new(),
-            wanting: VecDeque::new(),
-            following: FxHashMap::default(),
+            free_indexes: Vec::new(),
+            waiting_for_room: VecDeque::new(),
+            waiting_for_file: FxHashMap::default(),
             finished: VecDeque::new(),
-            holds_left: files_max / HELD_SHARE,
+            holds_left: files_max / FILES_PER_HOLD,
             has_submitted: false,
         }
     }
 
-    /// The disk below, for what is no plan. A parked file is not open there.
+    /// The inner disk, for work other than plans. A parked file is not open there.
     pub fn below(&mut self) -> &mut D {
-        &mut self.below
+        &mut self.inner
     }
 
-    /// Keeps a file open below until [`Reopening::release`]; `false` when it is parked, or too many
-    /// are held.
+    /// Keeps a file open on the inner disk until [`Reopening::release`]. Returns `false` if the
+    /// file is parked, or too many files are held.
     pub fn hold(&mut self, file: FileId) -> bool {
-        let is_held = 0 < self.holds_left && self.table.hold(file);
-        self.holds_left -= usize::from(is_held);
+        if self.holds_left == 0 {
+            return false;
+        }
+        let is_held = self.table.hold(file);
+        if is_held {
+            self.holds_left -= 1;
+        }
         is_held
     }
 
@@ -95,35 +116,42 @@ impl<D: Disk> Reopening<D> {
         self.table.release(file);
     }
 
-    /// Another disk may give the file's name to another file. So it is not parked any more, and if
-    /// it is parked, its steps fail. `false` while it is being parked or opened again.
+    /// Prevents a file from being reopened by name, because another disk may give that name to
+    /// another file. From now on the file is never parked. If it is parked already, its steps fail.
+    ///
+    /// Returns `false`, and does nothing, while the file is being parked or reopened.
     pub fn forget_name(&mut self, file: FileId) -> bool {
         self.table.forget_name(file)
     }
 
-    /// Takes a plan as far as it can go now; gives it back when it has to wait for room.
+    /// Takes a plan as far as it can go now. Returns the plan if it has to wait for room.
     fn advance(&mut self, mut job: Job) -> Option<Job> {
-        while let Some(step) = job.rest.front() {
+        while let Some(step) = job.remaining.front() {
             match self.table.obstacle(step) {
                 None => {
-                    let (count, files) = self.table.admit(&job.rest);
-                    let steps = job.rest.drain(..count).collect();
-                    self.start(job, Piece::Steps(files), steps);
+                    let Admission { step_count, held_files } = self.table.admit(&job.remaining);
+                    let steps = job.remaining.drain(..step_count).collect();
+                    self.start(job, Piece::Steps { held_files }, steps);
                 }
-                Some(Obstacle::Closed(file)) => {
-                    self.table.forget(file);
-                    job.done.extend(job.rest.pop_front());
+                Some(Obstacle::AlreadyClosed(file)) => {
+                    self.table.remove(file);
+                    if let Some(close) = job.remaining.pop_front() {
+                        job.done.push(close);
+                    }
                     continue;
                 }
                 Some(Obstacle::Failed(error)) => self.fail(job, error),
-                Some(Obstacle::Moving(file)) => self.following.entry(file).or_default().push(job),
+                Some(Obstacle::InTransition(file)) => {
+                    self.waiting_for_file.entry(file).or_default().push(job);
+                }
                 Some(Obstacle::Parked(file)) => {
-                    let steps = self.table.reopen(file);
+                    let steps = self.table.begin_reopening(file);
                     self.start(job, Piece::Reopen(file), steps);
                 }
-                Some(Obstacle::Full) => match self.table.park(step) {
+                Some(Obstacle::NoRoom) => match self.table.begin_parking(step) {
                     Some((file, steps)) => self.start(job, Piece::Park(file), steps),
-                    None if self.free.len() < self.running.len() => return Some(job),
+                    // A file may become free for parking when a piece finishes.
+                    None if self.has_piece_in_flight() => return Some(job),
                     None => self.fail(job, errors::table_full()),
                 },
             }
@@ -133,113 +161,145 @@ impl<D: Disk> Reopening<D> {
         None
     }
 
-    fn advance_or_wait(&mut self, job: Job) {
-        let waits = self.advance(job);
-        self.wanting.extend(waits);
+    fn has_piece_in_flight(&self) -> bool {
+        self.free_indexes.len() < self.running.len()
     }
 
+    fn advance_or_wait(&mut self, job: Job) {
+        if let Some(blocked_job) = self.advance(job) {
+            self.waiting_for_room.push_back(blocked_job);
+        }
+    }
+
+    /// Submits a piece to the inner disk.
     fn start(&mut self, job: Job, piece: Piece, steps: Steps) {
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.running.push(None);
-            self.running.len() - 1
-        });
-        self.below.submit(Plan { tag: PlanTag { number: u64_of(index), ..job.tag }, steps });
-        self.running[index] = Some((job, piece));
+        let index = match self.free_indexes.pop() {
+            Some(index) => index,
+            None => {
+                self.running.push(None);
+                self.running.len() - 1
+            }
+        };
+        let tag = PlanTag { number: u64_of(index), ..job.tag };
+        self.inner.submit(Plan { tag, steps });
+        self.running[index] = Some(Running { job, piece });
         self.has_submitted = true;
     }
 
-    /// A piece is over. Its plan goes on before any other, so the room that it made is its own.
+    /// Handles a finished piece. The piece's plan continues before any other, so that no other plan
+    /// takes the room that the piece has made.
     fn complete(&mut self, finished: Finished) {
         let index = usize_of(finished.plan.tag.number);
-        let (job, piece) = self.running[index].take().expect("every piece was started here");
-        self.free.push(index);
-        let followers = match piece {
-            Piece::Steps(_) => None,
-            Piece::Park(file) | Piece::Reopen(file) => self.following.remove(&file),
+        let Running { job, piece } =
+            self.running[index].take().expect("every piece was started here");
+        self.free_indexes.push(index);
+        let waiting_jobs = match piece {
+            Piece::Steps { .. } => Vec::new(),
+            Piece::Park(file) | Piece::Reopen(file) => {
+                self.waiting_for_file.remove(&file).unwrap_or_default()
+            }
         };
-        self.go_on(job, piece, finished);
-        followers.into_iter().flatten().for_each(|job| self.advance_or_wait(job));
-    }
 
-    fn go_on(&mut self, mut job: Job, piece: Piece, Finished { mut plan, result }: Finished) {
         match piece {
-            Piece::Steps(files) => {
-                self.table.complete(&plan.steps, result, &files);
-                let before = job.done.len();
-                if before == 0 && job.rest.is_empty() {
-                    plan.tag = job.tag;
-                    return self.finished.push_back(Finished { plan, result });
-                }
-                job.done.extend(plan.steps);
-                if let Err(failure) = result {
-                    return self
-                        .finish(job, Err(StepFailure { step: before + failure.step, ..failure }));
-                }
+            Piece::Steps { held_files } => self.complete_steps(job, &held_files, finished),
+            Piece::Park(file) => {
+                self.table.complete_parking(file, finished.result);
+                self.advance_or_wait(job);
             }
-            Piece::Park(file) => self.table.parked(file, result),
             Piece::Reopen(file) => {
-                self.table.reopened(file, result.is_ok());
-                if let Err(failure) = result {
-                    return self.fail(job, failure.error);
+                self.table.complete_reopening(file, finished.result);
+                match finished.result {
+                    Ok(()) => self.advance_or_wait(job),
+                    Err(failure) => self.fail(job, failure.error),
                 }
             }
         }
-        self.advance_or_wait(job);
+
+        for waiting_job in waiting_jobs {
+            self.advance_or_wait(waiting_job);
+        }
     }
 
-    fn wake(&mut self) {
-        while let Some(job) = self.wanting.pop_front() {
-            if let Some(job) = self.advance(job) {
-                return self.wanting.push_front(job);
+    /// Handles a finished [`Piece::Steps`].
+    fn complete_steps(&mut self, mut job: Job, held_files: &[FileId], mut finished: Finished) {
+        self.table.complete(&finished.plan.steps, finished.result, held_files);
+
+        let is_whole_plan = job.done.is_empty() && job.remaining.is_empty();
+        if is_whole_plan {
+            finished.plan.tag = job.tag;
+            self.finished.push_back(finished);
+            return;
+        }
+
+        let steps_before_piece = job.done.len();
+        job.done.extend(finished.plan.steps);
+        match finished.result {
+            Ok(()) => self.advance_or_wait(job),
+            Err(failure) => {
+                let step = steps_before_piece + failure.step;
+                self.finish(job, Err(StepFailure { step, ..failure }));
             }
         }
     }
 
+    /// Advances the plans that wait for room, in order, until one of them still has to wait.
+    fn advance_waiting(&mut self) {
+        while let Some(job) = self.waiting_for_room.pop_front() {
+            if let Some(blocked_job) = self.advance(job) {
+                self.waiting_for_room.push_front(blocked_job);
+                return;
+            }
+        }
+    }
+
+    /// Ends a plan with a failure of its next step.
     fn fail(&mut self, job: Job, error: DiskError) {
-        let failure = errors::failure(job.done.len(), &job.rest[0], 0, error);
+        let failure = errors::failure(job.done.len(), &job.remaining[0], 0, error);
         self.finish(job, Err(failure));
     }
 
-    fn finish(&mut self, Job { tag, done, rest }: Job, result: Result<(), StepFailure>) {
-        let steps = done.into_iter().chain(rest).collect();
-        self.finished.push_back(Finished { plan: Plan { tag, steps }, result });
+    fn finish(&mut self, job: Job, result: Result<(), StepFailure>) {
+        let steps = job.done.into_iter().chain(job.remaining).collect();
+        self.finished.push_back(Finished { plan: Plan { tag: job.tag, steps }, result });
     }
 }
 
 impl<D: Disk> Disk for Reopening<D> {
     fn submit(&mut self, Plan { tag, mut steps }: Plan) {
         assert!(!steps.is_empty(), "a plan has at least one step");
-        let (count, files) = self.table.admit(&steps);
-        let job = Job { tag, done: Vec::new(), rest: steps.drain(count..).collect() };
-        match count {
-            0 => self.advance_or_wait(job),
-            _ => self.start(job, Piece::Steps(files), steps),
+        let Admission { step_count, held_files } = self.table.admit(&steps);
+        let remaining = steps.drain(step_count..).collect();
+        let job = Job { tag, done: Vec::new(), remaining };
+        if step_count == 0 {
+            self.advance_or_wait(job);
+        } else {
+            self.start(job, Piece::Steps { held_files }, steps);
         }
     }
 
     fn enter(&mut self) {
-        self.below.enter();
+        self.inner.enter();
     }
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         while self.finished.is_empty() {
-            let piece = self.below.reap(wait)?;
+            let piece = self.inner.reap(wait)?;
             self.has_submitted = false;
             self.complete(piece);
-            self.wake();
+            self.advance_waiting();
             if self.has_submitted {
-                self.below.enter();
+                self.inner.enter();
             }
         }
         self.finished.pop_front()
     }
 
     fn register(&mut self, buffer: &mut Aligned) {
-        self.below.register(buffer);
+        self.inner.register(buffer);
     }
 
     fn unregister_dropped(&mut self) {
-        self.below.unregister_dropped();
+        self.inner.unregister_dropped();
     }
 
     fn sample(
@@ -248,18 +308,18 @@ impl<D: Disk> Disk for Reopening<D> {
         places: &[(String, Position)],
         length: usize,
     ) -> Vec<Option<Box<[u8]>>> {
-        self.below.sample(directory, places, length)
+        self.inner.sample(directory, places, length)
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
-        self.below.list(directory)
+        self.inner.list(directory)
     }
 
     fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
-        self.below.list_with(directory, part)
+        self.inner.list_with(directory, part)
     }
 
     fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
-        self.below.length(directory, name)
+        self.inner.length(directory, name)
     }
 }

@@ -1,4 +1,7 @@
-//! Which files are open below, which are parked, and under which names they are found again.
+//! Tracks which files are open on the inner disk, which are *parked* (closed there until a step
+//! needs them), and the names by which they can be reopened.
+//!
+//! The file to park is chosen with the clock algorithm, also called second chance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,234 +16,352 @@ use crate::disk::{DiskError, FileId, Place, Step, StepFailure};
 
 pub(super) type FileIds = SmallVec<[FileId; 8]>;
 
-const FIRST: FileId = FileId { owner: 0, number: 0 };
+/// The lower bound for range queries on [`Table::names`].
+const SMALLEST_ID: FileId = FileId { owner: 0, number: 0 };
 
-/// Why a step can't go below as it is.
+/// The reason why a step can't be submitted to the inner disk now.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Obstacle {
-    /// It closes a file that is parked: nothing is to be done below.
-    Closed(FileId),
-    /// It fails without going below.
+    /// The step closes a parked file, so the inner disk has nothing to do.
+    AlreadyClosed(FileId),
+    /// The step fails with this error, without reaching the inner disk.
     Failed(DiskError),
-    /// Its file is being parked or opened again.
-    Moving(FileId),
-    /// Its file has to be opened again, and there is room.
+    /// The step's file is being parked or reopened.
+    InTransition(FileId),
+    /// The step's file has to be reopened, and there is room for it.
     Parked(FileId),
     /// Another file has to be parked first.
-    Full,
+    NoRoom,
+}
+
+/// The leading steps of a plan that can be submitted to the inner disk now.
+pub(super) struct Admission {
+    pub step_count: usize,
+    /// The files that stay open for these steps until [`Table::complete`].
+    pub held_files: FileIds,
 }
 
 #[derive(Debug)]
 pub(super) struct Table {
     files: FxHashMap<FileId, File>,
+    /// The files that can be reopened, ordered by their names.
     names: BTreeSet<(Place, FileId)>,
-    /// Files that are open below, by [`File::turn`]: the first one is asked to go next.
+    /// The queue of open files, by [`File::clock_key`]. The first is the next candidate for
+    /// parking.
     clock: BTreeMap<u64, FileId>,
-    turns: u64,
-    /// Files that may be opened below, beyond those that are or are about to be.
+    last_clock_key: u64,
+    /// The number of further files that the inner disk can open. Files that are about to be opened
+    /// are already subtracted.
     room: usize,
 }
 
 #[derive(Debug, Default)]
 struct File {
-    /// `None` for one that can't be opened again: it is direct or locked, or its name is gone.
+    /// The file's name. It is `None` if the file can't be reopened, because it is open for direct
+    /// I/O, is locked, or has lost its name.
     place: Option<Place>,
     state: State,
-    turn: u64,
-    /// Pieces and holds that need it open.
+    clock_key: u64,
+    /// The number of pieces and holds that need the file open.
     users: u32,
-    /// Whether users have overlapped: then one's sync may have missed another's write.
+    /// Whether users have overlapped. If so, one user's sync may have missed another's write.
     is_shared: bool,
-    /// Whether it was used since the clock last came by.
+    /// Whether the file was used since it was last a candidate for parking.
     was_used: bool,
-    /// Whether the clock found it in use, and goes without it until its last user is gone.
-    is_passed_over: bool,
+    /// Whether the file was in use as a candidate. It stays out of the clock until its last user
+    /// is gone.
+    is_out_of_clock: bool,
     is_dirty: bool,
-    /// How the sync before its parking failed.
-    failed: Option<DiskError>,
+    /// The error of an attempt to park the file. The owner's syncs report it.
+    parking_error: Option<DiskError>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum State {
     #[default]
     Open,
-    Moving,
+    /// The file is being parked or reopened.
+    InTransition,
     Parked,
-    /// Closed by its owner; it takes room until its last user is gone.
+    /// The owner has closed the file. It takes room until its last user is gone.
     Closed,
 }
 
 impl Table {
     pub fn new(room: usize) -> Table {
-        let (files, names, clock) = Default::default();
-        Table { files, names, clock, turns: 0, room }
-    }
-
-    /// `None` also for a file that isn't known: the disk below says what it thinks of that.
-    pub fn obstacle(&self, step: &Step) -> Option<Obstacle> {
-        if opens(step) {
-            return (self.room == 0).then_some(Obstacle::Full);
+        Table {
+            files: FxHashMap::default(),
+            names: BTreeSet::new(),
+            clock: BTreeMap::new(),
+            last_clock_key: 0,
+            room,
         }
-        self.needs(step).into_iter().find_map(|id| {
-            let file = self.files.get(&id)?;
-            match (file.state, step) {
-                (_, Step::Sync { .. }) if file.failed.is_some() => {
-                    file.failed.map(Obstacle::Failed)
-                }
-                (State::Open | State::Closed, _) => None,
-                (State::Moving, _) => Some(Obstacle::Moving(id)),
-                (State::Parked, Step::Close { .. }) => Some(Obstacle::Closed(id)),
-                (State::Parked, _) if file.place.is_none() => {
-                    Some(Obstacle::Failed(DiskError::NotFound))
-                }
-                (State::Parked, _) if self.room == 0 => Some(Obstacle::Full),
-                (State::Parked, _) => Some(Obstacle::Parked(id)),
-            }
-        })
     }
 
-    /// How many steps can go below now. Takes room for what they open, and holds their files.
-    pub fn admit<'a>(&mut self, steps: impl IntoIterator<Item = &'a Step>) -> (usize, FileIds) {
-        let mut count = 0;
+    /// Returns the reason why a step can't be submitted now, if there is one.
+    pub fn obstacle(&self, step: &Step) -> Option<Obstacle> {
+        if opens_file(step) {
+            return (self.room == 0).then_some(Obstacle::NoRoom);
+        }
+        self.files_needed_by(step).into_iter().find_map(|id| self.obstacle_of_file(id, step))
+    }
+
+    fn obstacle_of_file(&self, id: FileId, step: &Step) -> Option<Obstacle> {
+        // An unknown file is no obstacle: the inner disk reports the error.
+        let file = self.files.get(&id)?;
+        if let Some(error) = file.parking_error
+            && matches!(step, Step::Sync { .. })
+        {
+            return Some(Obstacle::Failed(error));
+        }
+        let obstacle = match file.state {
+            State::Open | State::Closed => return None,
+            State::InTransition => Obstacle::InTransition(id),
+            State::Parked if matches!(step, Step::Close { .. }) => Obstacle::AlreadyClosed(id),
+            State::Parked if file.place.is_none() => Obstacle::Failed(DiskError::NotFound),
+            State::Parked if self.room == 0 => Obstacle::NoRoom,
+            State::Parked => Obstacle::Parked(id),
+        };
+        Some(obstacle)
+    }
+
+    /// Admits the steps before the first obstacle. It takes room for the files that they open, and
+    /// holds the files that they need.
+    pub fn admit<'a>(&mut self, steps: impl IntoIterator<Item = &'a Step>) -> Admission {
+        let mut step_count = 0;
         let mut files = FileIds::new();
         for step in steps {
             if self.obstacle(step).is_some() {
                 break;
             }
-            self.room -= usize::from(opens(step));
-            files.extend(self.needs(step));
-            count += 1;
+            if opens_file(step) {
+                self.room -= 1;
+            }
+            files.extend(self.files_needed_by(step));
+            step_count += 1;
         }
         files.sort_unstable();
         files.dedup();
-        files.retain(|file| self.hold(*file));
-        (count, files)
-    }
 
-    /// Takes in what admitted steps have done.
-    pub fn complete(&mut self, steps: &[Step], result: Result<(), StepFailure>, held: &[FileId]) {
-        let done = result.map_or_else(|failure| failure.step, |()| steps.len());
-        for (number, step) in steps.iter().enumerate() {
-            match step {
-                // One that failed may have left dirty pages, too. A new length leaves none.
-                Step::Write { file, .. } | Step::WriteDirect { file, .. } => {
-                    self.files.entry(*file).and_modify(|it| it.is_dirty = true);
-                }
-                _ if done <= number => self.room += usize::from(opens(step)),
-                Step::Create { file, place } | Step::Open { file, place } => {
-                    self.add(*file, Some(place.clone()))
-                }
-                Step::OpenDirect { file, .. } => self.add(*file, None),
-                // Parking would close it, and so free the lock.
-                Step::Lock { file, .. } if self.files.contains_key(file) => self.name(*file, None),
-                Step::Sync { file } => {
-                    self.files.entry(*file).and_modify(|it| it.is_dirty &= it.is_shared);
-                }
-                Step::Close { file } if self.hold(*file) => {
-                    self.file(*file).state = State::Closed;
-                    self.release(*file);
-                }
-                Step::Rename { from, to } if from != to => self.renamed(from, to),
-                Step::Remove { place } => self.unlinked(place),
-                _ => {}
+        let mut held_files = FileIds::new();
+        for id in files {
+            // A file that these steps are yet to open can't be held.
+            let is_held = self.hold(id);
+            if is_held {
+                held_files.push(id);
             }
         }
-        held.iter().for_each(|file| self.release(*file));
+        Admission { step_count, held_files }
     }
 
-    /// Keeps a file from being parked; `false` when it is not open below.
-    pub fn hold(&mut self, id: FileId) -> bool {
-        let Some(file) = self.files.get_mut(&id).filter(|it| it.state == State::Open) else {
-            return false;
+    /// Records the effects of admitted steps, and releases the files that were held for them.
+    pub fn complete(
+        &mut self,
+        steps: &[Step],
+        result: Result<(), StepFailure>,
+        held_files: &[FileId],
+    ) {
+        let success_count = match result {
+            Ok(()) => steps.len(),
+            Err(failure) => failure.step,
         };
+        for (index, step) in steps.iter().enumerate() {
+            if let Step::Write { file: id, .. } | Step::WriteDirect { file: id, .. } = step {
+                // Even a failed write may have left dirty pages. A change of length leaves none.
+                if let Some(file) = self.files.get_mut(id) {
+                    file.is_dirty = true;
+                }
+            } else if index < success_count {
+                self.record_success(step);
+            } else if opens_file(step) {
+                // The file was not opened, so the room that `admit` took is free again.
+                self.room += 1;
+            }
+        }
+        for &id in held_files {
+            self.release(id);
+        }
+    }
+
+    fn record_success(&mut self, step: &Step) {
+        match step {
+            Step::Create { file, place } | Step::Open { file, place } => {
+                self.add(*file, Some(place.clone()));
+            }
+            Step::OpenDirect { file, .. } => self.add(*file, None),
+            // A file without a name is never parked. Parking would close it, and so free the lock.
+            Step::Lock { file, .. } if self.files.contains_key(file) => self.set_place(*file, None),
+            Step::Sync { file: id } => {
+                if let Some(file) = self.files.get_mut(id)
+                    && !file.is_shared
+                {
+                    file.is_dirty = false;
+                }
+            }
+            Step::Close { file } => self.record_close(*file),
+            Step::Rename { from, to } if from != to => self.record_rename(from, to),
+            Step::Remove { place } => self.record_unlink(place),
+            _ => {}
+        }
+    }
+
+    /// Marks a file as closed. The release of its last user removes it, which may be this one.
+    fn record_close(&mut self, id: FileId) {
+        let is_held = self.hold(id);
+        if is_held {
+            self.file_mut(id).state = State::Closed;
+            self.release(id);
+        }
+    }
+
+    fn record_rename(&mut self, from: &Place, to: &Place) {
+        self.record_unlink(to);
+        for id in self.files_at(from) {
+            self.set_place(id, Some(to.clone()));
+        }
+
+        // If a directory was renamed, the files in it have moved too.
+        let old_directory = Arc::<Path>::from(path_of(from));
+        let new_directory = Arc::<Path>::from(path_of(to));
+        let first_place = Place { directory: old_directory.clone(), name: "".into() };
+        let moved_files: Vec<(Place, FileId)> = self
+            .names
+            .range((first_place, SMALLEST_ID)..)
+            .take_while(|(place, _)| place.directory == old_directory)
+            .cloned()
+            .collect();
+        for (old_place, id) in moved_files {
+            let new_place = Place { directory: new_directory.clone(), name: old_place.name };
+            self.set_place(id, Some(new_place));
+        }
+    }
+
+    fn record_unlink(&mut self, place: &Place) {
+        for id in self.files_at(place) {
+            self.set_place(id, None);
+        }
+    }
+
+    /// Keeps a file from being parked. Returns `false` if it is not open on the inner disk.
+    pub fn hold(&mut self, id: FileId) -> bool {
+        let Some(file) = self.files.get_mut(&id) else { return false };
+        if file.state != State::Open {
+            return false;
+        }
         file.is_shared = 0 < file.users;
         file.was_used = true;
         file.users += 1;
         true
     }
 
+    /// Ends a [`Table::hold`].
     pub fn release(&mut self, id: FileId) {
-        let file = self.file(id);
+        let file = self.file_mut(id);
         file.users -= 1;
-        if file.users == 0 && file.state == State::Closed {
-            self.forget(id);
+        if 0 < file.users {
+            return;
+        }
+        if file.state == State::Closed {
+            self.remove(id);
             self.room += 1;
-        } else if file.users == 0 && std::mem::take(&mut file.is_passed_over) {
-            self.enqueue(id);
+        } else if file.is_out_of_clock {
+            file.is_out_of_clock = false;
+            self.push_to_clock(id);
         }
     }
 
-    pub fn forget(&mut self, id: FileId) {
-        self.name(id, None);
+    /// Removes a file that its owner has closed.
+    pub fn remove(&mut self, id: FileId) {
+        self.set_place(id, None);
         let file = self.files.remove(&id).expect("only known files are named");
-        self.clock.remove(&file.turn);
+        self.clock.remove(&file.clock_key);
     }
 
+    /// Implements [`Reopening::forget_name`](super::Reopening::forget_name).
     pub fn forget_name(&mut self, id: FileId) -> bool {
-        let state = self.files.get(&id).map(|it| it.state);
-        if state.is_some_and(|it| it != State::Moving) {
-            self.name(id, None);
+        let Some(file) = self.files.get(&id) else { return true };
+        if file.state == State::InTransition {
+            return false;
         }
-        state != Some(State::Moving)
+        self.set_place(id, None);
+        true
     }
 
-    /// Chooses a file that makes room for `step`, and says how; `None` when all are in use.
-    pub fn park(&mut self, step: &Step) -> Option<(FileId, Steps)> {
-        let needed = self.needs(step);
-        // Twice round: one that was used gets a second chance.
+    /// Chooses a file to park, to make room for `step`. Returns the file and the steps that park
+    /// it, or `None` if no file can be parked now.
+    pub fn begin_parking(&mut self, step: &Step) -> Option<(FileId, Steps)> {
+        let needed_files = self.files_needed_by(step);
+        // The clock goes round twice, because the first round only clears a file's `was_used`.
         for _ in 0..2 * self.clock.len() {
             let (_, id) = self.clock.pop_first()?;
-            let file = self.file(id);
+            let file = self.file_mut(id);
             if 0 < file.users {
-                file.is_passed_over = true;
+                file.is_out_of_clock = true;
                 continue;
             }
-            let is_free = file.place.is_some() && !needed.contains(&id);
-            if !std::mem::take(&mut file.was_used) && is_free {
-                file.state = State::Moving;
-                let sync = file.is_dirty.then_some(Step::Sync { file: id });
-                return Some((id, sync.into_iter().chain([Step::Close { file: id }]).collect()));
+            let gets_second_chance = std::mem::take(&mut file.was_used);
+            let can_be_parked = file.place.is_some() && !needed_files.contains(&id);
+            if gets_second_chance || !can_be_parked {
+                self.push_to_clock(id);
+                continue;
             }
-            self.enqueue(id);
+
+            file.state = State::InTransition;
+            let mut steps = Steps::new();
+            if file.is_dirty {
+                steps.push(Step::Sync { file: id });
+            }
+            steps.push(Step::Close { file: id });
+            return Some((id, steps));
         }
         None
     }
 
-    pub fn parked(&mut self, id: FileId, result: Result<(), StepFailure>) {
-        let file = self.file(id);
+    /// Records the result of the steps from [`Table::begin_parking`].
+    pub fn complete_parking(&mut self, id: FileId, result: Result<(), StepFailure>) {
+        let file = self.file_mut(id);
         let was_dirty = std::mem::take(&mut file.is_dirty);
-        let Err(failure) = result else {
-            file.state = State::Parked;
-            self.room += 1;
-            return;
-        };
-        file.state = State::Open;
-        file.failed = Some(failure.error);
-        // One that can't even be closed is not asked again.
-        if was_dirty {
-            self.enqueue(id);
+        match result {
+            Ok(()) => {
+                file.state = State::Parked;
+                self.room += 1;
+            }
+            Err(failure) => {
+                file.state = State::Open;
+                file.parking_error = Some(failure.error);
+                // For a clean file the close has failed, so that file is no candidate any more.
+                if was_dirty {
+                    self.push_to_clock(id);
+                }
+            }
         }
     }
 
-    pub fn reopen(&mut self, id: FileId) -> Steps {
+    /// Takes room for a parked file, and returns the steps that reopen it.
+    pub fn begin_reopening(&mut self, id: FileId) -> Steps {
         self.room -= 1;
-        let file = self.file(id);
-        file.state = State::Moving;
+        let file = self.file_mut(id);
+        file.state = State::InTransition;
         let place = file.place.clone().expect("the step of a file without a name fails");
-        Steps::from_iter([Step::Open { file: id, place }])
+        smallvec::smallvec![Step::Open { file: id, place }]
     }
 
-    pub fn reopened(&mut self, id: FileId, is_open: bool) {
-        self.file(id).state = if is_open { State::Open } else { State::Parked };
-        match is_open {
-            true => self.enqueue(id),
-            false => self.room += 1,
+    /// Records the result of the steps from [`Table::begin_reopening`].
+    pub fn complete_reopening(&mut self, id: FileId, result: Result<(), StepFailure>) {
+        if result.is_ok() {
+            self.file_mut(id).state = State::Open;
+            self.push_to_clock(id);
+        } else {
+            self.file_mut(id).state = State::Parked;
+            self.room += 1;
         }
     }
 
-    /// The files that have to be open while a step runs. Those whose names change do: opened again
-    /// meanwhile or afterwards, the name would give another file, or none.
-    fn needs(&self, step: &Step) -> FileIds {
+    /// The files that have to be open while a step runs.
+    ///
+    /// They include the files whose names the step changes. If such a file were reopened during or
+    /// after the step, its old name would lead to another file, or to none.
+    fn files_needed_by(&self, step: &Step) -> FileIds {
         match step {
             Step::Allocate { file, .. }
             | Step::Write { file, .. }
@@ -252,8 +373,12 @@ impl Table {
             | Step::Forget { file, .. }
             | Step::Lock { file, .. }
             | Step::Close { file } => FileIds::from_slice(&[*file]),
-            Step::Rename { from, to } => self.at(from).into_iter().chain(self.at(to)).collect(),
-            Step::Remove { place } => self.at(place),
+            Step::Rename { from, to } => {
+                let mut files = self.files_at(from);
+                files.extend(self.files_at(to));
+                files
+            }
+            Step::Remove { place } => self.files_at(place),
             Step::Create { .. }
             | Step::Open { .. }
             | Step::OpenDirect { .. }
@@ -264,54 +389,46 @@ impl Table {
         }
     }
 
-    fn at(&self, place: &Place) -> FileIds {
-        let from = self.names.range((place.clone(), FIRST)..);
-        from.take_while(|(it, _)| it == place).map(|(_, id)| *id).collect()
+    /// The files that have this name. There are several if it was opened more than once.
+    fn files_at(&self, place: &Place) -> FileIds {
+        self.names
+            .range((place.clone(), SMALLEST_ID)..)
+            .take_while(|(other_place, _)| other_place == place)
+            .map(|(_, id)| *id)
+            .collect()
     }
 
     fn add(&mut self, id: FileId, place: Option<Place>) {
-        let before = self.files.insert(id, File::default());
-        assert!(before.is_none(), "a file's number is given once");
-        self.name(id, place);
-        self.enqueue(id);
+        let previous = self.files.insert(id, File::default());
+        assert!(previous.is_none(), "a file's number is given once");
+        self.set_place(id, place);
+        self.push_to_clock(id);
     }
 
-    fn renamed(&mut self, from: &Place, to: &Place) {
-        self.unlinked(to);
-        self.at(from).into_iter().for_each(|id| self.name(id, Some(to.clone())));
-        // It may be a directory, whose files go with it.
-        let [from, to] = [from, to].map(|place| Arc::<Path>::from(path_of(place)));
-        let inside =
-            self.names.range((Place { directory: from.clone(), name: "".into() }, FIRST)..);
-        let inside: Vec<_> = inside.take_while(|(it, _)| it.directory == from).cloned().collect();
-        for (Place { name, .. }, id) in inside {
-            self.name(id, Some(Place { directory: to.clone(), name }));
+    /// Sets the name by which a file is reopened, and keeps [`Table::names`] up to date.
+    fn set_place(&mut self, id: FileId, place: Option<Place>) {
+        let old_place = std::mem::replace(&mut self.file_mut(id).place, place.clone());
+        if let Some(old_place) = old_place {
+            self.names.remove(&(old_place, id));
+        }
+        if let Some(place) = place {
+            self.names.insert((place, id));
         }
     }
 
-    fn unlinked(&mut self, place: &Place) {
-        self.at(place).into_iter().for_each(|id| self.name(id, None));
+    /// Makes a file the last candidate for parking.
+    fn push_to_clock(&mut self, id: FileId) {
+        self.last_clock_key += 1;
+        self.file_mut(id).clock_key = self.last_clock_key;
+        self.clock.insert(self.last_clock_key, id);
     }
 
-    fn name(&mut self, id: FileId, place: Option<Place>) {
-        if let Some(before) = std::mem::replace(&mut self.file(id).place, place.clone()) {
-            self.names.remove(&(before, id));
-        }
-        self.names.extend(place.map(|place| (place, id)));
-    }
-
-    fn enqueue(&mut self, id: FileId) {
-        self.turns += 1;
-        self.file(id).turn = self.turns;
-        self.clock.insert(self.turns, id);
-    }
-
-    fn file(&mut self, id: FileId) -> &mut File {
+    fn file_mut(&mut self, id: FileId) -> &mut File {
         self.files.get_mut(&id).expect("only known files are named")
     }
 }
 
-fn opens(step: &Step) -> bool {
+fn opens_file(step: &Step) -> bool {
     matches!(step, Step::Create { .. } | Step::Open { .. } | Step::OpenDirect { .. })
 }
 
@@ -330,9 +447,9 @@ mod tests {
             assert!(table.hold(id(number)));
         }
         let step = Step::Open { file: id(100), place };
-        assert!(table.park(&step).is_none());
+        assert!(table.begin_parking(&step).is_none());
         assert_eq!(table.clock.len(), 0);
         table.release(id(42));
-        assert_eq!(table.park(&step).map(|(file, _)| file), Some(id(42)));
+        assert_eq!(table.begin_parking(&step).map(|(file, _)| file), Some(id(42)));
     }
 }

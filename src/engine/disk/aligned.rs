@@ -1,4 +1,4 @@
-//! Memory for direct I/O: aligned to blocks, and of whole blocks.
+//! Buffers for direct I/O, whose address and length are multiples of a block.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,56 +9,58 @@ use crate::disk::errors;
 use crate::disk::plan::DiskError;
 use crate::units::{Position, u64_of};
 
-/// What the position, the memory and the length of direct I/O are multiples of. A disk with
-/// larger logical blocks refuses such writes, and gets no journal.
+/// The position, the memory address and the length of direct I/O are multiples of this size. A disk
+/// with larger logical blocks refuses such writes, and gets no journal.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// The number of the next buffer: each has its own, for the life of the process.
+/// The [`Aligned::identity`] of the next buffer.
 static NEXT_IDENTITY: AtomicU64 = AtomicU64::new(0);
 
-/// A buffer that begins at a multiple of [`BLOCK_BYTES`] and is some blocks long. It is of a fixed
-/// capacity, and neither moves nor grows; `length` says how much of it counts.
+/// A buffer of whole blocks, whose address is a multiple of [`BLOCK_BYTES`]. Its memory neither
+/// moves nor grows. Only the first [`Aligned::length`] bytes are in use.
 ///
-/// The allocator gives no such alignment without `unsafe`. So a vector longer by one block is
-/// taken, and used from its first aligned address on.
+/// The allocator gives no such alignment without `unsafe`. So the buffer allocates a vector that is
+/// one block longer, and uses it from the first aligned address on.
 pub struct Aligned {
-    /// Never resized: `from` would no longer be aligned, and the kernel may have pinned its pages.
+    /// This vector is never resized: `start` would no longer be aligned, and the kernel may have
+    /// pinned the pages.
     memory: Vec<u8>,
-    /// Index of the first aligned byte.
-    from: usize,
-    /// Bytes from `from` on, a multiple of [`BLOCK_BYTES`].
+    /// The index of the first aligned byte in `memory`.
+    start: usize,
+    /// The number of usable bytes from `start` on. It is a multiple of [`BLOCK_BYTES`].
     capacity: usize,
-    /// Bytes that count: a multiple of [`BLOCK_BYTES`], at most `capacity`.
+    /// The number of bytes in use. It is a multiple of [`BLOCK_BYTES`], and at most `capacity`.
     length: usize,
-    /// Given to no other buffer, not even to one at the same address later.
+    /// A number that no other buffer gets, not even a later one at the same address.
     identity: u64,
-    /// The number that a disk knows it by.
+    /// The number under which a disk has registered the buffer.
     registration: Option<u16>,
 }
 
 impl Aligned {
-    /// A buffer of at least `capacity_bytes`, rounded up to blocks, and of length 0. All zeros;
-    /// pages that are never touched take no memory.
+    /// Creates a zeroed buffer of length 0. Its capacity is `capacity_bytes`, rounded up to whole
+    /// blocks. Pages that are never touched take no memory.
     pub fn new(capacity_bytes: usize) -> Aligned {
         let capacity = capacity_bytes.next_multiple_of(BLOCK_BYTES);
         let memory = vec![0; capacity + BLOCK_BYTES];
-        let from = memory.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - memory.as_ptr().addr();
-        assert!(from < BLOCK_BYTES);
+        let address = memory.as_ptr().addr();
+        let start = address.next_multiple_of(BLOCK_BYTES) - address;
+        assert!(start < BLOCK_BYTES);
         let identity = NEXT_IDENTITY.fetch_add(1, Ordering::Relaxed);
-        Aligned { memory, from, capacity, length: 0, identity, registration: None }
+        Aligned { memory, start, capacity, length: 0, identity, registration: None }
     }
 
-    /// Bytes that it can hold.
+    /// The number of bytes that the buffer can hold.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// Bytes that count.
+    /// The number of bytes in use.
     pub fn length(&self) -> usize {
         self.length
     }
 
-    /// Sets how many bytes count.
+    /// Sets the number of bytes in use.
     ///
     /// # Panics
     /// When `length` is no multiple of [`BLOCK_BYTES`], or above the capacity.
@@ -68,53 +70,54 @@ impl Aligned {
         self.length = length;
     }
 
-    /// The bytes that count.
+    /// The bytes in use.
     pub fn bytes(&self) -> &[u8] {
-        &self.memory[self.from..self.from + self.length]
+        &self.memory[self.start..self.start + self.length]
     }
 
-    /// All its memory, whatever the length.
+    /// The buffer's whole capacity, including the bytes that are not in use.
     pub fn memory_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.from..self.from + self.capacity]
+        &mut self.memory[self.start..self.start + self.capacity]
     }
 
-    /// The number that the disk it was registered with knows it by.
+    /// The number under which a disk has registered the buffer, if any has.
     pub fn registration(&self) -> Option<u16> {
         self.registration
     }
 
-    /// Noted by the disk that took it in.
+    /// Records the registration. Only the disk that registers the buffer calls this.
     pub(crate) fn set_registration(&mut self, number: Option<u16>) {
         self.registration = number;
     }
 
-    /// Tells it from every other buffer of this process, past ones too.
+    /// A number that distinguishes the buffer from all others of this process, even dropped ones.
     pub(crate) fn identity(&self) -> u64 {
         self.identity
     }
 }
 
-/// How many of `bytes` are whole blocks.
+/// Rounds `bytes` down to a multiple of [`BLOCK_BYTES`].
 pub(crate) fn whole_blocks(bytes: u64) -> u64 {
     bytes - bytes % u64_of(BLOCK_BYTES)
 }
 
-/// `EINVAL` for a position between blocks, the same on every disk whatever its own blocks are.
+/// Fails with `EINVAL` if `at` is not a multiple of [`BLOCK_BYTES`]. All disks use this check, so
+/// the result doesn't depend on the block size of a device.
 pub(crate) fn check_alignment(at: Position) -> Result<(), DiskError> {
-    match whole_blocks(at.0) == at.0 {
-        true => Ok(()),
-        false => Err(errors::classify(Errno::INVAL.raw_os_error())),
+    if whole_blocks(at.0) != at.0 {
+        return Err(errors::of_errno(Errno::INVAL));
     }
+    Ok(())
 }
 
-/// By the bytes that count.
+/// Compares only the bytes in use.
 impl PartialEq for Aligned {
     fn eq(&self, other: &Aligned) -> bool {
         self.bytes() == other.bytes()
     }
 }
 
-/// Lengths only: the bytes would fill screens.
+/// Leaves out the bytes, which would fill screens.
 impl fmt::Debug for Aligned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Aligned")
@@ -131,9 +134,10 @@ mod tests {
 
     #[test]
     fn it_is_aligned_zeroed_and_of_whole_blocks() {
-        for (asked, capacity) in [(0, 0), (1, 4096), (4096, 4096), (4097, 8192), (1 << 20, 1 << 20)]
+        for (requested, capacity) in
+            [(0, 0), (1, 4096), (4096, 4096), (4097, 8192), (1 << 20, 1 << 20)]
         {
-            let mut buffer = Aligned::new(asked);
+            let mut buffer = Aligned::new(requested);
             assert_eq!((buffer.capacity(), buffer.length()), (capacity, 0));
             buffer.set_length(capacity);
             assert_eq!(buffer.bytes(), vec![0; capacity]);
@@ -146,15 +150,15 @@ mod tests {
 
     #[test]
     fn only_the_bytes_that_count_are_compared() {
-        let mut one = Aligned::new(8192);
-        let mut two = Aligned::new(4096);
-        assert_ne!(one.identity(), two.identity());
-        one.set_length(4096);
-        two.set_length(4096);
-        one.memory_mut()[4096] = 1;
-        assert_eq!(one, two);
-        one.memory_mut()[4095] = 1;
-        assert_ne!(one, two);
+        let mut large = Aligned::new(8192);
+        let mut small = Aligned::new(4096);
+        assert_ne!(large.identity(), small.identity());
+        large.set_length(4096);
+        small.set_length(4096);
+        large.memory_mut()[4096] = 1;
+        assert_eq!(large, small);
+        large.memory_mut()[4095] = 1;
+        assert_ne!(large, small);
     }
 
     #[test]

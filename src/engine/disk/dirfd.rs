@@ -1,5 +1,4 @@
-//! The data directories that this process has open, so that it stays in them whatever becomes of
-//! their names.
+//! Keeps the data directories open, so that the process stays in them even if their names change.
 //!
 //! All code names files by the operator's path, which is also what messages show. Just before a
 //! system call, [`resolve`] turns a path below an open directory into that directory's descriptor
@@ -13,18 +12,23 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Stat};
 
-/// One entry for each [`OpenDirectory`].
-static OPEN: RwLock<Vec<Arc<Entry>>> = RwLock::new(Vec::new());
+/// The process-wide registry, with one entry for each [`OpenDirectory`].
+static REGISTRY: RwLock<Vec<Arc<Entry>>> = RwLock::new(Vec::new());
 
-/// While it exists, paths that begin with its path lead into the directory that was opened.
+/// An open directory. While this value exists, every path that begins with the directory's path
+/// leads into the directory that was opened.
 #[derive(Debug)]
-pub(crate) struct OpenDirectory(Arc<Entry>);
+pub(crate) struct OpenDirectory {
+    entry: Arc<Entry>,
+}
 
-/// A path as the `*at` system calls take it. It keeps its directory's descriptor open.
+/// A path in the form that the `*at` system calls take: a directory's descriptor and a path from
+/// there. The descriptor stays open while this value exists.
 #[derive(Debug)]
 pub(crate) struct At {
+    /// The open directory that the path lies in, if any.
     directory: Option<Arc<Entry>>,
-    /// Relative to [`At::descriptor`], unless it is absolute.
+    /// The path, which is either absolute or relative to [`At::descriptor`].
     pub path: PathBuf,
 }
 
@@ -39,64 +43,67 @@ pub struct Inode {
 struct Entry {
     path: PathBuf,
     descriptor: OwnedFd,
-    /// The descriptor's name under `/proc`, if that is mounted.
-    link: Option<PathBuf>,
+    /// The descriptor's path under `/proc`. It is `None` if `/proc` is not mounted.
+    proc_path: Option<PathBuf>,
 }
 
 impl OpenDirectory {
-    /// Opens a directory. `None` if this process has one open by the same path, which can lead to
-    /// only one of them.
+    /// Opens a directory. Returns `None` if this process has already opened one by the same path,
+    /// because a path can lead to only one directory.
     ///
     /// # Errors
-    /// As the system says.
+    /// Those of `open` and `fstat`.
     pub fn new(path: &Path) -> io::Result<Option<OpenDirectory>> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let descriptor = rustix::fs::open(path, flags, Mode::empty())?;
-        let own = Inode::of(&descriptor)?;
-        let link = PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_raw_fd()));
-        let link = Some(link).filter(|it| Inode::at(it) == Ok(own));
-        let entry = Arc::new(Entry { path: path.to_owned(), descriptor, link });
-        let mut open = OPEN.write().unwrap_or_else(PoisonError::into_inner);
-        if open.iter().any(|it| it.path == path) {
+        let inode = Inode::of(&descriptor)?;
+        let proc_path = PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_raw_fd()));
+        let is_proc_usable = Inode::at(&proc_path) == Ok(inode);
+        let proc_path = is_proc_usable.then_some(proc_path);
+        let entry = Arc::new(Entry { path: path.to_owned(), descriptor, proc_path });
+
+        let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+        if registry.iter().any(|other| other.path == path) {
             return Ok(None);
         }
-        open.push(entry.clone());
-        Ok(Some(OpenDirectory(entry)))
+        registry.push(entry.clone());
+        Ok(Some(OpenDirectory { entry }))
     }
 }
 
 impl Drop for OpenDirectory {
     fn drop(&mut self) {
-        OPEN.write().unwrap_or_else(PoisonError::into_inner).retain(|it| !Arc::ptr_eq(it, &self.0));
+        let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+        registry.retain(|entry| !Arc::ptr_eq(entry, &self.entry));
     }
 }
 
 /// Splits a path at the innermost open directory that it lies in. Any other path stays as it is.
 pub(crate) fn resolve(path: &Path) -> At {
-    let open = OPEN.read().unwrap_or_else(PoisonError::into_inner);
-    let above = open.iter().filter_map(|it| Some((it, path.strip_prefix(&it.path).ok()?)));
-    match above.min_by_key(|(_, rest)| rest.as_os_str().len()) {
-        Some((entry, rest)) => {
-            let rest = if rest.as_os_str().is_empty() { Path::new(".") } else { rest };
-            At { directory: Some(entry.clone()), path: rest.to_owned() }
-        }
-        None => At { directory: None, path: path.to_owned() },
-    }
+    let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+    let ancestors = registry.iter().filter_map(|entry| {
+        let rest = path.strip_prefix(&entry.path).ok()?;
+        Some((entry, rest))
+    });
+    let Some((innermost, rest)) = ancestors.min_by_key(|(_, rest)| rest.as_os_str().len()) else {
+        return At { directory: None, path: path.to_owned() };
+    };
+    let rest = if rest.as_os_str().is_empty() { Path::new(".") } else { rest };
+    At { directory: Some(innermost.clone()), path: rest.to_owned() }
 }
 
 impl At {
     /// The directory in which the lookup of [`At::path`] begins.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
-        self.directory.as_ref().map_or(CWD, |it| it.descriptor.as_fd())
+        self.directory.as_ref().map_or(CWD, |entry| entry.descriptor.as_fd())
     }
 
-    /// A path to the same file for calls that take no descriptor, valid while `self` exists.
-    /// Without `/proc` it is the operator's path.
+    /// Returns a path to the same file, for calls that take no descriptor. The path is valid while
+    /// `self` exists. If `/proc` is not mounted, this is the operator's path.
     pub fn whole_path(&self) -> PathBuf {
-        match &self.directory {
-            Some(entry) => entry.link.as_ref().unwrap_or(&entry.path).join(&self.path),
-            None => self.path.clone(),
-        }
+        let Some(entry) = &self.directory else { return self.path.clone() };
+        let directory_path = entry.proc_path.as_ref().unwrap_or(&entry.path);
+        directory_path.join(&self.path)
     }
 }
 
@@ -108,8 +115,8 @@ impl Inode {
 
     /// The identity of the file that a path leads to.
     pub fn at(path: &Path) -> rustix::io::Result<Inode> {
-        let at = resolve(path);
-        rustix::fs::statat(at.descriptor(), &at.path, AtFlags::empty()).map(Inode::from)
+        let resolved = resolve(path);
+        rustix::fs::statat(resolved.descriptor(), &resolved.path, AtFlags::empty()).map(Inode::from)
     }
 }
 

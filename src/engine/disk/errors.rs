@@ -1,11 +1,11 @@
-//! What an errno means to the log, and which failures are tried again. Shared by all disks.
+//! Classifies errnos for the log, and decides which failed steps are retried. All disks use it.
 
 use rustix::io::Errno;
 
 use crate::disk::plan::{DiskError, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 
-/// How often one plan may try again after failures of the passing kind.
+/// The limit on a plan's retries after transient failures.
 pub const TRANSIENT_RETRIES_MAX: u32 = 16;
 
 /// `ERESTARTSYS`, `ERESTARTNOINTR`, `ERESTARTNOHAND` and `ERESTART_RESTARTBLOCK`. The kernel uses
@@ -17,7 +17,7 @@ pub(crate) fn without_restart_code(errno: i32) -> i32 {
     if RESTART_CODES.contains(&errno) { Errno::INTR.raw_os_error() } else { errno }
 }
 
-/// The one mapping from errno to [`DiskError`].
+/// Maps an errno to a [`DiskError`]. No other code has such a mapping.
 pub fn classify(errno: i32) -> DiskError {
     let errno = without_restart_code(errno);
     match Errno::from_raw_os_error(errno) {
@@ -30,19 +30,27 @@ pub fn classify(errno: i32) -> DiskError {
     }
 }
 
+/// Classifies an error of `rustix`.
+pub(super) fn of_errno(errno: Errno) -> DiskError {
+    classify(errno.raw_os_error())
+}
+
 /// Classifies an error of the standard library, if it has an errno or wraps a [`DiskError`].
 pub fn of_io(error: &std::io::Error) -> Option<DiskError> {
-    error.raw_os_error().map(classify).or_else(|| error.get_ref()?.downcast_ref().copied())
+    if let Some(errno) = error.raw_os_error() {
+        return Some(classify(errno));
+    }
+    error.get_ref()?.downcast_ref().copied()
 }
 
 impl DiskError {
-    /// Whether space or descriptors have run out, which passes without a repair.
+    /// Whether space or descriptors have run out. Such a condition can end without a repair.
     pub fn is_shortage(self) -> bool {
         matches!(self, DiskError::NoSpace | DiskError::TooManyFiles(_))
     }
 }
 
-/// What an errno without a meaning of its own stands for: not each is a failure of the device.
+/// Describes the errno of a [`DiskError::Io`], which is not always a failure of the device.
 pub(super) fn words(errno: i32) -> String {
     if errno == Errno::IO.raw_os_error() {
         return "input/output error".to_owned();
@@ -51,12 +59,12 @@ pub(super) fn words(errno: i32) -> String {
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }
 
-/// `EBADF` as every disk reports a step on a file that isn't open.
+/// `EBADF`, which every disk reports for a step on a file that isn't open.
 pub fn not_open() -> DiskError {
     DiskError::Io(Errno::BADF.raw_os_error())
 }
 
-/// A file table that is full, as every disk reports it.
+/// `EMFILE`, which every disk reports when its file table is full.
 pub fn table_full() -> DiskError {
     DiskError::TooManyFiles(Errno::MFILE.raw_os_error())
 }
@@ -66,8 +74,7 @@ pub fn input_output() -> DiskError {
     DiskError::Io(Errno::IO.raw_os_error())
 }
 
-/// Whether `errno` is fine for this step, which then counts as done: what it should bring about is
-/// already so.
+/// Whether the step counts as done despite `errno`, because the state that it aims at exists.
 pub fn is_fine(step: &Step, errno: i32) -> bool {
     let errno = Errno::from_raw_os_error(errno);
     match step {
@@ -82,22 +89,28 @@ pub fn is_fine(step: &Step, errno: i32) -> bool {
 pub fn deletes_side_file(step: &Step) -> bool {
     let Step::Rename { to, .. } = step else { return false };
     SegmentFile::parse(&to.name)
-        .is_some_and(|it| it.suffix == Suffix::Deleted && it.kind != FileKind::Log)
+        .is_some_and(|file| file.suffix == Suffix::Deleted && file.kind != FileKind::Log)
 }
 
-/// Whether a failed step is tried again: it had no effect (`done` bytes of it are 0), the reason
-/// passes by itself, and it isn't a sync, whose failure leaves the page cache in an unknown state,
-/// nor a durable write, whose error may be that of its sync.
+/// Whether a failed step is retried. `done` is the number of bytes that the step has transferred,
+/// and `retries` the number of earlier retries.
+///
+/// Only a transient failure of a step that had no effect is retried. A sync never is, because its
+/// failure leaves the page cache in an unknown state. Nor is a durable write, whose error may be
+/// that of its sync.
 pub fn is_retried(step: &Step, done: u64, error: DiskError, retries: u32) -> bool {
     matches!(error, DiskError::Transient(_))
         && done == 0
-        && !syncs(step)
+        && !includes_sync(step)
         && retries < TRANSIENT_RETRIES_MAX
 }
 
-/// Whether this failure leaves unknown what is durable. A sync that found no descriptor for its
-/// file or directory has not begun. A directory's sync that found no space has dropped nothing:
-/// unlike a file's pages, its entries are not marked as clean.
+/// Whether the step is a sync after whose failure nobody knows which data is durable.
+///
+/// Two failures of a sync are harmless:
+/// - A sync that found no descriptor for its file or directory has not begun.
+/// - A directory's sync that found no space has dropped nothing. Unlike a file's pages, the
+///   directory's entries are not marked as clean.
 pub fn is_failed_sync(step: &Step, error: DiskError) -> bool {
     match step {
         Step::Sync { .. } => !matches!(error, DiskError::TooManyFiles(_)),
@@ -106,18 +119,18 @@ pub fn is_failed_sync(step: &Step, error: DiskError) -> bool {
     }
 }
 
-fn syncs(step: &Step) -> bool {
+fn includes_sync(step: &Step) -> bool {
     matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. } | Step::WriteDurable { .. })
 }
 
-/// The failure of step number `index`, of which `done` bytes were carried out.
+/// Describes the failure of step number `index` of a plan. The step has transferred `done` bytes.
 pub fn failure(index: usize, step: &Step, done: u64, error: DiskError) -> StepFailure {
     let partial = match step {
         Step::Write { .. } => done != 0,
-        // The device gets its sectors in any order, so the count says nothing.
+        // The device gets the sectors in any order, so `done` says nothing.
         Step::WriteDirect { .. } => true,
-        // Some pages may have reached the device before the failure.
-        _ => syncs(step),
+        // A sync may have brought some pages to the device before it failed.
+        _ => includes_sync(step),
     };
     StepFailure { step: index, partial, error }
 }

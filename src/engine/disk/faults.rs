@@ -1,22 +1,23 @@
-//! Faults on demand, for tests: one switchboard that any thread may set and every disk obeys.
+//! Fault injection for tests. Any thread may set faults in a [`FaultHook`], and every disk that has
+//! the hook obeys them.
 //!
-//! A disk asks once for each write and each sync step, when that step's turn has come. How the
-//! disks carry a fault out:
+//! A disk asks the hook once for each write and each sync, just before that step would run. There
+//! are four faults:
 //!
-//! - *hold*: the plan stands still before its sync until [`FaultHook::release_syncs`]. The ring
-//!   submits the sync only then, as a chain of its own; the plain-file disk parks the plan and goes
-//!   on with others. Nothing of the sync happens before.
-//! - *delay*: the same, released by time. The plain-file disk sleeps, as a slow device would make
-//!   it, but no longer than until [`FaultHook::end_delays`]; the simulated one, which has no clock,
-//!   ignores it.
-//! - *fail*: the step isn't carried out and fails with the errno given.
-//! - *short*: only the first bytes are written, then the step fails with the errno given.
+//! - *Hold*: the plan waits before its sync until [`FaultHook::release_syncs`], and no part of the
+//!   sync happens earlier. The ring then submits the sync as a chain of its own. The plain-file
+//!   disk sets the plan aside and runs others meanwhile.
+//! - *Delay*: the plan waits before its sync for a given time. The plain-file disk sleeps, as it
+//!   would on a slow device, but [`FaultHook::end_delays`] wakes it. The simulated disk has no
+//!   clock and ignores delays.
+//! - *Fail*: the step isn't carried out, and fails with a given errno.
+//! - *Short*: only the first bytes are written, and then the step fails with a given errno.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-/// Faults that are set to happen; clones share them.
+/// The faults that are set to happen. All clones of a hook share them.
 #[derive(Clone, Debug, Default)]
 pub struct FaultHook {
     state: Arc<State>,
@@ -25,27 +26,30 @@ pub struct FaultHook {
 #[derive(Debug, Default)]
 struct State {
     syncs_held: AtomicBool,
-    /// Syncs that stand still now.
-    waiting: AtomicU64,
-    write: Countdown,
-    /// Bytes that the faulty write still writes; `u64::MAX` never occurs as a length.
-    write_bytes: AtomicU64,
-    sync: Countdown,
+    /// The number of syncs that are being held or delayed now.
+    syncs_waiting: AtomicU64,
+    /// Counts the writes until one fails.
+    write_countdown: Countdown,
+    /// The number of bytes that the failing write still writes.
+    short_write_bytes: AtomicU64,
+    /// Counts the syncs until one fails.
+    sync_countdown: Countdown,
+    /// One sync in this many is delayed. With 0, none is.
     delay_every: AtomicU64,
     delay_micros: AtomicU64,
-    syncs_seen: AtomicU64,
-    /// Whether the delays that were set last are over, however long they were to be.
+    syncs_begun: AtomicU64,
+    /// Whether [`FaultHook::end_delays`] has cut the most recently set delays short.
     delays_ended: Mutex<bool>,
-    wakes_delayed: Condvar,
-    /// Counts the logs that are opened or made, until syncs are held.
-    opening: Countdown,
+    delays_ended_changed: Condvar,
+    /// Counts the logs that are opened or created until syncs are held.
+    opening_countdown: Countdown,
 }
 
-/// Fires once, when it has been asked as often as set.
+/// Counts events, and fires once when a set number of them has happened.
 #[derive(Debug, Default)]
 struct Countdown {
-    /// 0: nothing is set.
-    left: AtomicU64,
+    /// The number of events up to and including the one that fires. It is 0 if nothing is set.
+    events_left: AtomicU64,
     errno: AtomicI32,
 }
 
@@ -53,57 +57,58 @@ impl Countdown {
     fn set(&self, nth: u64, errno: i32) {
         assert!(0 < nth, "the next one is number 1");
         self.errno.store(errno, Ordering::SeqCst);
-        self.left.store(nth, Ordering::SeqCst);
+        self.events_left.store(nth, Ordering::SeqCst);
     }
 
-    fn fires(&self) -> Option<i32> {
-        let step = |left: u64| left.checked_sub(1);
-        let before = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, step).ok()?;
-        (before == 1).then(|| self.errno.load(Ordering::SeqCst))
+    /// Counts one event. Returns the errno if this event fires the countdown.
+    fn count_down(&self) -> Option<i32> {
+        let decrement = |left: u64| left.checked_sub(1);
+        let previous = self.events_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
+        (previous == Ok(1)).then(|| self.errno.load(Ordering::SeqCst))
     }
 }
 
-/// What happens to a write.
+/// The fault that a disk must inject into a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteFault {
-    /// Nothing unusual.
+    /// The write runs normally.
     None,
-    /// It writes this many bytes at most, then fails with the errno.
+    /// The write is cut short, and then fails.
     Short {
-        /// Bytes that are still written; 0 when it fails as a whole.
+        /// The largest number of bytes that are written. With 0, the write fails as a whole.
         bytes: u64,
-        /// Why it then fails.
+        /// The error of the write.
         errno: i32,
     },
 }
 
-/// What happens to a sync.
+/// The fault that a disk must inject into a sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncFault {
-    /// Nothing unusual.
+    /// The sync runs normally.
     None,
-    /// It waits for [`FaultHook::release_syncs`].
+    /// The sync waits for [`FaultHook::release_syncs`].
     Hold,
-    /// It begins this much later.
+    /// The sync begins this much later.
     Delay(Duration),
-    /// It fails with the errno.
+    /// The sync fails with this errno.
     Fail(i32),
 }
 
 impl FaultHook {
-    /// A hook with no fault set.
+    /// Creates a hook with no fault set.
     pub fn new() -> FaultHook {
         FaultHook::default()
     }
 
-    /// From now on every sync stands still before it begins.
+    /// Makes every further sync wait for [`FaultHook::release_syncs`] before it begins.
     pub fn hold_syncs(&self) {
         self.state.syncs_held.store(true, Ordering::SeqCst);
     }
 
-    /// Syncs are held as soon as the `nth` log from now (1 is the next) is opened or made.
+    /// Holds syncs as soon as the `nth` log from now (1 is the next) is opened or created.
     pub fn hold_syncs_from_opening(&self, nth: u64) {
-        self.state.opening.set(nth, 0);
+        self.state.opening_countdown.set(nth, 0);
     }
 
     /// Lets all held syncs go.
@@ -116,9 +121,9 @@ impl FaultHook {
         self.state.syncs_held.load(Ordering::SeqCst)
     }
 
-    /// How many syncs stand still now: a test waits for this to become what it expects.
+    /// The number of syncs that are being held or delayed now. A test can poll it.
     pub fn syncs_waiting(&self) -> u64 {
-        self.state.waiting.load(Ordering::SeqCst)
+        self.state.syncs_waiting.load(Ordering::SeqCst)
     }
 
     /// The `nth` write from now (1 is the next) fails with `errno` and writes nothing.
@@ -128,18 +133,18 @@ impl FaultHook {
 
     /// The `nth` write from now (1 is the next) writes `bytes`, then fails with `errno`.
     pub fn short_write(&self, nth: u64, bytes: u64, errno: i32) {
-        self.state.write_bytes.store(bytes, Ordering::SeqCst);
-        self.state.write.set(nth, errno);
+        self.state.short_write_bytes.store(bytes, Ordering::SeqCst);
+        self.state.write_countdown.set(nth, errno);
     }
 
     /// The `nth` sync from now (1 is the next) fails with `errno`.
     pub fn fail_sync(&self, nth: u64, errno: i32) {
-        self.state.sync.set(nth, errno);
+        self.state.sync_countdown.set(nth, errno);
     }
 
-    /// Every `every`th sync begins `by` later; 0 ends that.
-    pub fn delay_syncs(&self, every: u64, by: Duration) {
-        let micros = u64::try_from(by.as_micros()).expect("a delay of less than 500,000 years");
+    /// Delays one sync in `every` by `delay`. If `every` is 0, no further sync is delayed.
+    pub fn delay_syncs(&self, every: u64, delay: Duration) {
+        let micros = u64::try_from(delay.as_micros()).expect("a delay of less than 500,000 years");
         self.state.delay_micros.store(micros, Ordering::SeqCst);
         if every != 0 {
             *self.state.delays_ended.lock().expect("nobody panics with it") = false;
@@ -147,46 +152,43 @@ impl FaultHook {
         self.state.delay_every.store(every, Ordering::SeqCst);
     }
 
-    /// No further sync is delayed, and those that a plain-file disk delays now go on at once.
+    /// Stops delaying syncs, and wakes those that are sleeping in a plain-file disk.
     pub fn end_delays(&self) {
         self.state.delay_every.store(0, Ordering::SeqCst);
         *self.state.delays_ended.lock().expect("nobody panics with it") = true;
-        self.state.wakes_delayed.notify_all();
+        self.state.delays_ended_changed.notify_all();
     }
 
-    /// How many syncs have begun, delayed or not.
+    /// The number of syncs that have begun, delayed or not.
     pub fn syncs(&self) -> u64 {
-        self.state.syncs_seen.load(Ordering::SeqCst)
+        self.state.syncs_begun.load(Ordering::SeqCst)
     }
 
-    /// Called by a shard before it opens or makes a log.
+    /// A shard calls this before it opens or creates a log.
     pub fn before_opening(&self) {
-        if self.state.opening.fires().is_some() {
+        if self.state.opening_countdown.count_down().is_some() {
             self.hold_syncs();
         }
     }
 
-    /// Asked by a disk before each write step.
+    /// Returns the fault for the next write. A disk calls this before each write step.
     pub fn before_write(&self) -> WriteFault {
-        match self.state.write.fires() {
-            None => WriteFault::None,
-            Some(errno) => {
-                WriteFault::Short { bytes: self.state.write_bytes.load(Ordering::SeqCst), errno }
-            }
-        }
+        let Some(errno) = self.state.write_countdown.count_down() else { return WriteFault::None };
+        let bytes = self.state.short_write_bytes.load(Ordering::SeqCst);
+        WriteFault::Short { bytes, errno }
     }
 
-    /// Asked by a disk before each sync of a file.
+    /// Returns the fault for the next sync. A disk calls this before each sync of a file.
     pub fn before_sync(&self) -> SyncFault {
-        if let Some(errno) = self.state.sync.fires() {
+        if let Some(errno) = self.state.sync_countdown.count_down() {
             return SyncFault::Fail(errno);
         }
         if self.is_holding() {
             return SyncFault::Hold;
         }
-        let seen = self.state.syncs_seen.fetch_add(1, Ordering::SeqCst) + 1;
+        let sync_number = self.state.syncs_begun.fetch_add(1, Ordering::SeqCst) + 1;
         let every = self.state.delay_every.load(Ordering::SeqCst);
-        if every != 0 && seen.is_multiple_of(every) {
+        if every != 0 && sync_number.is_multiple_of(every) {
             let micros = self.state.delay_micros.load(Ordering::SeqCst);
             return SyncFault::Delay(Duration::from_micros(micros));
         }
@@ -197,18 +199,20 @@ impl FaultHook {
     pub fn sleep(&self, delay: Duration) {
         self.sync_waits();
         let ended = self.state.delays_ended.lock().expect("nobody panics with it");
-        drop(self.state.wakes_delayed.wait_timeout_while(ended, delay, |ended| !*ended));
+        let guard =
+            self.state.delays_ended_changed.wait_timeout_while(ended, delay, |ended| !*ended);
+        drop(guard);
         self.sync_goes_on();
     }
 
-    /// A disk says that a sync has begun to stand still.
+    /// A disk calls this when it begins to hold or delay a sync.
     pub fn sync_waits(&self) {
-        self.state.waiting.fetch_add(1, Ordering::SeqCst);
+        self.state.syncs_waiting.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// A disk says that a sync that stood still goes on, or was given up.
+    /// A disk calls this when a held or delayed sync continues, or is abandoned.
     pub fn sync_goes_on(&self) {
-        let before = self.state.waiting.fetch_sub(1, Ordering::SeqCst);
+        let before = self.state.syncs_waiting.fetch_sub(1, Ordering::SeqCst);
         assert!(0 < before, "only a sync that waits can go on");
     }
 }

@@ -7,7 +7,7 @@
 
 use std::fs::{self, OpenOptions, ReadDir};
 pub use std::fs::{File, Metadata};
-use std::io::Result;
+use std::io::{Result, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, StatVfs};
@@ -15,21 +15,22 @@ use rustix::fs::{Mode, OFlags, StatVfs};
 use super::dirfd::resolve;
 use super::plain::FILE_MODE;
 
-/// Makes any call that takes a path.
+/// Passes `call` a path to the same file that leads through the open data directory.
 pub fn with_path<T>(path: impl AsRef<Path>, call: impl FnOnce(PathBuf) -> T) -> T {
-    let at = resolve(path.as_ref());
-    call(at.whole_path())
+    let resolved = resolve(path.as_ref());
+    call(resolved.whole_path())
 }
 
 /// Opens a file with the flags of `open(2)`, and `O_CLOEXEC`.
 pub fn open_flags(path: impl AsRef<Path>, flags: OFlags) -> rustix::io::Result<File> {
-    let at = resolve(path.as_ref());
+    let resolved = resolve(path.as_ref());
     let flags = flags | OFlags::CLOEXEC;
-    rustix::fs::openat(at.descriptor(), &at.path, flags, Mode::from(FILE_MODE)).map(File::from)
+    rustix::fs::openat(resolved.descriptor(), &resolved.path, flags, Mode::from(FILE_MODE))
+        .map(File::from)
 }
 
 pub fn open_with(path: impl AsRef<Path>, options: &OpenOptions) -> Result<File> {
-    with_path(path, |it| options.open(it))
+    with_path(path, |resolved| options.open(resolved))
 }
 
 pub fn open(path: impl AsRef<Path>) -> Result<File> {
@@ -48,7 +49,8 @@ pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>> {
     with_path(path, fs::read)
 }
 
-/// The paths of the entries are not the operator's, so join their names to `path` instead.
+/// Lists a directory. The entries' paths may lead through `/proc`, so callers should join the
+/// entries' names to `path` instead.
 pub fn read_dir(path: impl AsRef<Path>) -> Result<ReadDir> {
     with_path(path, fs::read_dir)
 }
@@ -90,25 +92,25 @@ pub fn exists(path: impl AsRef<Path>) -> bool {
 }
 
 pub fn is_file(path: impl AsRef<Path>) -> bool {
-    metadata(path).is_ok_and(|it| it.is_file())
+    metadata(path).is_ok_and(|metadata| metadata.is_file())
 }
 
 pub fn is_dir(path: impl AsRef<Path>) -> bool {
-    metadata(path).is_ok_and(|it| it.is_dir())
+    metadata(path).is_ok_and(|metadata| metadata.is_dir())
 }
 
 pub fn is_symlink(path: impl AsRef<Path>) -> bool {
-    symlink_metadata(path).is_ok_and(|it| it.is_symlink())
+    symlink_metadata(path).is_ok_and(|metadata| metadata.is_symlink())
 }
 
 /// Replaces a file durably, by way of a temporary file whose name ends in `suffix`.
 pub fn replace(path: &Path, suffix: &str, bytes: &[u8]) -> Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(suffix);
-    // What a copy has left under that name may be read-only, or a link.
+    // A copy of the directory may have left a read-only file or a link under that name.
     let _ = remove_file(&temporary);
     let mut file = create(&temporary)?;
-    std::io::Write::write_all(&mut file, bytes)?;
+    file.write_all(bytes)?;
     file.sync_all()?;
     rename(&temporary, path)?;
     sync_directory(path.parent().expect("a file has its directory"))

@@ -1,20 +1,21 @@
-//! What a disk tells of the names in a directory.
+//! The entries that a disk returns when it lists a directory.
 
 use crate::units::ByteCount;
 
-/// An entry of a directory; of a symbolic link, what it leads to.
+/// An entry of a directory. For a symbolic link, the fields describe the link's target.
 #[derive(Clone, PartialEq, Eq, Debug, PartialOrd, Ord)]
 pub struct Listed {
     /// The entry's name.
     pub name: String,
-    /// Apparent length in bytes; 0 for what is no file.
+    /// The apparent length in bytes. It is 0 for anything but a regular file.
     pub length: ByteCount,
-    /// Whether it is a directory.
+    /// Whether the entry is a directory.
     pub is_directory: bool,
-    /// Whether it is a regular file. A link that leads nowhere, a pipe or a device is neither.
+    /// Whether the entry is a regular file. A dangling link, a pipe or a device is neither a file
+    /// nor a directory.
     pub is_file: bool,
-    /// Whether it is a link to a file of another name.
+    /// Whether the entry is a symbolic link whose target has another file name.
     pub is_alias: bool,
-    /// Last modification, milliseconds since the epoch: Kafka's retention falls back on it.
+    /// The modification time in milliseconds since the epoch. Kafka's retention falls back on it.
     pub modified_ms: i64,
 }

@@ -1,16 +1,17 @@
-//! One process per data directory: the lock on its `.lock` file.
+//! The lock on a data directory's `.lock` file, which admits one process at a time.
 //!
-//! The lock is the one that Java's `FileChannel.tryLock` takes, a POSIX write lock on the whole
-//! file, so that a Kafka broker and this one keep each other out. It belongs to the process: the
-//! kernel frees it however the process ends, and the file itself stays where it is. A free lock
-//! does not say that the last holder's direct writes are over: the replay of the journals waits for
-//! those.
+//! It is a POSIX write lock on the whole file. Java's `FileChannel.tryLock` takes the same lock, so
+//! a Kafka broker and this broker keep each other out. The kernel frees the lock however the
+//! process ends, and the file is never removed.
+//!
+//! The last holder's direct writes may still be in flight when the lock is free. The replay of the
+//! journals waits for them.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
@@ -20,32 +21,42 @@ use crate::disk::dirfd::OpenDirectory;
 use crate::disk::fs::{self, File};
 use crate::format::{clean_shutdown, root_files};
 
-/// The lock's file in the data directory.
+/// The name of the lock's file in the data directory.
 pub const LOCK_FILE: &str = root_files::LOCK;
 
-/// Directories that this process holds: the kernel's lock doesn't keep a process from itself. By
-/// device and inode, since a bind mount gives a directory a second path.
-static HELD: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
+/// The directories that this process has locked. The set is needed because a POSIX lock doesn't
+/// keep a process from locking the same file again.
+static LOCKED_DIRECTORIES: Mutex<BTreeSet<DirectoryId>> = Mutex::new(BTreeSet::new());
 
-/// The lock, held until it is dropped.
+/// Identifies a directory. A path would not do, since a bind mount gives a directory a second one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct DirectoryId {
+    device: u64,
+    inode: u64,
+}
+
+/// The lock of a data directory. Dropping it frees the lock.
 #[derive(Debug)]
 pub struct DirectoryLock {
     directory: PathBuf,
     // Closing any descriptor of the file frees a POSIX lock, so this one stays open.
     _file: File,
-    // Dropped after the file, whose closing would free the next holder's lock.
+    // The claim must be dropped after the file. Otherwise another thread could take the lock in
+    // between, and closing the file would free that thread's lock.
     _claim: Claim,
-    open: Option<OpenDirectory>,
+    open_directory: Option<OpenDirectory>,
 }
 
-/// An entry of [`HELD`].
+/// Owns an entry of [`LOCKED_DIRECTORIES`], and removes it when dropped.
 #[derive(Debug)]
-struct Claim((u64, u64));
+struct Claim {
+    id: DirectoryId,
+}
 
-/// Why the lock can't be had.
+/// The reason why a directory can't be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process has it.
+    /// The directory is locked already.
     #[error(
         "{}/.lock is held by process {pid}: one process per directory; stop that one or use \
          another directory", .directory.display()
@@ -53,7 +64,8 @@ pub enum LockError {
     Held {
         /// The data directory.
         directory: PathBuf,
-        /// Who holds it; 0 when it can't be told (another machine or container).
+        /// The holder's process id. It is 0 if the holder is on another machine or in another
+        /// container, or is unknown for another reason.
         pid: u32,
     },
     /// The file can't be opened or locked.
@@ -61,7 +73,7 @@ pub enum LockError {
     File {
         /// The data directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The error of the system call.
         error: io::Error,
     },
 }
@@ -70,17 +82,24 @@ impl DirectoryLock {
     /// Takes the lock of an existing directory.
     ///
     /// # Errors
-    /// [`LockError::Held`] at once when another process, or this one, has it.
+    /// [`LockError::Held`] at once when another process, or this one, holds the lock.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
-        let found = fs::metadata(directory).map_err(failed)?;
-        let inode = (found.dev(), found.ino());
-        if !held().insert(inode) {
+        let metadata = fs::metadata(directory).map_err(failed)?;
+        let id = DirectoryId { device: metadata.dev(), inode: metadata.ino() };
+        let is_new = locked_directories().insert(id);
+        if !is_new {
             return Err(held_by(directory, std::process::id()));
         }
-        let claim = Claim(inode);
-        let directory = directory.to_owned();
-        Ok(DirectoryLock { _file: lock(&directory)?, directory, _claim: claim, open: None })
+
+        let claim = Claim { id };
+        let file = open_and_lock(directory)?;
+        Ok(DirectoryLock {
+            directory: directory.to_owned(),
+            _file: file,
+            _claim: claim,
+            open_directory: None,
+        })
     }
 
     /// Opens an existing directory and takes its lock. Until the lock is dropped, the disks and
@@ -90,21 +109,25 @@ impl DirectoryLock {
     /// As [`DirectoryLock::acquire`].
     pub fn open(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
-        let open = OpenDirectory::new(directory).map_err(failed)?;
-        let open = open.ok_or_else(|| held_by(directory, std::process::id()))?;
+        let Some(open_directory) = OpenDirectory::new(directory).map_err(failed)? else {
+            return Err(held_by(directory, std::process::id()));
+        };
         let mut lock = DirectoryLock::acquire(directory)?;
-        lock.open.replace(open);
+        lock.open_directory = Some(open_directory);
         Ok(lock)
     }
 
-    /// Takes away what says that the last server stopped in order, and says whether it was there:
-    /// from here on a stop counts as a crash, until somebody puts it back.
+    /// Removes the marker of a clean shutdown, and returns whether it existed. Until the marker is
+    /// written again, a stop counts as a crash.
     ///
     /// # Errors
-    /// When it can't be removed, or not durably.
+    /// When the marker can't be removed, or its removal can't be made durable.
     pub fn take_clean_marker(&self) -> io::Result<bool> {
         match fs::remove_file(self.directory.join(clean_shutdown::FILE_NAME)) {
-            Ok(()) => fs::open(&self.directory)?.sync_all().map(|()| true),
+            Ok(()) => {
+                fs::sync_directory(&self.directory)?;
+                Ok(true)
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
@@ -113,12 +136,12 @@ impl DirectoryLock {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        held().remove(&self.0);
+        locked_directories().remove(&self.id);
     }
 }
 
-fn held() -> std::sync::MutexGuard<'static, BTreeSet<(u64, u64)>> {
-    HELD.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked_directories() -> MutexGuard<'static, BTreeSet<DirectoryId>> {
+    LOCKED_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn held_by(directory: &Path, pid: u32) -> LockError {
@@ -126,24 +149,25 @@ fn held_by(directory: &Path, pid: u32) -> LockError {
     LockError::Held { directory, pid }
 }
 
-fn lock(directory: &Path) -> Result<File, LockError> {
+/// Opens or creates a directory's lock file, and locks it without waiting.
+fn open_and_lock(directory: &Path) -> Result<File, LockError> {
     let failed = |error| LockError::File { directory: directory.to_owned(), error };
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false);
     let file = fs::open_with(directory.join(LOCK_FILE), &options).map_err(failed)?;
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
-        Err(Errno::ACCESS | Errno::AGAIN) => Err(held_by(directory, holder(&file))),
+        Err(Errno::ACCESS | Errno::AGAIN) => Err(held_by(directory, holder_pid(&file))),
         Err(error) => Err(failed(error.into())),
     }
 }
 
-/// The process that holds the file's lock; 0 when the system doesn't say.
-fn holder(file: &File) -> u32 {
-    let wanted = Flock::from(FlockType::WriteLock);
-    let found = rustix::process::fcntl_getlk(file, &wanted).ok().flatten();
-    let pid = found.and_then(|lock| lock.pid).map_or(0, |pid| pid.as_raw_pid());
-    u32::try_from(pid).unwrap_or(0)
+/// The id of the process that holds the file's lock, or 0 if the kernel doesn't tell.
+fn holder_pid(file: &File) -> u32 {
+    let write_lock = Flock::from(FlockType::WriteLock);
+    let Ok(Some(conflict)) = rustix::process::fcntl_getlk(file, &write_lock) else { return 0 };
+    let Some(pid) = conflict.pid else { return 0 };
+    u32::try_from(pid.as_raw_pid()).unwrap_or(0)
 }
 
 #[cfg(test)]

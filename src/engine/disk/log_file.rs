@@ -1,5 +1,5 @@
-//! From batch to batch through a `.log` file, as `FileLogInputStream` goes: whatever the batches
-//! hold. For the tools that look at files without a server.
+//! Walks through a `.log` file batch by batch, without validating the batches' contents, as Kafka's
+//! `FileLogInputStream` does. The tools that examine files without a server use it.
 
 use std::fs::File;
 use std::io;
@@ -16,94 +16,100 @@ use crate::units::{
     ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of, usize_of,
 };
 
-/// Why a file can't be read on.
+/// The reason why the reading of a file can't continue.
 #[derive(Debug, thiserror::Error)]
 pub enum LogFileError {
-    /// The system doesn't let us.
+    /// A system call has failed.
     #[error("cannot read {}: {error}", path.display())]
     Read {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// As the system says.
+        /// The error of the system call.
         error: io::Error,
     },
     /// No batch begins where one should.
     #[error("{}: {what}", path.display())]
     Corrupt {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong and where.
+        /// A description of the damage and its position.
         what: String,
     },
 }
 
 impl LogFileError {
-    /// A fault of this file.
+    /// Creates a [`LogFileError::Corrupt`] for the file at `path`.
     pub fn corrupt(path: &Path, what: impl ToString) -> LogFileError {
         LogFileError::Corrupt { path: path.to_owned(), what: what.to_string() }
     }
 
-    /// For what reading returns.
+    /// Returns a function for `map_err` that wraps an I/O error of the file at `path`.
     pub fn read(path: &Path) -> impl FnOnce(io::Error) -> LogFileError {
         |error| LogFileError::Read { path: path.to_owned(), error }
     }
 }
 
-/// Largest file of a log directory but for `.log` files of more, which are never read whole:
-/// positions in a segment are of 31 bits, and so are sizes of indexes.
+/// The size limit of [`read_whole`]. Positions in a segment and sizes of indexes have 31 bits. So
+/// in a log directory only a `.log` file can be larger, and such a file is never read whole.
 const WHOLE_BYTES_MAX: u64 = 1 << 31;
 
-/// A file, read whole: of its holes, which a running broker's indexes mostly are, nothing is read.
+/// Reads a whole file. Holes are filled with zeros without a read, because the indexes of a running
+/// broker consist mostly of a hole.
 ///
 /// # Errors
-/// As the system says, or `FileTooLarge` above 2 GiB: no file that a broker writes is, so that a
-/// sparse or foreign one doesn't take the memory.
+/// Those of the system calls, or `FileTooLarge` above 2 GiB. No file that a broker writes is that
+/// large, and the limit keeps a sparse or foreign file from exhausting the memory.
 pub fn read_whole(path: &Path) -> io::Result<Vec<u8>> {
     let (file, length) = open_regular(path)?;
     if WHOLE_BYTES_MAX < length {
-        let what = format!("{length} bytes: a file of this kind has 2 GiB at most");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
+        let message = format!("{length} bytes: a file of this kind has 2 GiB at most");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
+
     let mut bytes = vec![0; usize_of(length)];
-    let mut from = 0;
-    while let Some((start, end)) = written(&file, from, length)? {
-        let mut at = usize_of(start);
-        let end = usize_of(end.min(length));
+    let mut search_from = 0;
+    while let Some((data_start, data_end)) = written(&file, search_from, length)? {
+        let mut at = usize_of(data_start);
+        let end = usize_of(data_end.min(length));
         while at < end {
-            match file.read_at(&mut bytes[at..end], u64_of(at))? {
-                // Somebody cut it off meanwhile.
-                0 => {
-                    bytes.truncate(at);
-                    return Ok(bytes);
-                }
-                count => at += count,
+            let count = file.read_at(&mut bytes[at..end], u64_of(at))?;
+            if count == 0 {
+                // Somebody has truncated the file meanwhile.
+                bytes.truncate(at);
+                return Ok(bytes);
             }
+            at += count;
         }
-        from = u64_of(end);
+        search_from = u64_of(end);
     }
     Ok(bytes)
 }
 
-/// The next bytes of the file that were written, from a position on: where they begin and end.
+/// Finds the next range at or after `from` that is not a hole, and returns its start and its end.
+/// `length` is the file's length.
 ///
 /// # Errors
-/// As the system says.
+/// Those of `lseek`.
 pub fn written(file: &File, from: u64, length: u64) -> io::Result<Option<(u64, u64)>> {
     if length <= from {
         return Ok(None);
     }
     match seek(file, SeekFrom::Data(from)) {
-        Ok(start) => Ok(Some((start, seek(file, SeekFrom::Hole(start))?))),
+        Ok(start) => {
+            let end = seek(file, SeekFrom::Hole(start))?;
+            Ok(Some((start, end)))
+        }
+        // Nothing but a hole follows.
         Err(Errno::NXIO) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Opens a file, and says how long it is. Only what holds bytes by itself: a pipe would be waited
-/// for, and a device has no end.
+/// Opens a regular file, and returns it with its length. Other kinds of file are refused, because a
+/// pipe would block and a device has no end.
 ///
 /// # Errors
-/// As the system says, or `InvalidInput`.
+/// Those of the system calls, or `InvalidInput` if the file is not a regular one.
 pub fn open_regular(path: &Path) -> io::Result<(File, u64)> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
@@ -114,30 +120,31 @@ pub fn open_regular(path: &Path) -> io::Result<(File, u64)> {
     Ok((file, metadata.len()))
 }
 
-/// Bytes read at once.
+/// The number of bytes that a [`LogFile`] normally reads at once.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// Bytes read at once when batches are lent to other threads: few enough to be still in a CPU cache
-/// when they are checked.
+/// The number of bytes that are read at once when batches are lent to other threads. They are few
+/// enough to be still in a CPU cache when those threads check them.
 const LENT_WINDOW_BYTES: u64 = 512 << 10;
-/// Largest batch that is lent. Of larger ones each head is read by itself.
+/// The size of the largest batch that is lent. After a larger batch, the next header is read alone.
 const LENT_BYTES_MAX: u64 = 64 << 10;
-/// Offset, size, CRC and magic, which every format begins with.
-const HEAD_BYTES: u64 = 17;
-/// Offset and size, which the size doesn't count.
+/// The length of the fields that every format begins with: offset, size, CRC (the leader epoch in
+/// format 2) and magic.
+const PREFIX_BYTES: u64 = 17;
+/// The length of the offset and size fields, which the size field doesn't count.
 const OVERHEAD_BYTES: u64 = 12;
-/// Smallest size of any format.
+/// The smallest value of the size field in any format.
 const SIZE_MIN: i32 = 14;
-/// Where the bytes begin that the CRC covers.
+/// The position in a batch of the first byte that the CRC covers.
 pub const CRC_FROM: usize = 21;
-/// Where a batch of format 2 says how far its last offset is from its first.
+/// The position of the last offset delta in a batch of format 2.
 pub const LAST_OFFSET_DELTA_AT: u64 = 23;
 
-/// Bytes of a file that are in memory.
+/// A part of a file that is in memory.
 #[derive(Clone, Default, Debug)]
 pub struct Window {
-    /// What they are.
+    /// The bytes, which other threads may share.
     pub bytes: Arc<Vec<u8>>,
-    /// Where in the file the first one is.
+    /// The position of the first byte in the file.
     pub at: u64,
 }
 
@@ -148,36 +155,36 @@ pub struct LogFile {
     file: Arc<File>,
     length: u64,
     window: Window,
-    /// Whether batches are lent, and only their heads looked at here.
-    lends: bool,
-    /// Former windows, which others may still have.
-    lent: Vec<Arc<Vec<u8>>>,
-    /// The size of the batch that was found last.
-    last_size: u64,
+    /// Whether [`LogFile::read_heads`] was called.
+    reads_only_headers: bool,
+    /// The buffers of former windows. Each is reused once no other thread has it any more.
+    lent_buffers: Vec<Arc<Vec<u8>>>,
+    /// The size of the batch that [`LogFile::batch`] found last.
+    last_batch_size: u64,
 }
 
-/// Where a batch lies.
+/// The location of a batch in its file, and the fields that all formats have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchFrame {
-    /// Its first byte.
+    /// The position of the batch's first byte.
     pub at: u64,
-    /// Its bytes.
+    /// The length of the whole batch in bytes.
     pub size: u64,
-    /// Format: 0 and 1 of Kafka before 0.11, 2 since.
+    /// The format: 0 or 1 before Kafka 0.11, and 2 since.
     pub magic: i8,
-    /// First field of the batch: its first offset, or in the old formats its last.
+    /// The batch's first field. It is the base offset in format 2, and the last offset before that.
     pub offset: i64,
 }
 
 impl BatchFrame {
-    /// The byte behind it.
+    /// The position of the first byte after the batch.
     pub fn end(&self) -> u64 {
         self.at + self.size
     }
 }
 
 impl LogFile {
-    /// Opens the file, whose length is taken now: others may append to it meanwhile.
+    /// Opens a file and records its length. Bytes that others append later are ignored.
     ///
     /// # Errors
     /// [`LogFileError::Read`].
@@ -188,86 +195,94 @@ impl LogFile {
             file: Arc::new(file),
             length,
             window: Window::default(),
-            lends: false,
-            lent: Vec::new(),
-            last_size: 0,
+            reads_only_headers: false,
+            lent_buffers: Vec::new(),
+            last_batch_size: 0,
         })
     }
 
-    /// Bytes of the file.
+    /// The length that the file had when it was opened.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Its name as it was given.
+    /// The path that was given to [`LogFile::open`].
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// For others who read it, too.
+    /// Returns the open file, so that other threads can read it too.
     pub fn shared(&self) -> Arc<File> {
         self.file.clone()
     }
 
-    /// From now on the heads of batches are what is looked at here: of large batches nothing else
-    /// is read, small ones can be [lent](LogFile::lend).
+    /// Declares that the caller examines only the headers of batches. From now on the rest of a
+    /// large batch is not read, and small batches can be [lent](LogFile::lend) to other threads.
     pub fn read_heads(&mut self) {
-        self.lends = true;
+        self.reads_only_headers = true;
     }
 
-    /// The part of the file that holds all of this batch, for others to read; `None` when the batch
-    /// is large, and better read where it is looked at. The window stays the same over many
-    /// batches.
+    /// Returns a window that holds the whole batch, for another thread to read. Many consecutive
+    /// batches share one window. Returns `None` for a large batch, which the other thread should
+    /// read from the file itself.
     ///
     /// # Errors
     /// [`LogFileError::Read`].
-    pub fn lend(&mut self, found: BatchFrame) -> Result<Option<&Window>, LogFileError> {
-        if LENT_BYTES_MAX < found.size {
+    pub fn lend(&mut self, frame: BatchFrame) -> Result<Option<&Window>, LogFileError> {
+        if LENT_BYTES_MAX < frame.size {
             return Ok(None);
         }
-        self.bytes(found.at, found.size)?;
+        self.bytes(frame.at, frame.size)?;
         Ok(Some(&self.window))
     }
 
-    /// Bytes to read when some are wanted that aren't at hand.
+    /// The number of bytes to read ahead when the window lacks the requested ones.
     fn window_bytes(&self) -> u64 {
-        match self.lends {
-            false => WINDOW_BYTES,
-            true if self.last_size <= LENT_BYTES_MAX => LENT_WINDOW_BYTES,
-            true => u64_of(HEADER_BYTES),
+        if !self.reads_only_headers {
+            WINDOW_BYTES
+        } else if self.last_batch_size <= LENT_BYTES_MAX {
+            LENT_WINDOW_BYTES
+        } else {
+            u64_of(HEADER_BYTES)
         }
     }
 
-    /// A window that nobody else has.
-    fn free_window(&mut self) -> &mut Vec<u8> {
-        if Arc::strong_count(&self.window.bytes) != 1 {
-            let free = self.lent.iter().position(|window| Arc::strong_count(window) == 1);
-            let next = free.map_or_else(Arc::default, |place| self.lent.swap_remove(place));
-            self.lent.push(std::mem::replace(&mut self.window.bytes, next));
+    /// Returns the window's buffer for writing. If another thread still has that buffer, the window
+    /// first gets an unused or a new one.
+    fn unshared_buffer(&mut self) -> &mut Vec<u8> {
+        let is_unshared = |buffer: &Arc<Vec<u8>>| Arc::strong_count(buffer) == 1;
+        if !is_unshared(&self.window.bytes) {
+            let replacement = match self.lent_buffers.iter().position(is_unshared) {
+                Some(index) => self.lent_buffers.swap_remove(index),
+                None => Arc::default(),
+            };
+            let lent_buffer = std::mem::replace(&mut self.window.bytes, replacement);
+            self.lent_buffers.push(lent_buffer);
         }
         Arc::get_mut(&mut self.window.bytes).expect("it was looked for")
     }
 
-    /// So many bytes of the file; they are there.
+    /// Returns `count` bytes from position `at` on. They must lie inside the file.
     ///
     /// # Errors
     /// [`LogFileError::Read`].
     pub fn bytes(&mut self, at: u64, count: u64) -> Result<&[u8], LogFileError> {
         let window_end = self.window.at + u64_of(self.window.bytes.len());
-        if at < self.window.at || window_end < at + count {
-            let wanted = count.max(self.window_bytes()).min(self.length - at);
+        let is_in_window = self.window.at <= at && at + count <= window_end;
+        if !is_in_window {
+            let read_length = count.max(self.window_bytes()).min(self.length - at);
             let file = self.file.clone();
-            let window = self.free_window();
-            window.resize(usize_of(wanted), 0);
-            let read = file.read_exact_at(window, at);
+            let buffer = self.unshared_buffer();
+            buffer.resize(usize_of(read_length), 0);
+            let result = file.read_exact_at(buffer, at);
             self.window.at = at;
-            read.map_err(LogFileError::read(&self.path))?;
+            result.map_err(LogFileError::read(&self.path))?;
         }
-        let from = usize_of(at - self.window.at);
-        Ok(&self.window.bytes[from..from + usize_of(count)])
+        let start = usize_of(at - self.window.at);
+        Ok(&self.window.bytes[start..start + usize_of(count)])
     }
 
-    /// Where the next bytes lie that were ever written, from `at` on; `None` when there are none.
+    /// Returns the first position at or after `at` that is not in a hole, if there is one.
     ///
     /// # Errors
     /// [`LogFileError::Read`].
@@ -275,76 +290,86 @@ impl LogFile {
         if self.length <= at {
             return Ok(None);
         }
-        match rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(at)) {
-            Ok(found) => Ok((found < self.length).then_some(found)),
+        match seek(&self.file, SeekFrom::Data(at)) {
+            Ok(data_start) => Ok((data_start < self.length).then_some(data_start)),
             // Nothing but a hole follows.
-            Err(rustix::io::Errno::NXIO) => Ok(None),
-            Err(error) => Err(LogFileError::read(&self.path)(error.into())),
+            Err(Errno::NXIO) => Ok(None),
+            Err(errno) => Err(LogFileError::Read { path: self.path.clone(), error: errno.into() }),
         }
     }
 
-    /// The batch at `at`; `None` where less than a whole one is left before `end`.
+    /// Returns the batch that begins at `at`, or `None` if no whole batch is left before `end`.
     ///
     /// # Errors
-    /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] where the size is that of no batch.
+    /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] if the size is too small for any batch.
     pub fn batch(&mut self, at: u64, end: u64) -> Result<Option<BatchFrame>, LogFileError> {
-        if end.saturating_sub(HEAD_BYTES) <= at {
+        if end.saturating_sub(PREFIX_BYTES) <= at {
             return Ok(None);
         }
-        let mut head = Reader::new(self.bytes(at, HEAD_BYTES)?);
-        let fields = |head: &mut Reader<'_>| {
-            let offset = head.i64()?;
-            let size = head.i32()?;
-            head.i32()?;
-            Ok::<_, CompactError>((offset, size, head.i8()?))
-        };
-        let (offset, size, magic) = fields(&mut head).expect("17 bytes hold them");
+        let prefix = self.bytes(at, PREFIX_BYTES)?;
+        let Prefix { offset, size, magic } = decode_prefix(prefix).expect("17 bytes hold them");
         if size < SIZE_MIN {
             let what = format!(
-                "BatchFrame record size {size} smaller than minimum record overhead ({SIZE_MIN}) at \
-                 position {at}"
+                "BatchFrame record size {size} smaller than minimum record overhead ({SIZE_MIN}) \
+                 at position {at}"
             );
             return Err(LogFileError::corrupt(&self.path, what));
         }
         let size = u64::from(size.unsigned_abs()) + OVERHEAD_BYTES;
-        self.last_size = size;
+        self.last_batch_size = size;
         Ok((size <= end - at).then_some(BatchFrame { at, size, magic, offset }))
     }
 
-    /// The header of a batch of format 2 (or of one that says to be newer, which Kafka reads as
-    /// such) and whether its CRC holds.
+    /// Returns the header of a batch of format 2, and whether the batch's CRC is correct. Like
+    /// Kafka, it reads a batch that claims a newer format as format 2.
     ///
     /// # Errors
     /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] when the file ends before a header would.
-    pub fn header(&mut self, found: BatchFrame) -> Result<(BatchHeader, bool), LogFileError> {
-        let header = self.head(found)?;
-        let covered = self.bytes(found.at, found.size)?;
-        let is_valid =
-            HEADER_BYTES <= covered.len() && crc32c::crc32c(&covered[CRC_FROM..]) == header.crc;
-        Ok((header, is_valid))
+    pub fn header(&mut self, frame: BatchFrame) -> Result<(BatchHeader, bool), LogFileError> {
+        let header = self.head(frame)?;
+        let batch = self.bytes(frame.at, frame.size)?;
+        let is_crc_valid =
+            HEADER_BYTES <= batch.len() && crc32c::crc32c(&batch[CRC_FROM..]) == header.crc;
+        Ok((header, is_crc_valid))
     }
 
     /// Reads a batch's header without checking its CRC.
     ///
     /// # Errors
     /// As [`LogFile::header`].
-    pub fn head(&mut self, found: BatchFrame) -> Result<BatchHeader, LogFileError> {
-        if self.length - found.at < u64_of(HEADER_BYTES) {
-            let what = format!("the batch at position {} is shorter than its header", found.at);
+    pub fn head(&mut self, frame: BatchFrame) -> Result<BatchHeader, LogFileError> {
+        if self.length - frame.at < u64_of(HEADER_BYTES) {
+            let what = format!("the batch at position {} is shorter than its header", frame.at);
             return Err(LogFileError::corrupt(&self.path, what));
         }
-        let bytes = self.bytes(found.at, u64_of(HEADER_BYTES))?;
-        Ok(header_of(bytes).expect("61 bytes hold a header"))
+        let bytes = self.bytes(frame.at, u64_of(HEADER_BYTES))?;
+        Ok(decode_header(bytes).expect("61 bytes hold a header"))
     }
 }
 
-/// The fields of a header, whatever they are.
-fn header_of(bytes: &[u8]) -> Result<BatchHeader, CompactError> {
+/// The fields that a batch of any format begins with.
+struct Prefix {
+    offset: i64,
+    size: i32,
+    magic: i8,
+}
+
+fn decode_prefix(bytes: &[u8]) -> Result<Prefix, CompactError> {
+    let mut reader = Reader::new(bytes);
+    let offset = reader.i64()?;
+    let size = reader.i32()?;
+    let _crc_or_leader_epoch = reader.i32()?;
+    let magic = reader.i8()?;
+    Ok(Prefix { offset, size, magic })
+}
+
+/// Decodes the header of a batch of format 2, without validating any field.
+fn decode_header(bytes: &[u8]) -> Result<BatchHeader, CompactError> {
     let mut reader = Reader::new(bytes);
     let base_offset = reader.i64()?;
     let size = ByteCount(u64::from(reader.i32()?.unsigned_abs()) + OVERHEAD_BYTES);
     let leader_epoch = LeaderEpoch(reader.i32()?);
-    reader.i8()?;
+    let _magic = reader.i8()?;
     Ok(BatchHeader {
         base_offset,
         size,

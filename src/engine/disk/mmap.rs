@@ -15,14 +15,14 @@ use memmap2::{Advice, MmapMut, MmapRaw};
 use crate::sys::prefetch::prefetch;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// In a longer copy the processor fetches ahead by itself.
+/// The limit of [`Chunk::prefetch`]. In a longer copy the processor fetches ahead by itself.
 const PREFETCHED_BYTES_MAX: usize = 1 << 10;
 
 /// The only writer of a mapping.
 pub struct Chunk {
     lease: Arc<Lease>,
-    /// The mapping's start and length, which never change. An append would otherwise follow two
-    /// pointers to memory that the processor has long evicted.
+    /// `start` and `capacity` are copies of the mapping's address and length, which never change.
+    /// Without them an append would follow two pointers to memory that has left the CPU cache.
     start: AtomicPtr<u8>,
     capacity: usize,
     /// Slices cover only bytes before this index, and appends only bytes from it on.
@@ -51,32 +51,36 @@ pub struct Mapping {
     total: Arc<AtomicUsize>,
 }
 
-/// One filling of a mapping. A weak slice of an earlier filling cannot be upgraded.
+/// One use of a mapping, which lasts until [`Chunk::reuse`]. Slices refer to the lease instead of
+/// the mapping, so that a weak slice from an earlier use cannot be upgraded.
 #[derive(Debug)]
-struct Lease(Arc<Mapping>);
+struct Lease {
+    mapping: Arc<Mapping>,
+}
 
 impl Chunk {
-    /// An empty chunk, whose capacity is added to `total` until it is unmapped. `None` if the
-    /// kernel refuses the memory.
+    /// Maps an empty chunk, whose capacity counts in `total` until it is unmapped. Returns `None`
+    /// if the kernel refuses the memory.
     pub fn new(capacity: usize, total: &Arc<AtomicUsize>) -> Option<Chunk> {
         let raw = MmapRaw::from(MmapMut::map_anon(capacity).ok()?);
         if HUGE_PAGE_BYTES <= capacity {
-            // One fault instead of 512, and one piece of memory for the device. It works without.
+            // A huge page costs one page fault instead of 512, and is contiguous for the device.
+            // The chunk also works if the kernel refuses.
             let _ = raw.advise(Advice::HugePage);
         }
         total.fetch_add(raw.len(), Ordering::Relaxed);
         let start = AtomicPtr::new(raw.as_mut_ptr());
         let capacity = raw.len();
         let mapping = Arc::new(Mapping { raw, total: total.clone() });
-        Some(Chunk { lease: Arc::new(Lease(mapping)), start, capacity, filled: 0 })
+        Some(Chunk { lease: Arc::new(Lease { mapping }), start, capacity, filled: 0 })
     }
 
-    /// How many bytes it can hold.
+    /// The number of bytes that the chunk can hold.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// How many bytes were appended or skipped.
+    /// The number of bytes that were appended or skipped.
     pub fn filled(&self) -> usize {
         self.filled
     }
@@ -90,18 +94,19 @@ impl Chunk {
     /// Appends as many of the bytes as fit, and returns their number.
     pub fn append(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.capacity() - self.filled);
-        let to = self.start.get_mut().wrapping_add(self.filled);
+        let destination = self.start.get_mut().wrapping_add(self.filled);
         // SAFETY: the lease keeps the mapping alive, and `count` bytes from `filled` on lie inside
         // it. No slice covers them, so they cannot overlap `bytes`, and `self` is the only writer.
-        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, count) };
+        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), destination, count) };
         self.filled += count;
         count
     }
 
-    /// Has the processor fetch the memory that an append of so many bytes begins with.
+    /// Prefetches the start of the memory that an append of `count` bytes will write to.
     pub fn prefetch(&self, count: usize) {
-        let next = self.start.load(Ordering::Relaxed).wrapping_add(self.filled);
-        prefetch(next, count.min(self.capacity - self.filled).min(PREFETCHED_BYTES_MAX));
+        let destination = self.start.load(Ordering::Relaxed).wrapping_add(self.filled);
+        let free_bytes = self.capacity - self.filled;
+        prefetch(destination, count.min(free_bytes).min(PREFETCHED_BYTES_MAX));
     }
 
     /// All bytes that were appended or skipped.
@@ -111,7 +116,7 @@ impl Chunk {
         unsafe { std::slice::from_raw_parts(self.start.load(Ordering::Relaxed), self.filled) }
     }
 
-    /// A range of the bytes that it has so far.
+    /// Returns a slice of the bytes that were appended or skipped so far.
     pub fn slice(&self, range: Range<usize>) -> ChunkSlice {
         assert!(range.start <= range.end);
         assert!(range.end <= self.filled);
@@ -121,9 +126,11 @@ impl Chunk {
     /// Empties the chunk for reuse. Returns `None` if a slice still reads it: the last slice then
     /// unmaps the memory.
     pub fn reuse(mut self) -> Option<Chunk> {
-        // Weak slices must not see the next filling, so they keep the old lease.
-        if Arc::get_mut(&mut self.lease).is_none() {
-            self.lease = Arc::new(Arc::try_unwrap(self.lease).ok()?);
+        let has_slices = Arc::get_mut(&mut self.lease).is_none();
+        if has_slices {
+            // Weak slices must not see the next contents, so the lease moves to a new `Arc`.
+            let lease = Arc::try_unwrap(self.lease).ok()?;
+            self.lease = Arc::new(lease);
         }
         Some(Chunk { filled: 0, ..self })
     }
@@ -132,10 +139,10 @@ impl Chunk {
 impl ChunkSlice {
     /// The memory that the bytes lie in.
     pub fn mapping(&self) -> &Arc<Mapping> {
-        &self.lease.0
+        &self.lease.mapping
     }
 
-    /// A range of its bytes.
+    /// Returns a part of the slice. `range` is relative to the slice's start.
     pub fn narrow(self, range: Range<usize>) -> ChunkSlice {
         assert!(range.start <= range.end);
         assert!(range.end <= self.range.len());
@@ -150,19 +157,19 @@ impl ChunkSlice {
 }
 
 impl WeakSlice {
-    /// The bytes; `None` once their chunk was reused or dropped.
+    /// Returns the bytes, or `None` once their chunk has been reused or dropped.
     pub fn upgrade(&self) -> Option<ChunkSlice> {
         Some(ChunkSlice { lease: self.lease.upgrade()?, range: self.range.clone() })
     }
 }
 
 impl Mapping {
-    /// The first byte, which starts a page.
+    /// The address of the first byte, which is aligned to a page.
     pub fn start(&self) -> *const u8 {
         self.raw.as_ptr()
     }
 
-    /// Its length in bytes.
+    /// The mapping's length in bytes.
     pub fn length(&self) -> usize {
         self.raw.len()
     }

@@ -18,8 +18,8 @@
 //! - A step that had no effect and failed with a transient error is retried a bounded number of
 //!   times ([`errors::is_retried`]).
 //! - A failed sync is never retried: Linux may have dropped the dirty pages, so a second attempt
-//!   could succeed without the data. The same holds for [`Step::WriteDurable`], which includes one.
-//!   [`errors::is_failed_sync`] tells the failures after which a planner may sync again.
+//!   could succeed without the data. The same holds for [`Step::WriteDurable`], which includes a
+//!   sync. A planner may sync again only after a failure that [`errors::is_failed_sync`] excludes.
 //! - A step on a file that is not open fails with `EBADF`.
 
 pub mod plan;

@@ -1,9 +1,11 @@
-//! Finds out whether the page cache has a byte of a file, and fills it without a copy.
+//! Tests whether the page cache has a byte of a file, and loads ranges into it without a copy.
 //!
-//! `POSIX_FADV_WILLNEED` allocates single pages, which costs more CPU than sending them does. A
-//! mapping that asks for huge pages is read in folios of 2 MiB where the file system has such,
-//! whatever the device's `read_ahead_kb` is. Nothing ever touches the mapping: `MADV_POPULATE_READ`
-//! returns an error where an access would raise `SIGBUS`.
+//! `POSIX_FADV_WILLNEED` allocates single pages, which costs more CPU than sending them does. So
+//! [`load`] maps the range and asks for huge pages. If the file system supports large folios, the
+//! kernel then reads in folios of 2 MiB, whatever the device's `read_ahead_kb` is.
+//!
+//! No code accesses the mapping. `MADV_POPULATE_READ` loads it, and returns an error where an
+//! access would raise `SIGBUS`.
 
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
@@ -14,10 +16,12 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::units::{Position, usize_of};
 
-/// With larger pages a huge one has up to 512 MiB, and the kernel would read that much.
+/// Huge pages are requested only with this page size. With larger pages, a huge page has up to
+/// 512 MiB, and the kernel would read that much.
 const SMALL_PAGE_BYTES: usize = 4 << 10;
 
-/// Whether a read of this byte would wait for the device; `false` if the file system doesn't say.
+/// Whether the page cache lacks the byte at `at`, so that a read would wait for the device. Returns
+/// `false` if the file system can't tell.
 pub(crate) fn lacks(file: &OwnedFd, at: Position) -> bool {
     let mut byte = [0];
     let buffers = &mut [IoSliceMut::new(&mut byte)];

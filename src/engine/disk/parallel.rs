@@ -27,29 +27,42 @@ pub fn try_map<T, U: Send, E: Send>(
     work: impl Fn(T) -> Result<U, E> + Sync,
 ) -> Result<Vec<U>, E> {
     let count = items.len();
+    // Each item has a slot for its result, which stays `None` if the item is never begun.
     let mut results: Vec<Option<Result<U, E>>> = (0..count).map(|_| None).collect();
     {
+        // The queue pairs each item with its slot. A failure replaces the queue with `None`.
         let queue = Mutex::new(Some(items.zip(&mut results)));
-        let queue = || queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = || queue().as_mut().and_then(Iterator::next);
-        run_on_threads(threads_max.min(count), &|| {
-            while let Some((item, result)) = next() {
-                if result.insert(work(item)).is_err() {
-                    *queue() = None;
+        let lock_queue = || queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let next_item = || lock_queue().as_mut().and_then(Iterator::next);
+        let work_through_queue = || {
+            while let Some((item, slot)) = next_item() {
+                let result = work(item);
+                if result.is_err() {
+                    *lock_queue() = None;
                 }
+                *slot = Some(result);
             }
-        });
+        };
+        run_on_threads(threads_max.min(count), &work_through_queue);
     }
     results.into_iter().flatten().collect()
 }
 
+/// Runs `work` on up to `threads` threads, the caller's included, and waits for all of them.
+///
 /// This function is not generic, so that the code which starts threads is compiled once.
 fn run_on_threads(threads: usize, work: &(dyn Fn() + Sync)) {
     thread::scope(|scope| {
-        let spawn = |_| thread::Builder::new().spawn_scoped(scope, work).ok();
-        let others = Vec::from_iter((1..threads).filter_map(spawn));
+        let mut helpers = Vec::new();
+        for _ in 1..threads {
+            if let Ok(helper) = thread::Builder::new().spawn_scoped(scope, work) {
+                helpers.push(helper);
+            }
+        }
         work();
-        others.into_iter().for_each(|it| it.join().expect("the work doesn't panic"));
+        for helper in helpers {
+            helper.join().expect("the work doesn't panic");
+        }
     });
 }
 
@@ -61,10 +74,10 @@ mod tests {
 
     #[test]
     fn items_run_at_the_same_time_and_keep_their_order() {
-        let all = Barrier::new(3);
-        let double = |it: u32| {
-            all.wait();
-            2 * it
+        let barrier = Barrier::new(3);
+        let double = |item: u32| {
+            barrier.wait();
+            2 * item
         };
         assert_eq!(map(0..6, 3, double), [0, 2, 4, 6, 8, 10]);
         assert!(map(0..0, 3, double).is_empty());
@@ -72,9 +85,9 @@ mod tests {
 
     #[test]
     fn no_item_is_begun_after_a_failure() {
-        let work = |it: u32| {
-            assert!(it <= 2);
-            if it == 2 { Err(it) } else { Ok(it) }
+        let work = |item: u32| {
+            assert!(item <= 2);
+            if item == 2 { Err(item) } else { Ok(item) }
         };
         assert_eq!(try_map(0..5, 1, work), Err(2));
     }

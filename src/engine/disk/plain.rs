@@ -1,10 +1,11 @@
-//! The plain-file disk: a loop over the steps, one system call each.
+//! The plain-file disk, which runs each step of a plan with ordinary system calls.
 //!
-//! It is what the reports compare the ring with, and what serves where io_uring is refused. A plan
-//! runs to its end inside [`Disk::submit`], so [`Disk::reap`] only hands out what is over. The
-//! exception is a plan whose sync a [`FaultHook`] holds: it is parked, and goes on at a later
-//! [`Disk::reap`] (see [`PlainDisk::is_holding`]), and so does one that waits for another
-//! thread ([`PlainDisk::work_in_background`]).
+//! It serves where io_uring is refused, and the reports compare the ring with it. A plan runs to
+//! its end inside [`Disk::submit`], so [`Disk::reap`] only hands out finished plans. There are two
+//! exceptions, in which a plan continues at a later [`Disk::reap`]:
+//!
+//! - A [`FaultHook`] holds the plan's sync (see [`PlainDisk::is_holding`]).
+//! - The plan waits for another thread (see [`PlainDisk::work_in_background`]).
 
 mod background;
 mod deletion;
@@ -38,11 +39,11 @@ use crate::disk::plan::{Disk, DiskError, FileId, Finished, Place, Plan, Step, St
 use crate::disk::{errors, fs};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
-/// Most buffers that one `pwritev` takes (`IOV_MAX`).
+/// The largest number of buffers that one `pwritev` takes (`IOV_MAX`).
 pub const WRITE_PARTS_MAX: usize = 1024;
 
-/// How often a held plan is looked at while [`Disk::reap`] waits for nothing else.
-const HELD_POLL: Duration = Duration::from_millis(1);
+/// The interval between checks of the held plans, while [`Disk::reap`] waits for nothing else.
+const HELD_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Permissions of new files, before the umask.
 pub const FILE_MODE: u32 = 0o644;
@@ -53,35 +54,93 @@ pub const DIRECTORY_MODE: u32 = 0o755;
 /// Runs plans with ordinary system calls.
 #[derive(Debug)]
 pub struct PlainDisk {
-    /// First, so that its jobs end before the files are closed and their locks are freed.
+    /// The thread pool. This field is dropped first, so that the pool's jobs end before the files
+    /// are closed and their locks are freed.
     background: Option<background::Background>,
     files: FxHashMap<FileId, Arc<OwnedFd>>,
-    /// Never more entries in `files` than this.
+    /// The limit on the number of entries in `files`.
     files_max: usize,
     finished: VecDeque<Finished>,
-    /// Plans whose next step is a sync that the fault hook holds, and that step's number.
-    held: Vec<(Plan, usize)>,
+    held: Vec<HeldPlan>,
     faults: Option<FaultHook>,
-    /// The bytes written with `O_DIRECT`; `None` while [`Step::WriteDirect`] is a buffered write.
+    /// The number of bytes written with `O_DIRECT`. It is `None` while [`Step::WriteDirect`] is
+    /// carried out as a buffered write.
     direct_bytes: Option<Arc<AtomicU64>>,
+    /// Only a disk for recovery has this: see [`PlainDisk::for_recovery`].
     extents: Option<Extents>,
 }
 
-/// What to do after one step.
-enum After {
-    Next,
-    Park,
-    /// To another thread, with the delay that the fault hook wants.
-    HandOff(Duration),
-    Fail {
-        done: u64,
-        error: DiskError,
+/// A plan whose next step is a sync that the fault hook holds.
+#[derive(Debug)]
+struct HeldPlan {
+    plan: Plan,
+    sync_index: usize,
+}
+
+/// The step at which a plan starts or continues.
+#[derive(Clone, Copy)]
+enum Start {
+    /// The step with this index.
+    At(usize),
+    /// The sync with this index, which the fault hook has released and must not hold again.
+    AtReleasedSync(usize),
+}
+
+/// The thread that makes a step's system calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Executor {
+    Caller,
+    Pool,
+}
+
+/// The outcome of a step, which decides how its plan continues.
+enum StepOutcome {
+    Done,
+    /// The fault hook holds the step, which is a sync.
+    Held,
+    /// The step goes to the thread pool, after the delay that the fault hook asks for.
+    HandOff {
+        delay: Duration,
     },
+    Failed(StepError),
+}
+
+/// The failure of a step, which may have transferred some of its bytes.
+#[derive(Clone, Copy, Debug)]
+struct StepError {
+    bytes_done: u64,
+    error: DiskError,
+}
+
+impl StepError {
+    /// Whether `step`, which was already retried `retries` times, gets another attempt.
+    fn is_retried(self, step: &Step, retries: u32) -> bool {
+        errors::is_retried(step, self.bytes_done, self.error, retries)
+    }
+
+    /// Returns the failure of a plan whose step number `index` has failed with this error.
+    fn in_plan(self, plan: &Plan, index: usize) -> StepFailure {
+        errors::failure(index, &plan.steps[index], self.bytes_done, self.error)
+    }
+}
+
+/// Converts the error of a step that has transferred no bytes.
+impl From<DiskError> for StepError {
+    fn from(error: DiskError) -> StepError {
+        StepError { bytes_done: 0, error }
+    }
+}
+
+/// Converts the error of [`read_at`] or [`write_at`].
+impl From<(u64, DiskError)> for StepError {
+    fn from((bytes_done, error): (u64, DiskError)) -> StepError {
+        StepError { bytes_done, error }
+    }
 }
 
 impl PlainDisk {
-    /// A disk that keeps at most `files_max` files open; one more fails with
-    /// [`DiskError::TooManyFiles`].
+    /// Creates a disk that keeps at most `files_max` files open. A step that opens one more fails
+    /// with [`DiskError::TooManyFiles`].
     pub fn new(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
         assert!(0 < files_max, "a disk without files is of no use");
         PlainDisk {
@@ -96,43 +155,52 @@ impl PlainDisk {
         }
     }
 
-    /// Whether a plan waits for the fault hook. Its owner must then call [`Disk::reap`] from time
-    /// to time; without faults this is never so.
+    /// Whether a plan waits for the fault hook. The disk's owner must then call [`Disk::reap`] from
+    /// time to time. Without a fault hook this is always `false`.
     pub fn is_holding(&self) -> bool {
         !self.held.is_empty()
     }
 
-    /// A descriptor of an open file; it stays good when the file is closed, renamed or removed.
+    /// Duplicates the descriptor of an open file. The duplicate stays valid when the file is
+    /// closed, renamed or removed.
     ///
     /// # Errors
     /// The file isn't open, or no descriptor is left.
     pub fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
-        let duplicate = rustix::io::fcntl_dupfd_cloexec(self.file(file)?, 0);
-        duplicate.map_err(|errno| errors::classify(errno.raw_os_error()))
+        let descriptor = self.descriptor(file)?;
+        rustix::io::fcntl_dupfd_cloexec(descriptor, 0).map_err(errors::of_errno)
     }
 
-    /// The descriptor of an open file itself, which costs no further one.
+    /// Returns the descriptor of an open file. Unlike [`PlainDisk::lend`], this uses up no further
+    /// descriptor.
     pub fn share(&self, file: FileId) -> Option<Arc<OwnedFd>> {
         self.files.get(&file).cloned()
     }
 
-    /// How many files are open.
+    /// The number of open files.
     pub fn files_open(&self) -> usize {
         self.files.len()
     }
 
-    /// Runs `plan` from step `from` on; `resumed` says that the fault hook has let that one go.
-    fn run_from(&mut self, mut plan: Plan, from: usize, mut resumed: bool) {
-        for index in from..plan.steps.len() {
-            let is_handed_off = self.is_for_background(&plan, index);
-            let after = self.guarded(is_handed_off, &mut plan.steps[index], resumed);
-            resumed = false;
-            match after {
-                After::Next => {}
-                After::HandOff(delay) => return self.hand_off(plan, index, delay),
-                After::Park => return self.park(plan, index),
-                After::Fail { done, error } => {
-                    let failure = errors::failure(index, &plan.steps[index], done, error);
+    /// Runs a plan until it ends or has to wait.
+    fn run_from(&mut self, mut plan: Plan, start: Start) {
+        let (Start::At(first_index) | Start::AtReleasedSync(first_index)) = start;
+        for index in first_index..plan.steps.len() {
+            let executor = self.executor_of(&plan, index);
+            let step = &mut plan.steps[index];
+            let is_released = index == first_index && matches!(start, Start::AtReleasedSync(_));
+            let outcome = if is_released {
+                self.run_with_write_fault(step, executor)
+            } else {
+                self.run_with_faults(step, executor)
+            };
+
+            match outcome {
+                StepOutcome::Done => {}
+                StepOutcome::HandOff { delay } => return self.hand_off(plan, index, delay),
+                StepOutcome::Held => return self.hold(plan, index),
+                StepOutcome::Failed(error) => {
+                    let failure = error.in_plan(&plan, index);
                     return self.finish(plan, Err(failure));
                 }
             }
@@ -140,151 +208,164 @@ impl PlainDisk {
         self.finish(plan, Ok(()));
     }
 
-    fn park(&mut self, plan: Plan, index: usize) {
+    fn hold(&mut self, plan: Plan, sync_index: usize) {
         self.faults.as_ref().expect("only a fault hook parks plans").sync_waits();
-        self.held.push((plan, index));
+        self.held.push(HeldPlan { plan, sync_index });
     }
 
     fn finish(&mut self, plan: Plan, result: Result<(), StepFailure>) {
         self.finished.push_back(Finished { plan, result });
     }
 
-    /// Resumes the held plans when the hook lets them go.
+    /// Resumes the held plans, if the fault hook has released them.
     fn resume_held(&mut self) {
         let Some(faults) = self.faults.clone() else { return };
         if faults.is_holding() {
             return;
         }
-        for (plan, index) in std::mem::take(&mut self.held) {
+        for HeldPlan { plan, sync_index } in std::mem::take(&mut self.held) {
             faults.sync_goes_on();
-            self.run_from(plan, index, true);
+            self.run_from(plan, Start::AtReleasedSync(sync_index));
         }
     }
 
-    /// One step, after the fault hook was asked about it.
-    fn guarded(&mut self, is_handed_off: bool, step: &mut Step, resumed: bool) -> After {
-        let Some(faults) = self.faults.clone() else { return self.step(is_handed_off, step) };
-        let syncs = matches!(step, Step::Sync { .. } | Step::WriteDurable { .. });
-        if syncs && !resumed {
+    /// Runs a step, with the faults that are set to happen to its sync and to its write.
+    fn run_with_faults(&mut self, step: &mut Step, executor: Executor) -> StepOutcome {
+        if let Some(faults) = &self.faults
+            && matches!(step, Step::Sync { .. } | Step::WriteDurable { .. })
+        {
             match faults.before_sync() {
                 SyncFault::None => {}
-                SyncFault::Hold => return After::Park,
+                SyncFault::Hold => return StepOutcome::Held,
                 SyncFault::Fail(errno) => {
-                    return After::Fail { done: 0, error: errors::classify(errno) };
+                    return StepOutcome::Failed(errors::classify(errno).into());
                 }
-                SyncFault::Delay(by) if is_handed_off => {
-                    return After::HandOff(by);
-                }
-                SyncFault::Delay(by) => faults.sleep(by),
+                SyncFault::Delay(delay) => match executor {
+                    Executor::Pool => return StepOutcome::HandOff { delay },
+                    Executor::Caller => faults.sleep(delay),
+                },
             }
         }
-        let writes = matches!(
+        self.run_with_write_fault(step, executor)
+    }
+
+    /// Runs a step, with the fault that is set to happen to its write.
+    fn run_with_write_fault(&mut self, step: &mut Step, executor: Executor) -> StepOutcome {
+        let is_write = matches!(
             step,
             Step::Write { .. } | Step::WriteDirect { .. } | Step::WriteDurable { .. }
         );
-        match if writes { faults.before_write() } else { WriteFault::None } {
-            WriteFault::None => self.step(is_handed_off, step),
-            WriteFault::Short { bytes, errno } => self.short_write(step, bytes, errno),
-        }
+        let fault = match &self.faults {
+            Some(faults) if is_write => faults.before_write(),
+            _ => WriteFault::None,
+        };
+        let WriteFault::Short { bytes, errno } = fault else {
+            return self.run_step(step, executor);
+        };
+        let error = match self.write_prefix(step, bytes) {
+            Ok(bytes_done) => StepError { bytes_done, error: errors::classify(errno) },
+            Err(real_error) => real_error,
+        };
+        StepOutcome::Failed(error)
     }
 
-    /// Writes `bytes_max` bytes at most, and then fails.
-    fn short_write(&mut self, step: &Step, bytes_max: u64, errno: i32) -> After {
-        let (written, bytes) = match step {
+    /// Writes at most the first `bytes_max` bytes of a step, and returns their number.
+    fn write_prefix(&mut self, step: &Step, bytes_max: u64) -> Result<u64, StepError> {
+        match step {
             Step::Write { file, at, parts } => {
-                (self.write(*file, *at, parts, bytes_max), parts_bytes(parts).min(bytes_max))
+                self.write(*file, *at, parts, bytes_max)?;
+                Ok(parts_bytes(parts).min(bytes_max))
             }
             Step::WriteDirect { file, at, parts, .. } => {
-                let bytes = whole_blocks(parts_bytes(parts).min(bytes_max));
-                (self.write(*file, *at, parts, bytes), bytes)
+                let length = whole_blocks(parts_bytes(parts).min(bytes_max));
+                self.write(*file, *at, parts, length)?;
+                Ok(length)
             }
             Step::WriteDurable { file, at, buffer } => {
-                let bytes = whole_blocks(bytes_max.min(u64_of(buffer.length())));
-                (self.write_durable(*file, *at, &buffer.bytes()[..usize_of(bytes)]), bytes)
+                let length = whole_blocks(bytes_max.min(u64_of(buffer.length())));
+                let prefix = &buffer.bytes()[..usize_of(length)];
+                write_durable(self.descriptor(*file)?, *at, prefix)?;
+                Ok(length)
             }
             _ => unreachable!("only writes are cut"),
-        };
-        match written {
-            Ok(()) => After::Fail { done: bytes, error: errors::classify(errno) },
-            Err((done, error)) => After::Fail { done, error },
         }
     }
 
-    fn step(&mut self, is_handed_off: bool, step: &mut Step) -> After {
-        if is_handed_off {
-            return After::HandOff(Duration::ZERO);
+    /// Runs a step and retries transient failures, unless the step belongs to the thread pool.
+    fn run_step(&mut self, step: &mut Step, executor: Executor) -> StepOutcome {
+        if executor == Executor::Pool {
+            return StepOutcome::HandOff { delay: Duration::ZERO };
         }
         let mut retries = 0;
         loop {
             match self.attempt(step) {
-                Ok(()) => return After::Next,
-                Err((done, error)) if errors::is_retried(step, done, error, retries) => {
-                    retries += 1;
-                }
-                Err((done, error)) => return After::Fail { done, error },
+                Ok(()) => return StepOutcome::Done,
+                Err(error) if error.is_retried(step, retries) => retries += 1,
+                Err(error) => return StepOutcome::Failed(error),
             }
         }
     }
 
-    /// Carries a step out; a failure says how many bytes of it were carried out before.
-    fn attempt(&mut self, step: &mut Step) -> Result<(), (u64, DiskError)> {
+    /// Makes one attempt at a step.
+    fn attempt(&mut self, step: &mut Step) -> Result<(), StepError> {
         match step {
             Step::Write { file, at, parts } => self.write(*file, *at, parts, u64::MAX),
             Step::WriteDirect { file, place, at, parts } => match &self.direct_bytes {
-                Some(count) => {
-                    let file = self.file(*file).map_err(|error| (0, error))?;
-                    direct::write(file, place, *at, parts, count)
+                Some(direct_bytes) => {
+                    direct::write(self.descriptor(*file)?, place, *at, parts, direct_bytes)
                 }
                 None => self.write(*file, *at, parts, u64::MAX),
             },
             Step::WriteDurable { file, at, buffer } => {
-                self.write_durable(*file, *at, buffer.bytes())
+                write_durable(self.descriptor(*file)?, *at, buffer.bytes())
             }
             Step::Read { file, at, bytes } => self.read(*file, *at, bytes),
-            _ => self.attempt_whole(step).map_err(|error| (0, error)),
+            _ => self.attempt_indivisible(step).map_err(StepError::from),
         }
     }
 
-    /// Steps that happen as a whole or not at all.
-    fn attempt_whole(&mut self, step: &Step) -> Result<(), DiskError> {
-        match step {
-            Step::Create { file, place } => self.open(*file, place, OFlags::CREATE),
-            Step::Open { file, place } => self.open(*file, place, OFlags::empty()),
-            Step::OpenDirect { file, place } => self.open(*file, place, OFlags::DIRECT),
-            Step::Close { file } => self.close(*file),
+    /// Makes one attempt at a step that happens as a whole or not at all.
+    fn attempt_indivisible(&mut self, step: &Step) -> Result<(), DiskError> {
+        let syscall_result = match step {
+            Step::Create { file, place } => return self.open(*file, place, OFlags::CREATE),
+            Step::Open { file, place } => return self.open(*file, place, OFlags::empty()),
+            Step::OpenDirect { file, place } => return self.open(*file, place, OFlags::DIRECT),
+            Step::Close { file } => return self.close(*file),
+            Step::Lock { file, is_exclusive } => {
+                return lock(self.descriptor(*file)?, *is_exclusive);
+            }
             Step::Allocate { file, length } | Step::Truncate { file, length } => {
-                outcome(step, rustix::fs::ftruncate(self.file(*file)?, length.0))
+                rustix::fs::ftruncate(self.descriptor(*file)?, length.0)
             }
-            Step::Sync { file } => outcome(step, rustix::fs::fdatasync(self.file(*file)?)),
-            Step::Forget { file, from } => outcome(step, forget(self.file(*file)?, *from)),
-            Step::Lock { file, is_exclusive } => lock(self.file(*file)?, *is_exclusive),
-            Step::CreateDirectory { place } => outcome(step, create_directory(place)),
-            Step::Rename { from, to } => outcome(step, rename(from, to)),
-            Step::SetModified { place, modified_ms } => {
-                outcome(step, set_modified(&path_of(place), *modified_ms))
-            }
-            Step::Remove { place } => outcome(step, unlink(place, AtFlags::empty())),
-            Step::RemoveDirectory { place } => outcome(step, unlink(place, AtFlags::REMOVEDIR)),
-            Step::SyncDirectory { directory } => outcome(step, sync_directory(directory)),
+            Step::Sync { file } => rustix::fs::fdatasync(self.descriptor(*file)?),
+            Step::Forget { file, from } => evict_clean_pages(self.descriptor(*file)?, *from),
+            Step::CreateDirectory { place } => create_directory(place),
+            Step::Rename { from, to } => rename(from, to),
+            Step::SetModified { place, modified_ms } => set_modified(&path_of(place), *modified_ms),
+            Step::Remove { place } => unlink(place, AtFlags::empty()),
+            Step::RemoveDirectory { place } => unlink(place, AtFlags::REMOVEDIR),
+            Step::SyncDirectory { directory } => sync_directory(directory),
             Step::Write { .. }
             | Step::WriteDirect { .. }
             | Step::WriteDurable { .. }
             | Step::Read { .. } => {
                 unreachable!("these may be done in part")
             }
-        }
+        };
+        step_result(step, syscall_result)
     }
 
-    fn file(&self, file: FileId) -> Result<&OwnedFd, DiskError> {
+    fn descriptor(&self, file: FileId) -> Result<&OwnedFd, DiskError> {
         self.files.get(&file).map(Arc::as_ref).ok_or_else(errors::not_open)
     }
 
-    fn open(&mut self, file: FileId, place: &Place, more: OFlags) -> Result<(), DiskError> {
+    fn open(&mut self, file: FileId, place: &Place, extra_flags: OFlags) -> Result<(), DiskError> {
         assert!(!self.files.contains_key(&file), "a file's number is given once");
         if self.files_max <= self.files.len() {
             return Err(errors::table_full());
         }
-        self.files.insert(file, Arc::new(open_place(place, more)?));
+        let descriptor = open_place(place, extra_flags)?;
+        self.files.insert(file, Arc::new(descriptor));
         Ok(())
     }
 
@@ -292,76 +373,84 @@ impl PlainDisk {
         if let Some(background) = &mut self.background {
             background.pool.take_tail(file);
         }
-        self.files.remove(&file).map(drop).ok_or_else(errors::not_open)
+        match self.files.remove(&file) {
+            Some(_descriptor) => Ok(()),
+            None => Err(errors::not_open()),
+        }
     }
 
+    /// Writes at most the first `bytes_max` bytes of `parts` to the page cache.
     fn write(
         &mut self,
         file: FileId,
         at: Position,
         parts: &[impl AsRef<[u8]>],
         bytes_max: u64,
-    ) -> Result<(), (u64, DiskError)> {
+    ) -> Result<(), StepError> {
         if let Some(background) = &mut self.background {
-            let bytes = parts_bytes(parts);
-            background.pool.writeback().note_appended(bytes);
-            background.pool.note_dirty(file, at.0..at.0.saturating_add(bytes));
+            let length = parts_bytes(parts);
+            background.pool.writeback().note_appended(length);
+            background.pool.note_dirty(file, at.0..at.0.saturating_add(length));
         }
-        let file = self.file(file).map_err(|error| (0, error))?;
-        write_at(file, at, parts, bytes_max)?;
+
+        let descriptor = self.descriptor(file)?;
+        write_at(descriptor, at, parts, bytes_max)?;
+
+        // During a recovery, the write may have gone into pages that a failed write has left.
         let Some(extents) = self.extents else { return Ok(()) };
-        let bytes = parts_bytes(parts).min(bytes_max);
-        unwritten::replace_stale_pages(file, at.0..at.0 + bytes, extents, || {
-            write_at(file, at, parts, bytes_max).map_err(|it| it.1)
-        })
-        .map_err(|error| (bytes, error))
+        let bytes_done = parts_bytes(parts).min(bytes_max);
+        let written = at.0..at.0 + bytes_done;
+        let write_again = || write_at(descriptor, at, parts, bytes_max).map_err(|(_, error)| error);
+        unwritten::replace_stale_pages(descriptor, written, extents, write_again)
+            .map_err(|error| StepError { bytes_done, error })
     }
 
-    fn write_durable(
-        &self,
-        file: FileId,
-        at: Position,
-        bytes: &[u8],
-    ) -> Result<(), (u64, DiskError)> {
-        write_durable(self.file(file).map_err(|error| (0, error))?, at, bytes)
-    }
+    fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), StepError> {
+        let descriptor = self.descriptor(file)?;
+        let Err((bytes_done, error)) = read_at(descriptor, at, bytes) else { return Ok(()) };
 
-    fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), (u64, DiskError)> {
-        let file = self.file(file).map_err(|error| (0, error))?;
-        match (read_at(file, at, bytes), self.extents) {
-            (Err((_, error)), Some(extents)) if error == errors::input_output() => {
-                unwritten::read(file, at, bytes, extents)
-            }
-            (read, _) => read,
+        // During a recovery, `EIO` may come from a block whose first write has failed.
+        if let Some(extents) = self.extents
+            && error == errors::input_output()
+        {
+            return unwritten::read(descriptor, at, bytes, extents);
         }
+        Err(StepError { bytes_done, error })
     }
 }
 
-/// Overwrites `bytes` at a place, durably. A short write goes on at the last whole block, which
-/// direct I/O can only write as a whole; an error ends it, whatever was written before.
-fn write_durable(descriptor: &OwnedFd, at: Position, bytes: &[u8]) -> Result<(), (u64, DiskError)> {
-    check_alignment(at).map_err(|error| (0, error))?;
+/// Overwrites a file with `bytes` from position `at` on, durably.
+///
+/// Direct I/O writes only whole blocks, so after a short write the next call starts at the end of
+/// the last whole block. Any error ends the write, even if there was progress before it.
+fn write_durable(descriptor: &OwnedFd, at: Position, bytes: &[u8]) -> Result<(), StepError> {
+    check_alignment(at)?;
     let mut done = 0;
-    let mut stalls = 0;
+    let mut calls_without_progress = 0;
     while done < bytes.len() {
-        let from = (at + byte_count(done)).0;
+        let position = at + byte_count(done);
         let rest = [IoSlice::new(&bytes[done..])];
-        let written = rustix::io::pwritev2(descriptor, &rest, from, ReadWriteFlags::DSYNC)
-            .map_err(|errno| (u64_of(done), errors::classify(errno.raw_os_error())))?;
-        let blocks = usize_of(whole_blocks(u64_of(written)));
-        done += blocks;
-        stalls += u32::from(blocks == 0);
-        if errors::TRANSIENT_RETRIES_MAX < stalls {
-            return Err((u64_of(done), errors::input_output()));
+        let written =
+            rustix::io::pwritev2(descriptor, &rest, position.0, ReadWriteFlags::DSYNC).map_err(
+                |errno| StepError { bytes_done: u64_of(done), error: errors::of_errno(errno) },
+            )?;
+
+        let progress = usize_of(whole_blocks(u64_of(written)));
+        done += progress;
+        if progress == 0 {
+            calls_without_progress += 1;
+        }
+        if errors::TRANSIENT_RETRIES_MAX < calls_without_progress {
+            return Err(StepError { bytes_done: u64_of(done), error: errors::input_output() });
         }
     }
     Ok(())
 }
 
-/// Writes the first `bytes_max` bytes of `parts`, going on after short writes.
+/// Writes at most the first `bytes_max` bytes of `parts`, and continues after short writes.
 ///
 /// # Errors
-/// How many bytes were written, and why no more.
+/// The number of bytes that were written before the failure, and its cause.
 pub(crate) fn write_at(
     descriptor: &OwnedFd,
     at: Position,
@@ -372,21 +461,22 @@ pub(crate) fn write_at(
     let mut done = 0;
     while done < total {
         let slices = slices_from(parts, done, total - done);
-        match rustix::io::pwritev(descriptor, &slices, (at + ByteCount(done)).0) {
+        let position = at + ByteCount(done);
+        match rustix::io::pwritev(descriptor, &slices, position.0) {
             Ok(0) => return Err((done, errors::input_output())),
             Ok(written) => done += u64_of(written),
-            // Bytes were written before, so the step as a whole can't be tried again.
+            // The caller doesn't retry a step that has written bytes, so this loop has to.
             Err(Errno::INTR) if done != 0 => {}
-            Err(errno) => return Err((done, errors::classify(errno.raw_os_error()))),
+            Err(errno) => return Err((done, errors::of_errno(errno))),
         }
     }
     Ok(())
 }
 
-/// Fills `bytes` from a position of a file on.
+/// Fills `bytes` from position `at` of a file on.
 ///
 /// # Errors
-/// How many bytes came, and why no more.
+/// The number of bytes that were read before the failure, and its cause.
 pub(crate) fn read_at(
     descriptor: &OwnedFd,
     at: Position,
@@ -394,14 +484,12 @@ pub(crate) fn read_at(
 ) -> Result<(), (u64, DiskError)> {
     let mut done = 0;
     while done < bytes.len() {
-        let from = (at + ByteCount(u64_of(done))).0;
-        match rustix::io::pread(descriptor, &mut bytes[done..], from) {
+        let position = at + ByteCount(u64_of(done));
+        match rustix::io::pread(descriptor, &mut bytes[done..], position.0) {
             Ok(0) => return Err((u64_of(done), DiskError::UnexpectedEnd)),
             Ok(count) => done += count,
             Err(Errno::INTR) => {}
-            Err(errno) => {
-                return Err((u64_of(done), errors::classify(errno.raw_os_error())));
-            }
+            Err(errno) => return Err((u64_of(done), errors::of_errno(errno))),
         }
     }
     Ok(())
@@ -410,7 +498,7 @@ pub(crate) fn read_at(
 impl Disk for PlainDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        self.run_from(plan, 0, false);
+        self.run_from(plan, Start::At(0));
     }
 
     /// Does nothing: plans run when they are submitted.
@@ -419,12 +507,20 @@ impl Disk for PlainDisk {
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         loop {
             self.resume_held();
-            while self.finished.is_empty() && self.reap_background(wait) {}
-            let finished = self.finished.pop_front();
-            if finished.is_some() || !wait || self.held.is_empty() {
-                return finished;
+            while self.finished.is_empty() {
+                let has_continued = self.reap_background(wait);
+                if !has_continued {
+                    break;
+                }
             }
-            std::thread::sleep(HELD_POLL);
+
+            if let Some(finished) = self.finished.pop_front() {
+                return Some(finished);
+            }
+            if !wait || self.held.is_empty() {
+                return None;
+            }
+            std::thread::sleep(HELD_POLL_INTERVAL);
         }
     }
 
@@ -450,26 +546,28 @@ impl Disk for PlainDisk {
     }
 }
 
-/// Opens a file as the steps do; without further flags as [`Step::Open`].
-pub(crate) fn open_place(place: &Place, more: OFlags) -> Result<OwnedFd, DiskError> {
+/// Opens a file for reading and writing. Without `extra_flags` this carries out a [`Step::Open`],
+/// which falls back to reading only if writing is not permitted.
+pub(crate) fn open_place(place: &Place, extra_flags: OFlags) -> Result<OwnedFd, DiskError> {
     let open = |access| {
-        let opened = fs::open_flags(path_of(place), access | more);
-        opened.map(OwnedFd::from).map_err(|errno| errors::classify(errno.raw_os_error()))
+        let file = fs::open_flags(path_of(place), access | extra_flags);
+        file.map(OwnedFd::from).map_err(errors::of_errno)
     };
     match open(OFlags::RDWR) {
-        Err(DiskError::Denied(_)) if more.is_empty() => open(OFlags::RDONLY),
-        opened => opened,
+        Err(DiskError::Denied(_)) if extra_flags.is_empty() => open(OFlags::RDONLY),
+        result => result,
     }
 }
 
-/// Makes a directory and those above it that are missing, every new name durable.
+/// Creates a directory and its missing ancestors, and makes every new name durable.
 ///
 /// # Errors
-/// As the system says; a link that leads nowhere is named as that.
+/// Those of the system calls, or that of [`broken_link`] if the path has a dangling link.
 pub fn create_directories(path: &Path) -> std::io::Result<()> {
     let path = std::path::absolute(path)?;
-    let missing: Vec<&Path> = path.ancestors().take_while(|it| !fs::exists(it)).collect();
-    if let Some(error) = missing.iter().find_map(|it| broken_link(it)) {
+    let missing: Vec<&Path> =
+        path.ancestors().take_while(|ancestor| !fs::exists(ancestor)).collect();
+    if let Some(error) = missing.iter().find_map(|ancestor| broken_link(ancestor)) {
         return Err(error);
     }
     // On a file system that has failed, `mkdir` says only that the name exists.
@@ -478,36 +576,35 @@ pub fn create_directories(path: &Path) -> std::io::Result<()> {
     {
         return Err(error);
     }
+
     fs::create_dir_all(&path)?;
-    Ok(missing.iter().filter_map(|it| it.parent()).try_for_each(sync_directory)?)
+    for parent in missing.iter().filter_map(|directory| directory.parent()) {
+        sync_directory(parent)?;
+    }
+    Ok(())
 }
 
-/// The error for a symbolic link that leads nowhere. It must not pass for a name that is free: what
-/// it leads to may lie on a disk that is not mounted.
+/// Returns an error if `path` is a dangling symbolic link. Such a link must not pass for a free
+/// name, because its target may lie on a disk that is not mounted.
 pub fn broken_link(path: &Path) -> Option<std::io::Error> {
     let target = fs::read_link(path).ok()?;
-    let why = fs::metadata(path).err()?;
-    Some(std::io::Error::other(format!("the link to {target:?} leads nowhere ({why})")))
+    let cause = fs::metadata(path).err()?;
+    Some(std::io::Error::other(format!("the link to {target:?} leads nowhere ({cause})")))
 }
 
 /// The magic number of the file system that a directory lies on.
 pub fn file_system_type(directory: &Path) -> Option<u32> {
-    let found = loop {
-        match fs::with_path(directory, rustix::fs::statfs) {
-            Err(Errno::INTR) => {}
-            other => break other.ok()?,
-        }
-    };
+    let stats = rustix::io::retry_on_intr(|| fs::with_path(directory, rustix::fs::statfs)).ok()?;
     // A magic number has 32 bits, whatever type the platform gives it.
-    u32::try_from(found.f_type & 0xffff_ffff).ok()
+    u32::try_from(stats.f_type & 0xffff_ffff).ok()
 }
 
-/// A place as a path.
+/// Joins a place's directory and name.
 pub fn path_of(place: &Place) -> PathBuf {
     place.directory.join(&*place.name)
 }
 
-/// How many bytes a write writes.
+/// The total length of the buffers of a write.
 pub fn parts_bytes(parts: &[impl AsRef<[u8]>]) -> u64 {
     parts.iter().map(|part| u64_of(part.as_ref().len())).sum()
 }
@@ -517,60 +614,68 @@ pub(crate) fn lock(file: &OwnedFd, is_exclusive: bool) -> Result<(), DiskError> 
     let operation =
         if is_exclusive { FlockOperation::LockExclusive } else { FlockOperation::LockShared };
     match rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation)) {
-        Ok(()) | Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
-        Err(errno) => Err(errors::classify(errno.raw_os_error())),
+        Ok(()) => Ok(()),
+        // The file system has no such locks.
+        Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
+        Err(errno) => Err(errors::of_errno(errno)),
     }
 }
 
-/// Drops clean pages from a position on. A folio that begins before the range stays, but most are
-/// small, and each that is dropped for nothing costs time now and a read later.
-fn forget(file: &OwnedFd, from: Position) -> rustix::io::Result<()> {
-    const NEAR_BYTES: u64 = 128 << 10;
-    let drop_from = |at| rustix::fs::fadvise(file, at, None, rustix::fs::Advice::DontNeed);
-    let near = from.0 - from.0 % NEAR_BYTES;
-    drop_from(near)?;
-    if near <= folio_start(from) {
+/// Drops a file's clean pages from the page cache, from position `from` on.
+///
+/// The kernel keeps a folio (a group of pages) that begins before the given range, so the range has
+/// to start earlier. But every page that is dropped needlessly costs time now and a read later.
+/// Most folios are small, so the first attempt starts only a little earlier.
+fn evict_clean_pages(file: &OwnedFd, from: Position) -> rustix::io::Result<()> {
+    const SMALL_FOLIO_BYTES: u64 = 128 << 10;
+    let evict_from = |at| rustix::fs::fadvise(file, at, None, rustix::fs::Advice::DontNeed);
+
+    let small_folio_start = from.0 - from.0 % SMALL_FOLIO_BYTES;
+    evict_from(small_folio_start)?;
+    let largest_folio_start = from.0 - from.0 % folio_bytes_max();
+    if small_folio_start <= largest_folio_start {
         return Ok(());
     }
-    let byte = &mut [0];
-    match rustix::io::preadv2(file, &mut [IoSliceMut::new(byte)], from.0, ReadWriteFlags::NOWAIT) {
+
+    // A read that must not wait fails with `EAGAIN` if the byte has left the page cache.
+    let mut byte = [0];
+    let buffers = &mut [IoSliceMut::new(&mut byte)];
+    match rustix::io::preadv2(file, buffers, from.0, ReadWriteFlags::NOWAIT) {
         Err(Errno::AGAIN) => Ok(()),
-        _ => drop_from(folio_start(from)),
+        _ => evict_from(largest_folio_start),
     }
 }
 
-/// No later than where the folio of a position begins.
-fn folio_start(at: Position) -> u64 {
-    at.0 - at.0 % folio_bytes_max()
-}
-
-/// No folio is larger than what a page of the page table maps.
+/// The size of the largest folio, which is the memory that one page of the page table maps.
 fn folio_bytes_max() -> u64 {
-    let page = rustix::param::page_size();
-    u64_of(page / size_of::<usize>() * page)
+    let page_bytes = rustix::param::page_size();
+    let entries_per_page = page_bytes / size_of::<usize>();
+    u64_of(entries_per_page * page_bytes)
 }
 
-/// Opens a directory, makes its names durable, closes it.
+/// Makes the names in a directory durable.
 fn sync_directory(directory: &Path) -> rustix::io::Result<()> {
-    rustix::fs::fsync(fs::open_flags(directory, OFlags::RDONLY | OFlags::DIRECTORY)?)
+    let descriptor = fs::open_flags(directory, OFlags::RDONLY | OFlags::DIRECTORY)?;
+    rustix::fs::fsync(descriptor)
 }
 
 fn create_directory(place: &Place) -> rustix::io::Result<()> {
-    let at = resolve(&path_of(place));
-    rustix::fs::mkdirat(at.descriptor(), &at.path, Mode::from(DIRECTORY_MODE))
+    let resolved = resolve(&path_of(place));
+    rustix::fs::mkdirat(resolved.descriptor(), &resolved.path, Mode::from(DIRECTORY_MODE))
 }
 
 fn rename(from: &Place, to: &Place) -> rustix::io::Result<()> {
-    let [from, to] = [from, to].map(|place| resolve(&path_of(place)));
+    let from = resolve(&path_of(from));
+    let to = resolve(&path_of(to));
     rustix::fs::renameat(from.descriptor(), &from.path, to.descriptor(), &to.path)
 }
 
 fn unlink(place: &Place, flags: AtFlags) -> rustix::io::Result<()> {
-    let at = resolve(&path_of(place));
-    rustix::fs::unlinkat(at.descriptor(), &at.path, flags)
+    let resolved = resolve(&path_of(place));
+    rustix::fs::unlinkat(resolved.descriptor(), &resolved.path, flags)
 }
 
-/// Sets a file's time of modification; that of access stays.
+/// Sets a file's modification time, and leaves its access time unchanged.
 pub fn set_modified(path: &Path, modified_ms: i64) -> rustix::io::Result<()> {
     const MS_PER_SECOND: i64 = 1_000;
     const NS_PER_MS: i64 = 1_000_000;
@@ -580,37 +685,40 @@ pub fn set_modified(path: &Path, modified_ms: i64) -> rustix::io::Result<()> {
     };
     let last_access = Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT };
     let times = Timestamps { last_access, last_modification };
-    let at = resolve(path);
-    rustix::fs::utimensat(at.descriptor(), &at.path, &times, AtFlags::empty())
+    let resolved = resolve(path);
+    rustix::fs::utimensat(resolved.descriptor(), &resolved.path, &times, AtFlags::empty())
 }
 
-fn outcome(step: &Step, result: rustix::io::Result<()>) -> Result<(), DiskError> {
-    match result {
-        Err(errno) if !errors::is_fine(step, errno.raw_os_error()) => {
-            Err(errors::classify(errno.raw_os_error()))
-        }
-        _ => Ok(()),
+/// Turns the result of a step's system call into the result of the step. Some errors count as
+/// success: see [`errors::is_fine`].
+fn step_result(step: &Step, syscall_result: rustix::io::Result<()>) -> Result<(), DiskError> {
+    match syscall_result {
+        Ok(()) => Ok(()),
+        Err(errno) if errors::is_fine(step, errno.raw_os_error()) => Ok(()),
+        Err(errno) => Err(errors::of_errno(errno)),
     }
 }
 
-/// The next `bytes` bytes of `parts` after the first `done`, in pieces that one call takes.
+/// Returns the `bytes` bytes of `parts` that follow the first `done` bytes. It returns fewer if
+/// they lie in more buffers than one `pwritev` takes.
 pub(crate) fn slices_from(
     parts: &[impl AsRef<[u8]>],
     done: u64,
     bytes: u64,
 ) -> SmallVec<[IoSlice<'_>; 8]> {
     let mut slices = SmallVec::new();
-    let mut skip = usize_of(done);
-    let mut left = usize_of(bytes);
+    let mut to_skip = usize_of(done);
+    let mut to_take = usize_of(bytes);
     for part in parts.iter().map(AsRef::as_ref) {
-        let piece = &part[skip.min(part.len())..];
-        skip -= part.len() - piece.len();
-        let piece = &piece[..left.min(piece.len())];
-        left -= piece.len();
-        if !piece.is_empty() {
-            slices.push(IoSlice::new(piece));
+        let skipped = to_skip.min(part.len());
+        let taken = to_take.min(part.len() - skipped);
+        to_skip -= skipped;
+        to_take -= taken;
+
+        if taken != 0 {
+            slices.push(IoSlice::new(&part[skipped..skipped + taken]));
         }
-        if left == 0 || slices.len() == WRITE_PARTS_MAX {
+        if to_take == 0 || slices.len() == WRITE_PARTS_MAX {
             break;
         }
     }

@@ -1,8 +1,8 @@
 //! The thread pool of a disk, for system calls that its shard must not wait for.
 //!
 //! A job's result comes back through a channel, and an eventfd tells the shard that one has come.
-//! All jobs share the threads, but each [`Queue`] may occupy only so many, so a burst in one queue
-//! delays no other.
+//! All jobs share the threads, but each [`Queue`] may occupy only a limited number of them, so a
+//! burst in one queue delays no other.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,76 +17,88 @@ use crate::disk::FileId;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback};
 
-/// Concurrent syncs share the device's cache flushes, so bursts get many threads.
+/// The limit for any one queue. It is high because concurrent syncs share the device's cache
+/// flushes.
 const THREADS_MAX: usize = 32;
-/// Write-outs never cease under durable load, so their threads stay. The ring runs as many at once.
+/// Write-outs of the write cache never cease under durable load, so their threads never exit. The
+/// ring runs the same number of write-outs at once.
 const WRITE_OUT_THREADS_MAX: usize = 4;
 /// Further threads would be scheduled on the shards' cores, and delay appends.
 const DELETION_THREADS_MAX: usize = 1;
-/// Enough to share flushes, even where descriptors are scarce.
+/// Awaited syncs get enough threads to share flushes, even where descriptors are scarce.
 const AWAITED_THREADS_MIN: usize = 8;
 /// A job may hold a descriptor of its own, so a disk with few files gets few threads.
 const FILES_PER_THREAD: usize = 8;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Who waits for a job. The jobs of a queue start in order.
+/// The class of a job, which depends on who waits for it. The jobs of a queue start in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Queue {
-    /// A client.
+    /// A client waits for the job.
     Awaited,
-    /// The write cache or the journal, for space.
+    /// The write cache or the journal waits for the space that the job frees.
     WriteOut,
-    /// Nobody. Such a job may take seconds.
+    /// Nobody waits for the job, and it may take seconds.
     Housekeeping,
-    /// Nobody. The ring deletes files here, one job at a time.
+    /// The job deletes files for the ring. Nobody waits for it, and only one runs at a time.
     Deletion,
 }
 
-/// Runs jobs that return a `T`. It has threads only while there is work.
+/// Runs jobs that return a `T`. The pool has threads only while there is work.
 pub(crate) struct Pool<T> {
     workers: Workers,
     awaited: Arc<Backlog>,
     write_out: Arc<Backlog>,
     housekeeping: Arc<Backlog>,
     deletion: Arc<Backlog>,
-    results: (mpsc::Sender<T>, mpsc::Receiver<T>),
+    result_sender: mpsc::Sender<T>,
+    result_receiver: mpsc::Receiver<T>,
     eventfd: Arc<OwnedFd>,
-    /// Jobs whose results have not been reaped.
+    /// The number of jobs whose results have not been reaped.
     in_flight: usize,
     writeback: Arc<Writeback>,
-    /// What was written to the page cache of each file since [`Pool::take_tail`].
+    /// The *tail* of each file: the range that covers all writes to the page cache since the last
+    /// [`Pool::take_tail`].
     tails: FxHashMap<FileId, Range<u64>>,
 }
 
-/// The jobs of one queue that wait, and how many threads work on that queue.
+/// The waiting jobs of one queue, and the threads that work on them.
 struct Backlog {
-    state: Mutex<(VecDeque<Job>, usize)>,
+    state: Mutex<BacklogState>,
     threads_max: usize,
 }
 
+#[derive(Default)]
+struct BacklogState {
+    jobs: VecDeque<Job>,
+    /// The number of threads that run [`Backlog::work`], or are about to.
+    threads: usize,
+}
+
 impl<T: Send + 'static> Pool<T> {
-    /// For a disk that holds up to `files_max` files.
+    /// Creates the pool of a disk that holds up to `files_max` files.
     ///
     /// # Errors
     /// When no descriptor is left.
     pub(crate) fn new(files_max: usize, sync_range: SyncRange) -> io::Result<Pool<T>> {
-        let most = (files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX);
-        let limits = [
-            most.max(AWAITED_THREADS_MIN),
-            most.min(WRITE_OUT_THREADS_MAX),
-            most,
-            DELETION_THREADS_MAX,
-        ];
-        let [awaited, write_out, housekeeping, deletion] =
-            limits.map(|threads_max| Arc::new(Backlog { state: Mutex::default(), threads_max }));
+        let affordable_threads = (files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX);
+        let awaited = Backlog::new(affordable_threads.max(AWAITED_THREADS_MIN));
+        let write_out = Backlog::new(affordable_threads.min(WRITE_OUT_THREADS_MAX));
+        let housekeeping = Backlog::new(affordable_threads);
+        let deletion = Backlog::new(DELETION_THREADS_MAX);
+        let backlogs = [&awaited, &write_out, &housekeeping, &deletion];
+        let threads_max = backlogs.iter().map(|backlog| backlog.threads_max).sum();
+
+        let (result_sender, result_receiver) = mpsc::channel();
         Ok(Pool {
-            workers: Workers::new("sync", limits.iter().sum()),
+            workers: Workers::new("sync", threads_max),
             awaited,
             write_out,
             housekeeping,
             deletion,
-            results: mpsc::channel(),
+            result_sender,
+            result_receiver,
             eventfd: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             in_flight: 0,
             writeback: Arc::new(Writeback::new(sync_range)),
@@ -94,10 +106,20 @@ impl<T: Send + 'static> Pool<T> {
         })
     }
 
-    /// Has a thread run the job. What the job owns is dropped before its result can be reaped.
+    /// Runs a job on a thread of the pool. The values that the job owns are dropped before its
+    /// result can be reaped.
     pub(crate) fn spawn(&mut self, queue: Queue, job: impl FnOnce() -> T + Send + 'static) {
-        let job = self.reporting(job);
-        self.enqueue(queue, job);
+        let result_sender = self.result_sender.clone();
+        let eventfd = self.eventfd.clone();
+        let run_and_report = move || {
+            let result = job();
+            // Neither call fails: the receiver outlives all jobs, and the eventfd's counter of 64
+            // bits never fills.
+            let _ = result_sender.send(result);
+            let _ = rustix::io::write(&eventfd, &1_u64.to_ne_bytes());
+        };
+        self.in_flight += 1;
+        self.enqueue(queue, Box::new(run_and_report));
     }
 
     fn enqueue(&self, queue: Queue, job: Job) {
@@ -107,69 +129,64 @@ impl<T: Send + 'static> Pool<T> {
             Queue::Housekeeping => self.housekeeping.clone(),
             Queue::Deletion => self.deletion.clone(),
         };
-        if backlog.push(job) {
+        let needs_thread = backlog.push(job);
+        if needs_thread {
             self.workers.run(move || backlog.work());
         }
-    }
-
-    /// The job, made to send its result home. It counts as in flight, so it must be run.
-    fn reporting(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Job {
-        let results = self.results.0.clone();
-        let eventfd = self.eventfd.clone();
-        self.in_flight += 1;
-        Box::new(move || {
-            // The receiver outlives all jobs, and a count of 64 bits never fills.
-            let _ = results.send(job());
-            let _ = rustix::io::write(&eventfd, &1_u64.to_ne_bytes());
-        })
     }
 }
 
 impl<T> Pool<T> {
-    /// The result of a finished job. With `wait`, `None` means that no job is in flight.
+    /// Returns the result of a finished job. With `wait`, `None` means that no job is in flight.
     pub(crate) fn reap(&mut self, wait: bool) -> Option<T> {
         if self.in_flight == 0 {
             return None;
         }
-        let result = if wait { self.results.1.recv().ok() } else { self.results.1.try_recv().ok() };
-        self.in_flight -= usize::from(result.is_some());
-        result
+        let result = if wait {
+            self.result_receiver.recv().ok()?
+        } else {
+            self.result_receiver.try_recv().ok()?
+        };
+        self.in_flight -= 1;
+        Some(result)
     }
 
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight
     }
 
-    /// Is written to after each result.
+    /// The eventfd that each job writes to after it has sent its result.
     pub(crate) fn eventfd(&self) -> &OwnedFd {
         &self.eventfd
     }
 
-    /// Paces the housekeeping syncs.
+    /// The state that paces the housekeeping syncs.
     pub(crate) fn writeback(&self) -> &Arc<Writeback> {
         &self.writeback
     }
 
-    /// These bytes of the file were written to the page cache.
+    /// Records that a range of a file was written to the page cache.
     pub(crate) fn note_dirty(&mut self, file: FileId, range: Range<u64>) {
         let tail = self.tails.entry(file).or_insert(range.clone());
-        *tail = tail.start.min(range.start)..tail.end.max(range.end);
+        tail.start = tail.start.min(range.start);
+        tail.end = tail.end.max(range.end);
     }
 
-    /// The length of what [`Pool::take_tail`] would return.
+    /// The length of the range that [`Pool::take_tail`] would return.
     pub(crate) fn tail_bytes(&self, file: FileId) -> u64 {
         self.tails.get(&file).map_or(0, |tail| tail.end - tail.start)
     }
 
-    /// The range that covers the file's dirty bytes. To be taken when it is synced or closed.
+    /// Returns the range that covers the file's dirty bytes, and forgets it. The disk calls this
+    /// when it syncs or closes the file.
     pub(crate) fn take_tail(&mut self, file: FileId) -> Range<u64> {
         self.tails.remove(&file).unwrap_or(0..0)
     }
 }
 
 impl<T> Drop for Pool<T> {
-    /// Waits for the jobs. Their descriptors must go with the disk, because a directory may be
-    /// unmounted next, and no write may outlast the disk's locks.
+    /// Waits for the jobs. Their descriptors must be closed when the disk is dropped, because a
+    /// directory may be unmounted next. Also, no write may outlast the disk's locks.
     fn drop(&mut self) {
         while self.reap(true).is_some() {}
     }
@@ -182,29 +199,39 @@ impl<T> std::fmt::Debug for Pool<T> {
 }
 
 impl Backlog {
-    /// `true`: the caller must have one more thread call [`Backlog::work`].
-    fn push(&self, job: Job) -> bool {
-        let (jobs, threads) = &mut *self.lock();
-        jobs.push_back(job);
-        let has_room = *threads < self.threads_max;
-        *threads += usize::from(has_room);
-        has_room
+    fn new(threads_max: usize) -> Arc<Backlog> {
+        Arc::new(Backlog { state: Mutex::default(), threads_max })
     }
 
+    /// Adds a job. Returns `true` if the caller must have one more thread call [`Backlog::work`].
+    fn push(&self, job: Job) -> bool {
+        let mut state = self.lock();
+        state.jobs.push_back(job);
+        let needs_thread = state.threads < self.threads_max;
+        if needs_thread {
+            state.threads += 1;
+        }
+        needs_thread
+    }
+
+    /// Runs jobs until none is left.
     fn work(&self) {
-        while let Some(job) = self.next() {
+        while let Some(job) = self.next_job() {
             job();
         }
     }
 
-    fn next(&self) -> Option<Job> {
-        let (jobs, threads) = &mut *self.lock();
-        let job = jobs.pop_front();
-        *threads -= usize::from(job.is_none());
+    /// Takes the oldest job. If there is none, the calling thread no longer counts as working here.
+    fn next_job(&self) -> Option<Job> {
+        let mut state = self.lock();
+        let job = state.jobs.pop_front();
+        if job.is_none() {
+            state.threads -= 1;
+        }
         job
     }
 
-    fn lock(&self) -> MutexGuard<'_, (VecDeque<Job>, usize)> {
+    fn lock(&self) -> MutexGuard<'_, BacklogState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,15 +1,18 @@
-//! `uringlog-reserve`: space that the server holds while it runs, and gives up itself. A stop, a
-//! recovery and a deletion all write before they free anything.
+//! The file `uringlog-reserve`, which holds disk space that the server frees when the disk is full.
+//! The server needs it because a stop, a recovery and a deletion all write before they free space.
 //!
 //! ```text
-//! 0                        covered           + 1/8            + 1/2                  whole
+//! 0                        covered           + 1/8            + 1/2            full length
 //! | records that only the  | a stop or start | Need::Freeing  | also Need::Serving   |
 //! | journals have          |                 |                |                      |
 //! ```
 //!
-//! A running server gives the file up from its end, a piece at a time, because another program may
-//! take whatever comes free. The covered part stays: a replay has to find room for those records,
-//! and the shards leave no more unwritten than it covers.
+//! The first part of the file *covers* the records that are in the journals but not yet in their
+//! segments. A running server keeps that part, because a replay has to find room for those records.
+//! The shards leave no more bytes unwritten than it covers. The fractions refer to the rest.
+//!
+//! A running server gives the file up from its end, one piece at a time, because another program
+//! may take whatever space comes free.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{FallocateFlags, OFlags, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, StatVfs, fallocate};
 
 use crate::disk::fs::{self, File};
 use crate::disk::plain::file_system_type;
@@ -26,29 +29,33 @@ use crate::format::root_files::RESERVE;
 use crate::logger;
 use crate::units::{ByteCount, Position};
 
-/// With less free space than so many reserves, the space is needed for records and recovery.
-const ROOM_FACTOR: u64 = 4;
+/// The reserve may be as large as the free space divided by this number. The rest is needed for
+/// records and recovery.
+const FREE_SPACE_DIVISOR: u64 = 4;
 
-/// What is given up or taken back at a time. XFS wants about 300 KiB free to create a file.
+/// The amount that is given up or taken back at a time. XFS needs about 300 KiB of free space to
+/// create a file.
 const PIECE_BYTES: u64 = 512 << 10;
 
-/// With less free space the disk counts as full.
+/// With less free space than this, the disk counts as full.
 const FREE_BYTES_MIN: u64 = 2 << 20;
 
-/// The disk is nearly full if less than this fraction of it is free, and less than these bytes.
-const AMPLE_FRACTION: u64 = 8;
-const AMPLE_BYTES: u64 = 4 << 30;
+/// The disk is nearly full if its free space is less than its size divided by this number, and
+/// also less than [`NEARLY_FULL_FREE_BYTES`].
+const NEARLY_FULL_DIVISOR: u64 = 8;
+const NEARLY_FULL_FREE_BYTES: u64 = 4 << 30;
+
 /// The unit of `st_blocks`.
-const BLOCK_BYTES: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 
-const XFS: u32 = 0x5846_5342;
+const XFS_MAGIC: u32 = 0x5846_5342;
 
-/// What space is needed for, which decides how much of the reserve it may have.
+/// The kind of write that needs space. It decides how much of the reserve the write may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need {
     /// A write without which no space can be freed.
     Freeing,
-    /// A write that clients wait for. These must leave enough for the others.
+    /// A write that clients wait for. Such writes must leave enough for [`Need::Freeing`].
     Serving,
 }
 
@@ -56,10 +63,10 @@ pub enum Need {
 #[derive(Debug)]
 pub struct Reserve {
     root: PathBuf,
-    /// Its size without the covered part; 0 turns it off.
-    bytes: ByteCount,
+    /// The configured size, without the covered part. A size of 0 turns the reserve off.
+    base_size: ByteCount,
     state: Mutex<State>,
-    /// Whether `State::given_up` is not 0, for those who must not wait for the lock.
+    /// Whether `State::given_up` is above 0, for threads that must not wait for the lock.
     is_given_up: AtomicBool,
     is_disk_full: AtomicBool,
     is_disk_nearly_full: AtomicBool,
@@ -70,14 +77,17 @@ pub struct Reserve {
 #[derive(Debug, Default)]
 struct State {
     /// The length of the file when nothing is given up.
-    whole: u64,
+    full_length: u64,
+    /// The length of the part that covers records which only the journals have.
     covered: u64,
+    /// The number of bytes that were cut off the end of the file.
     given_up: u64,
-    /// Loans that have had a piece. Nothing is taken back while there is one.
+    /// The number of live loans that have had a piece. Nothing is taken back while there is one.
     loans: usize,
 }
 
-/// One operation's use of the reserve. When it is dropped, what is still free is taken back.
+/// One operation's use of the reserve. When the loan is dropped, the reserve takes back the space
+/// that is still free.
 #[derive(Debug)]
 pub struct Loan {
     reserve: Arc<Reserve>,
@@ -87,11 +97,11 @@ pub struct Loan {
 }
 
 impl Reserve {
-    /// Holds nothing before [`Reserve::hold`].
-    pub fn new(root: &Path, bytes: ByteCount) -> Arc<Reserve> {
+    /// Creates a reserve of `base_size` bytes, which takes no space before [`Reserve::hold`].
+    pub fn new(root: &Path, base_size: ByteCount) -> Arc<Reserve> {
         Arc::new(Reserve {
             root: root.to_owned(),
-            bytes,
+            base_size,
             state: Mutex::default(),
             is_given_up: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
@@ -102,98 +112,124 @@ impl Reserve {
 
     /// Whether the settings ask for a reserve.
     pub fn is_wanted(&self) -> bool {
-        0 < self.bytes.0
+        0 < self.base_size.0
     }
 
-    /// Gives the file its size, and up to `extra` more, as far as there is room. Returns how much
-    /// of `extra` it covers.
+    /// Grows the file to its base size plus `extra`, as far as there is room. Returns the part of
+    /// `extra` that the file covers.
     ///
     /// # Errors
-    /// Those of a file system that cannot hold a reserve; nothing is left of the file then.
+    /// The file system cannot hold a reserve. The file is removed in that case.
     pub fn hold(&self, extra: ByteCount) -> io::Result<ByteCount> {
         self.take_back();
         let mut state = self.state();
         if 0 < state.given_up {
             return Ok(ByteCount(state.covered));
         }
-        let mut held = match fs::symlink_metadata(self.path()) {
-            // A copy may have made it sparse, or put something else in its place.
-            Ok(found) if found.is_file() => found.len().min(found.blocks() * BLOCK_BYTES),
+
+        // A copy of the directory may have made the file sparse, or put something else there.
+        let mut held_bytes = match fs::symlink_metadata(self.path()) {
+            Ok(metadata) if metadata.is_file() => {
+                metadata.len().min(metadata.blocks() * SECTOR_BYTES)
+            }
             Ok(_) => return Ok(ByteCount(0)),
             Err(_) => 0,
         };
-        let wanted = self.bytes.0.saturating_add(extra.0).min(free_bytes(&self.root) / ROOM_FACTOR);
-        if held < wanted && self.bytes.0.min(PIECE_BYTES) <= wanted {
-            match self.allocate(wanted) {
-                Ok(()) => held = wanted,
-                // Records may depend on what it holds already, and a full disk passes.
-                Err(error) if 0 < held || is_out_of_space(&error) => {}
+
+        let requested_bytes = self.base_size.0.saturating_add(extra.0);
+        let target_bytes = requested_bytes.min(affordable_bytes(&self.root));
+        let useful_bytes_min = self.base_size.0.min(PIECE_BYTES);
+        if held_bytes < target_bytes && useful_bytes_min <= target_bytes {
+            match self.allocate(target_bytes) {
+                Ok(()) => held_bytes = target_bytes,
+                // The file stays: records may depend on the space that it holds already, and a
+                // full disk is a temporary condition.
+                Err(error) if 0 < held_bytes || is_out_of_space(&error) => {}
                 Err(error) => {
                     remove(&self.root);
                     return Err(error);
                 }
             }
         }
-        state.whole = held;
-        state.covered = held.saturating_sub(self.bytes.0).min(extra.0);
+
+        state.full_length = held_bytes;
+        state.covered = held_bytes.saturating_sub(self.base_size.0).min(extra.0);
         Ok(ByteCount(state.covered))
     }
 
-    /// Gives up nothing before [`Loan::extend`]. `purpose` completes "it makes room for".
+    /// Begins a loan, which frees no space before [`Loan::extend`]. `purpose` completes the log
+    /// message "... makes room for".
     pub fn loan(self: &Arc<Self>, need: Need, purpose: &'static str) -> Loan {
         Loan { reserve: self.clone(), need, purpose, has_piece: false }
     }
 
-    /// Takes back what was given up, as far as there is room. Returns whether nothing is left
-    /// to wait for.
+    /// Takes back the space that was given up, as far as there is room. Returns `false` if some of
+    /// it is still missing and may come back later.
     pub fn take_back(&self) -> bool {
         if !self.is_given_up.load(Ordering::Relaxed) {
             return true;
         }
         let mut state = self.state();
-        if 0 < state.loans || state.given_up == 0 {
-            return state.given_up == 0;
+        if state.given_up == 0 {
+            return true;
         }
+        if 0 < state.loans {
+            return false;
+        }
+
         match self.refill(&mut state) {
             Ok(()) => logger::warn!("{RESERVE} has its space back"),
-            // Somebody has removed it to free space, and the next `hold` begins anew.
+            // Somebody has removed the file to free space. The next `hold` creates it anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
-            Err(error) if is_passing(&error) => return false,
-            // Producers must not wait for what may never come. `hold` goes on trying.
+            Err(error) if is_temporary(&error) => return false,
+            // Producers must not wait for space that may never come. `hold` goes on trying.
             Err(error) => {
                 logger::warn!("{RESERVE} stays smaller for now: {error}");
-                state.whole -= std::mem::take(&mut state.given_up);
+                state.full_length -= state.given_up;
+                state.given_up = 0;
             }
         }
         self.is_given_up.store(false, Ordering::Relaxed);
         true
     }
 
-    /// Whether all that this need may have is given up and cannot be taken back.
+    /// Whether all the space that `need` may have is given up, and cannot be taken back.
     pub fn is_spent(&self, need: Need) -> bool {
-        !self.take_back() && self.state().available(need) == 0
+        let is_restored = self.take_back();
+        !is_restored && self.state().available(need) == 0
     }
 
-    /// A write has found no space, which under a quota the file system's figures do not show.
+    /// Records that a write has found no space. Under a quota, `statvfs` does not show that.
     pub fn note_no_space(&self) {
         self.has_run_out.store(true, Ordering::Relaxed);
     }
 
-    /// Finds out whether the disk is full. It asks the file system, so no shard calls it.
+    /// Checks whether the disk is full, and returns `true` if so. The check asks the file system
+    /// and may block, so no shard calls it.
     pub fn look(&self) -> bool {
-        let space = fs::statvfs(&self.root).ok().filter(|it| 0 < it.f_blocks);
-        let free = space.as_ref().map_or(u64::MAX, available_bytes);
-        let size = space.map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
-        let is_short = free < FREE_BYTES_MIN;
-        let ample = AMPLE_BYTES.min(size / AMPLE_FRACTION);
-        let is_full =
-            self.has_run_out.swap(false, Ordering::Relaxed) || is_short || !self.take_back();
+        let mut free_bytes = u64::MAX;
+        let mut disk_bytes = 0;
+        if let Ok(stats) = fs::statvfs(&self.root)
+            && 0 < stats.f_blocks
+        {
+            free_bytes = available_bytes(&stats);
+            disk_bytes = stats.f_blocks.saturating_mul(stats.f_frsize);
+        }
+
+        let has_run_out = self.has_run_out.swap(false, Ordering::Relaxed);
+        let is_full = if has_run_out || free_bytes < FREE_BYTES_MIN {
+            true
+        } else {
+            // The disk counts as full until the reserve has its space back.
+            !self.take_back()
+        };
+        let is_low = free_bytes < NEARLY_FULL_FREE_BYTES.min(disk_bytes / NEARLY_FULL_DIVISOR);
         self.is_disk_full.store(is_full, Ordering::Relaxed);
-        self.is_disk_nearly_full.store(is_full || free < ample, Ordering::Relaxed);
+        self.is_disk_nearly_full.store(is_full || is_low, Ordering::Relaxed);
         is_full
     }
 
-    /// What the last [`Reserve::look`] found.
+    /// Whether the last [`Reserve::look`] found the disk full.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full.load(Ordering::Relaxed)
     }
@@ -204,7 +240,7 @@ impl Reserve {
         self.is_disk_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Removes the file, for a stop.
+    /// Removes the file, so that the server has room to stop.
     pub fn release(&self) {
         let mut state = self.state();
         *state = State { loans: state.loans, ..State::default() };
@@ -212,34 +248,36 @@ impl Reserve {
         remove(&self.root);
     }
 
+    /// Grows the file back to its full length, one piece at a time.
     fn refill(&self, state: &mut State) -> io::Result<()> {
         let file = self.open(OFlags::empty())?;
         while 0 < state.given_up {
-            let bytes = state.given_up.min(PIECE_BYTES);
-            fallocate(&file, FallocateFlags::empty(), state.whole - state.given_up, bytes)?;
-            state.given_up -= bytes;
+            let piece_bytes = state.given_up.min(PIECE_BYTES);
+            fallocate(&file, FallocateFlags::empty(), state.file_length(), piece_bytes)?;
+            state.given_up -= piece_bytes;
         }
         Ok(())
     }
 
-    fn allocate(&self, bytes: u64) -> io::Result<()> {
+    /// Creates the file if it is missing, and durably gives it the blocks for `length` bytes.
+    fn allocate(&self, length: u64) -> io::Result<()> {
         let file = self.open(OFlags::CREATE)?;
-        fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
+        fallocate(&file, FallocateFlags::empty(), 0, length)?;
         file.sync_all()?;
-        fs::open(&self.root)?.sync_all()
+        fs::sync_directory(&self.root)
     }
 
     fn shorten(&self, length: u64) -> io::Result<()> {
         let file = self.open(OFlags::empty())?;
-        let is_xfs = file_system_type(&self.root) == Some(XFS);
+        let is_xfs = file_system_type(&self.root) == Some(XFS_MAGIC);
         file.set_len(length)?;
-        // Other file systems reuse freed blocks only after a commit. XFS offers them at once, to
-        // every program, so a sync would only give those a lead.
+        // Other file systems reuse freed blocks only after a commit. XFS offers them at once, so a
+        // sync would only give other programs the time to take them.
         if is_xfs { Ok(()) } else { file.sync_all() }
     }
 
-    fn open(&self, more: OFlags) -> io::Result<File> {
-        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | more;
+    fn open(&self, extra_flags: OFlags) -> io::Result<File> {
+        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | extra_flags;
         Ok(fs::open_flags(self.path(), flags)?)
     }
 
@@ -253,33 +291,47 @@ impl Reserve {
 }
 
 impl State {
+    fn file_length(&self) -> u64 {
+        self.full_length - self.given_up
+    }
+
+    /// The number of bytes that may still be given up for `need`.
     fn available(&self, need: Need) -> u64 {
-        let own = self.whole - self.covered;
-        let kept = match need {
-            Need::Freeing => own / 8,
-            Need::Serving => own / 2,
+        let base_bytes = self.full_length - self.covered;
+        let kept_bytes = match need {
+            Need::Freeing => base_bytes / 8,
+            Need::Serving => base_bytes / 2,
         };
-        (own - kept).saturating_sub(self.given_up)
+        (base_bytes - kept_bytes).saturating_sub(self.given_up)
     }
 }
 
 impl Loan {
-    /// Gives up one more piece; `false` when this need may have no more, or has no use for it.
+    /// Frees one more piece of the reserve. Returns `false` if the loan's [`Need`] may have no
+    /// more, if free blocks would not help, or if the file cannot be shortened.
     pub fn extend(&mut self) -> bool {
         let mut state = self.reserve.state();
-        let bytes = state.available(self.need).min(PIECE_BYTES);
-        if bytes == 0 || lacks_only_inodes(&self.reserve.root) {
+        let piece_bytes = state.available(self.need).min(PIECE_BYTES);
+        if piece_bytes == 0 || lacks_only_inodes(&self.reserve.root) {
             return false;
         }
         if state.given_up == 0 {
             logger::warn!("the disk is full: {RESERVE} makes room for {}", self.purpose);
         }
-        // Counted first, because a failed sync leaves the file shorter too.
-        state.given_up += bytes;
-        state.loans += usize::from(!std::mem::replace(&mut self.has_piece, true));
+
+        // The piece is counted first, because the file is shorter even if its sync fails.
+        state.given_up += piece_bytes;
+        if !self.has_piece {
+            self.has_piece = true;
+            state.loans += 1;
+        }
         self.reserve.is_given_up.store(true, Ordering::Relaxed);
-        let shortened = self.reserve.shorten(state.whole - state.given_up);
-        shortened.inspect_err(|error| logger::warn!("cannot use {RESERVE}: {error}")).is_ok()
+
+        if let Err(error) = self.reserve.shorten(state.file_length()) {
+            logger::warn!("cannot use {RESERVE}: {error}");
+            return false;
+        }
+        true
     }
 }
 
@@ -293,27 +345,33 @@ impl Drop for Loan {
 }
 
 /// Gives a file the blocks of a range without changing its length or its bytes, so that a later
-/// write there needs no free space. `false` if there is no room for them. Any other failure counts
-/// as success: the write itself will tell whether it matters.
+/// write there needs no free space.
+///
+/// Returns `false` if there is no room for the blocks. Any other failure counts as success, because
+/// the write itself will show whether that failure matters.
 pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
-    let allocated = fs::open_flags(path, OFlags::WRONLY)
+    let result = fs::open_flags(path, OFlags::WRONLY)
         .and_then(|file| fallocate(file, FallocateFlags::KEEP_SIZE, at.0, bytes.0));
-    !allocated.is_err_and(|errno| is_out_of_space(&errno.into()))
+    match result {
+        Ok(()) => true,
+        Err(errno) => !is_out_of_space(&errno.into()),
+    }
 }
 
-/// Before a start writes anything.
+/// Removes the reserve's file if the disk has too little free space for it. A starting server calls
+/// this before it writes anything.
 pub fn release_if_short(root: &Path) {
-    let found = fs::symlink_metadata(root.join(RESERVE));
-    if found.is_ok_and(|it| it.is_file() && free_bytes(root) / ROOM_FACTOR < it.len()) {
+    let Ok(metadata) = fs::symlink_metadata(root.join(RESERVE)) else { return };
+    if metadata.is_file() && affordable_bytes(root) < metadata.len() {
         logger::warn!("the disk is nearly full: {RESERVE} makes room for this start");
         remove(root);
     }
 }
 
-/// Where this fails, so will the next write, and say why.
+/// Removes the reserve's file. An error is ignored: the next write fails too, and reports why.
 fn remove(root: &Path) {
     let path = root.join(RESERVE);
-    if fs::symlink_metadata(&path).is_ok_and(|it| it.is_file()) {
+    if fs::symlink_metadata(&path).is_ok_and(|metadata| metadata.is_file()) {
         let _ = fs::remove_file(path);
     }
 }
@@ -322,20 +380,25 @@ fn is_out_of_space(error: &io::Error) -> bool {
     errors::of_io(error) == Some(DiskError::NoSpace)
 }
 
-fn is_passing(error: &io::Error) -> bool {
-    errors::of_io(error).is_some_and(|it| it.is_shortage() || matches!(it, DiskError::Transient(_)))
+fn is_temporary(error: &io::Error) -> bool {
+    let Some(error) = errors::of_io(error) else { return false };
+    error.is_shortage() || matches!(error, DiskError::Transient(_))
 }
 
-/// The kernel says "no space" for that too, but more free blocks would not help.
+/// Whether the file system has free blocks but no free inode. The kernel reports that as `ENOSPC`
+/// too, but more free blocks would not help.
 fn lacks_only_inodes(root: &Path) -> bool {
-    fs::statvfs(root)
-        .is_ok_and(|it| 0 < it.f_files && it.f_ffree == 0 && FREE_BYTES_MIN <= available_bytes(&it))
+    let Ok(stats) = fs::statvfs(root) else { return false };
+    let lacks_inodes = 0 < stats.f_files && stats.f_ffree == 0;
+    lacks_inodes && FREE_BYTES_MIN <= available_bytes(&stats)
 }
 
-fn free_bytes(root: &Path) -> u64 {
-    fs::statvfs(root).map_or(0, |it| available_bytes(&it))
+/// The size of the largest reserve that the free space allows.
+fn affordable_bytes(root: &Path) -> u64 {
+    let free_bytes = fs::statvfs(root).map_or(0, |stats| available_bytes(&stats));
+    free_bytes / FREE_SPACE_DIVISOR
 }
 
-fn available_bytes(found: &rustix::fs::StatVfs) -> u64 {
-    found.f_bavail.saturating_mul(found.f_frsize)
+fn available_bytes(stats: &StatVfs) -> u64 {
+    stats.f_bavail.saturating_mul(stats.f_frsize)
 }

@@ -1,4 +1,4 @@
-//! The threads that work for one owner, so that the owner can wait until all of them have ended.
+//! Groups the threads that work for one owner, so that the owner can wait until all have ended.
 //!
 //! Pools start threads on demand, deep inside the disks. A new thread therefore joins the group of
 //! the thread that starts it, and no pool has to know its owner.
@@ -12,54 +12,65 @@ thread_local! {
     static CURRENT: OnceCell<ThreadGroup> = const { OnceCell::new() };
 }
 
-/// The threads that the group's members have started with [`spawn`].
+/// The threads that the group's members have started with [`spawn`]. Clones refer to one group.
 #[derive(Clone, Default, Debug)]
-pub struct ThreadGroup(Arc<Mutex<Vec<JoinHandle<()>>>>);
+pub struct ThreadGroup {
+    threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
+}
 
 impl ThreadGroup {
-    /// Makes the calling thread a member, for the rest of its life.
+    /// Makes the calling thread a member for the rest of its life, unless it has a group already.
     pub fn enter(&self) {
-        CURRENT.with(|current| _ = current.set(self.clone()));
+        let _ = CURRENT.with(|current| current.set(self.clone()));
     }
 
     /// Whether the calling thread is a member.
     pub fn is_current(&self) -> bool {
-        current().is_some_and(|it| Arc::ptr_eq(&it.0, &self.0))
+        current().is_some_and(|group| Arc::ptr_eq(&group.threads, &self.threads))
     }
 
-    /// Waits for the end of all threads, also of those that start meanwhile.
+    /// Waits until all threads have ended, including those that start meanwhile.
     pub fn join(&self) {
-        let next = || self.threads().pop();
-        while let Some(thread) = next() {
+        while let Some(thread) = self.pop_thread() {
             // A panic was reported when it happened.
             let _ = thread.join();
         }
     }
 
-    fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Takes a thread out of the group. The lock is free again on return, so that the thread can
+    /// start others while the caller waits for it.
+    fn pop_thread(&self) -> Option<JoinHandle<()>> {
+        self.lock_threads().pop()
+    }
+
+    fn lock_threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Starts a thread in the group of the calling thread, if that has one.
+/// Starts a thread. If the calling thread is in a group, the new thread joins that group.
 ///
 /// # Errors
 /// When the process may have no further thread.
 pub fn spawn(builder: Builder, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    let inherited = current();
-    let thread = builder.spawn(move || {
-        inherited.inspect(ThreadGroup::enter);
+    let inherited_group = current();
+    let new_thread = builder.spawn(move || {
+        if let Some(group) = inherited_group {
+            group.enter();
+        }
         work();
     })?;
+
     if let Some(group) = current() {
-        let mut threads = group.threads();
-        threads.retain(|it| !it.is_finished());
-        threads.push(thread);
+        let mut threads = group.lock_threads();
+        threads.retain(|thread| !thread.is_finished());
+        threads.push(new_thread);
     }
     Ok(())
 }
 
+/// The group of the calling thread.
 fn current() -> Option<ThreadGroup> {
-    // The thread may be ending, if the destructor of another thread-local value asks.
-    CURRENT.try_with(|it| it.get().cloned()).ok().flatten()
+    // `CURRENT` may be gone, if the caller is the destructor of another thread-local value.
+    CURRENT.try_with(|current| current.get().cloned()).unwrap_or(None)
 }

@@ -1,5 +1,7 @@
-//! One file, read from the device: the page cache would show what was written, not what is stored,
-//! and would give up consumers' pages for these.
+//! Reads one file from the device, bypassing the page cache.
+//!
+//! The page cache would show the bytes that were written, not those that the device has stored. It
+//! would also evict pages that consumers need, to make room for this file.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -13,21 +15,22 @@ use crate::disk::fs::{self, File};
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, Step, errors};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
-/// A disk whose plans are single reads, all of this file.
+/// A disk for one file. Each plan must be a single read, whose file handle is ignored.
 pub struct Uncached<'a> {
     file: File,
     is_direct: bool,
     buffer: Aligned,
-    /// Asked before each read; may wait, and cancels the read with `false`.
+    /// This function gets the length of each read beforehand. It may block to throttle the reads,
+    /// and cancels the read by returning `false`.
     admit: &'a dyn Fn(ByteCount) -> bool,
     finished: Option<Finished>,
 }
 
 impl<'a> Uncached<'a> {
-    /// The file and its length.
+    /// Opens a file, and returns the disk with the file's length.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Those of `open` and `fstat`.
     pub fn open(
         path: &Path,
         admit: &'a dyn Fn(ByteCount) -> bool,
@@ -35,14 +38,18 @@ impl<'a> Uncached<'a> {
         let file = fs::open(path).map_err(classify)?;
         let length = ByteCount(file.metadata().map_err(classify)?.len());
         let is_direct = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
-        // For file systems without direct reads. Dropping pages would hit those in use, too.
+        // This hint serves file systems without direct reads. `DontNeed` would also drop the pages
+        // that others use.
         let _ = fadvise(&file, 0, None, Advice::NoReuse);
-        Ok((Uncached { file, is_direct, buffer: Aligned::new(0), admit, finished: None }, length))
+        let disk = Uncached { file, is_direct, buffer: Aligned::new(0), admit, finished: None };
+        Ok((disk, length))
     }
 
-    /// Reads through the page cache after all, for bytes that a consumer is about to get.
+    /// Switches to reads through the page cache, for bytes that a consumer is about to get.
     pub fn use_page_cache(&mut self) {
-        self.is_direct &= fcntl_setfl(&self.file, OFlags::empty()).is_err();
+        if fcntl_setfl(&self.file, OFlags::empty()).is_ok() {
+            self.is_direct = false;
+        }
         let _ = fadvise(&self.file, 0, None, Advice::Normal);
     }
 
@@ -52,36 +59,43 @@ impl<'a> Uncached<'a> {
     }
 
     fn read(&mut self, at: Position, bytes: &mut [u8]) -> Result<(), DiskError> {
-        if !(self.admit)(byte_count(bytes.len())) {
+        let is_admitted = (self.admit)(byte_count(bytes.len()));
+        if !is_admitted {
             return Err(DiskError::Transient(Errno::CANCELED.raw_os_error()));
         }
-        if !self.is_direct {
-            return self.file.read_exact_at(bytes, at.0).map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => DiskError::UnexpectedEnd,
-                _ => classify(error),
-            });
+        if self.is_direct {
+            return self.read_direct(at, bytes);
         }
-        let first = whole_blocks(at.0);
-        let skipped = usize_of(at.0 - first);
-        let wanted = skipped + bytes.len();
+        self.file.read_exact_at(bytes, at.0).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => DiskError::UnexpectedEnd,
+            _ => classify(error),
+        })
+    }
+
+    /// Reads the whole blocks around the range into the aligned buffer, and copies the range out.
+    fn read_direct(&mut self, at: Position, bytes: &mut [u8]) -> Result<(), DiskError> {
+        let first_block_at = whole_blocks(at.0);
+        let start = usize_of(at.0 - first_block_at);
+        let end = start + bytes.len();
+        if self.buffer.capacity() < end {
+            self.buffer = Aligned::new(end);
+        }
+
+        let blocks = &mut self.buffer.memory_mut()[..end.next_multiple_of(BLOCK_BYTES)];
         let mut done = 0;
-        if self.buffer.capacity() < wanted {
-            self.buffer = Aligned::new(wanted);
-        }
-        let blocks = &mut self.buffer.memory_mut()[..wanted.next_multiple_of(BLOCK_BYTES)];
-        while done < wanted {
-            match self.file.read_at(&mut blocks[done..], first + u64_of(done)) {
+        while done < end {
+            match self.file.read_at(&mut blocks[done..], first_block_at + u64_of(done)) {
                 Ok(0) => return Err(DiskError::UnexpectedEnd),
-                Ok(more) => done += more,
-                // The device has larger blocks.
+                Ok(count) => done += count,
+                // The device has larger blocks, so the reads go through the page cache from now on.
                 Err(error) if self.is_direct && error.kind() == io::ErrorKind::InvalidInput => {
                     self.is_direct = false;
-                    fcntl_setfl(&self.file, OFlags::empty()).map_err(|it| classify(it.into()))?;
+                    fcntl_setfl(&self.file, OFlags::empty()).map_err(errors::of_errno)?;
                 }
                 Err(error) => return Err(classify(error)),
             }
         }
-        bytes.copy_from_slice(&blocks[skipped..wanted]);
+        bytes.copy_from_slice(&blocks[start..end]);
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! Threads for system calls that a shard must not wait for. They come with the work and go when
-//! there has been none for a while.
+//! Threads for system calls that a shard must not wait for. A thread starts when there is work, and
+//! exits after it has been idle for a while.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -11,28 +11,32 @@ use crate::disk::thread_group;
 
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// Threads of a modest pool beyond so many run at a lower priority. They are there to wait for the
-/// device; when two dozen of them compute instead, a shard waits 100 ms for its core.
-const EQUALS_MAX: usize = 4;
-const NICE: i32 = 10;
+/// In a [low-priority](Workers::low_priority) pool, this many threads keep the normal priority.
+/// The threads exist to wait for the device. When two dozen of them compute instead, a shard waits
+/// 100 ms for its core.
+const NORMAL_PRIORITY_THREADS_MAX: usize = 4;
+/// The amount by which the further threads raise their nice value.
+const NICE_INCREMENT: i32 = 10;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A bounded pool; jobs begin in their order.
+/// A thread pool of bounded size. Jobs start in the order in which they were added.
 pub struct Workers {
     name: &'static str,
     threads_max: usize,
-    scheduling: Scheduling,
+    /// The priority of the threads beyond [`NORMAL_PRIORITY_THREADS_MAX`].
+    priority: Priority,
     pool: Arc<Pool>,
 }
 
-/// How eagerly a thread runs.
+/// The scheduling priority of a thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scheduling {
-    Free,
-    LowPriority,
+enum Priority {
+    Normal,
+    Low,
 }
 
+/// The part of [`Workers`] that its threads share.
 #[derive(Default)]
 struct Pool {
     state: Mutex<State>,
@@ -43,23 +47,24 @@ struct Pool {
 struct State {
     jobs: VecDeque<Job>,
     threads: usize,
-    idle: usize,
+    idle_threads: usize,
     is_dropped: bool,
 }
 
 impl Workers {
-    /// No thread yet.
+    /// Creates a pool, which starts no thread before its first job.
     pub fn new(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, scheduling: Scheduling::Free, pool: Arc::default() }
+        Workers { name, threads_max, priority: Priority::Normal, pool: Arc::default() }
     }
 
-    /// Creates workers for jobs that must not keep a shard from its core. The process has to be
-    /// allowed to lower a priority: a seccomp filter may kill it for that.
+    /// Creates a pool for jobs that must not keep a shard from its core. The process has to be
+    /// allowed to lower a priority: a seccomp filter may kill it for the attempt.
     pub fn low_priority(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, scheduling: Scheduling::LowPriority, pool: Arc::default() }
+        Workers { name, threads_max, priority: Priority::Low, pool: Arc::default() }
     }
 
-    /// Has a job done; on this thread if the process may have no other.
+    /// Runs a job on a thread of the pool. If the pool has no thread and can't start one, the job
+    /// runs on the calling thread.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
         self.run_boxed(Box::new(job));
     }
@@ -67,19 +72,25 @@ impl Workers {
     /// This function is not generic, so that the code which starts a thread is compiled once.
     fn run_boxed(&self, job: Job) {
         let mut state = self.pool.lock();
-        if state.idle <= state.jobs.len() && state.threads < self.threads_max {
+        let has_spare_thread = state.jobs.len() < state.idle_threads;
+        if !has_spare_thread && state.threads < self.threads_max {
             let pool = self.pool.clone();
-            let thread = std::thread::Builder::new().name(self.name.to_owned());
-            let scheduling = match self.scheduling {
-                Scheduling::LowPriority if state.threads < EQUALS_MAX => Scheduling::Free,
-                scheduling => scheduling,
+            let builder = std::thread::Builder::new().name(self.name.to_owned());
+            let priority = if state.threads < NORMAL_PRIORITY_THREADS_MAX {
+                Priority::Normal
+            } else {
+                self.priority
             };
-            let spawned = thread_group::spawn(thread, move || pool.work(scheduling));
-            state.threads += usize::from(spawned.is_ok());
+            let spawn_result = thread_group::spawn(builder, move || pool.work(priority));
+            if spawn_result.is_ok() {
+                state.threads += 1;
+            }
         }
+
         if state.threads == 0 {
             drop(state);
-            return job();
+            job();
+            return;
         }
         state.jobs.push_back(job);
         drop(state);
@@ -101,26 +112,31 @@ impl std::fmt::Debug for Workers {
 }
 
 impl Pool {
-    fn work(&self, scheduling: Scheduling) {
+    /// The main function of a worker thread.
+    fn work(&self, priority: Priority) {
         unpin();
-        if scheduling == Scheduling::LowPriority {
-            // On Linux it concerns this thread alone.
-            let _ = rustix::process::nice(NICE);
+        if priority == Priority::Low {
+            // On Linux, `nice` affects only the calling thread.
+            let _ = rustix::process::nice(NICE_INCREMENT);
         }
-        while let Some(job) = self.next() {
+        while let Some(job) = self.next_job() {
             job();
         }
     }
 
-    fn next(&self) -> Option<Job> {
+    /// Waits for a job. After `None` the calling thread no longer counts, and must exit.
+    fn next_job(&self) -> Option<Job> {
         let mut state = self.lock();
-        state.idle += 1;
-        let waits = |it: &mut State| it.jobs.is_empty() && !it.is_dropped;
-        let woken = self.changed.wait_timeout_while(state, IDLE_MAX, waits);
-        let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
-        state.idle -= 1;
+        state.idle_threads += 1;
+        let must_wait = |state: &mut State| state.jobs.is_empty() && !state.is_dropped;
+        let wait_result = self.changed.wait_timeout_while(state, IDLE_MAX, must_wait);
+        let (mut state, _) = wait_result.unwrap_or_else(PoisonError::into_inner);
+        state.idle_threads -= 1;
+
         let job = state.jobs.pop_front();
-        state.threads -= usize::from(job.is_none());
+        if job.is_none() {
+            state.threads -= 1;
+        }
         job
     }
 
@@ -129,13 +145,14 @@ impl Pool {
     }
 }
 
-/// A thread inherits its shard's core. Where none was pinned the call may be forbidden.
+/// Lets the calling thread run on all cores of the process. A new thread inherits the single core
+/// of the shard that has started it.
 fn unpin() {
-    let all = sched_getaffinity(Some(rustix::process::getpid()));
-    if let (Ok(all), Ok(own)) = (all, sched_getaffinity(None))
-        && all != own
-    {
-        let _ = sched_setaffinity(None, &all);
+    let Ok(process_cores) = sched_getaffinity(Some(rustix::process::getpid())) else { return };
+    let Ok(thread_cores) = sched_getaffinity(None) else { return };
+    // Where no shard was pinned, `sched_setaffinity` may be forbidden.
+    if thread_cores != process_cores {
+        let _ = sched_setaffinity(None, &process_cores);
     }
 }
 
@@ -154,12 +171,12 @@ mod tests {
 
     fn priorities_of_six(workers: &Workers) -> Vec<i32> {
         let all_run = Arc::new(Barrier::new(7));
-        let (told, priorities) = mpsc::channel();
+        let (sender, priorities) = mpsc::channel();
         for _ in 0..6 {
             let all_run = all_run.clone();
-            let told = told.clone();
+            let sender = sender.clone();
             workers.run(move || {
-                told.send(priority()).expect("the test listens");
+                sender.send(priority()).expect("the test listens");
                 all_run.wait();
             });
         }
@@ -171,25 +188,29 @@ mod tests {
 
     #[test]
     fn workers_leave_the_core_of_a_pinned_thread() {
-        let all = sched_getaffinity(None).expect("a thread has cores");
-        let mut one = CpuSet::new();
-        one.set((0..CpuSet::MAX_CPU).find(|it| all.is_set(*it)).expect("at least one"));
+        let all_cores = sched_getaffinity(None).expect("a thread has cores");
+        let mut one_core = CpuSet::new();
+        one_core
+            .set((0..CpuSet::MAX_CPU).find(|core| all_cores.is_set(*core)).expect("at least one"));
         let cores_of = move |workers: Workers| {
-            sched_setaffinity(None, &one).expect("an allowed core");
-            let (told, cores) = mpsc::channel();
-            workers.run(move || told.send(sched_getaffinity(None)).expect("the test listens"));
+            sched_setaffinity(None, &one_core).expect("an allowed core");
+            let (sender, cores) = mpsc::channel();
+            workers.run(move || sender.send(sched_getaffinity(None)).expect("the test listens"));
             cores.recv().expect("the job ends").expect("a thread has cores")
         };
         let pinned = move || cores_of(Workers::new("test", 1));
-        assert_eq!(std::thread::spawn(pinned).join().expect("it ends"), all);
+        assert_eq!(std::thread::spawn(pinned).join().expect("it ends"), all_cores);
     }
 
     #[test]
     fn only_a_modest_crowd_of_workers_gives_way_to_the_shards() {
-        let own = priority();
+        let normal = priority();
         let lower = (priority() + 10).min(19);
-        assert_eq!(priorities_of_six(&Workers::new("test", 6)), [own; 6]);
+        assert_eq!(priorities_of_six(&Workers::new("test", 6)), [normal; 6]);
         let low_priority = priorities_of_six(&Workers::low_priority("test", 6));
-        assert_eq!((low_priority, priority()), (vec![own, own, own, own, lower, lower], own));
+        assert_eq!(
+            (low_priority, priority()),
+            (vec![normal, normal, normal, normal, lower, lower], normal)
+        );
     }
 }

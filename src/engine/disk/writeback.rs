@@ -1,11 +1,14 @@
-//! Background syncs that write their file back in pieces, and wait for each.
+//! Background syncs that write their file back in pieces, and wait for each piece.
 //!
-//! A whole sync puts megabytes into the device's queue. The file system's own small requests wait
-//! behind them, some with a lock that the next append needs. It also computes for milliseconds
-//! without a pause, and whoever wants that core waits. Pieces do neither, but they leave the device
-//! idle in between, so the logs say how much [`WritebackPriority`] there is.
+//! A plain `fdatasync` puts megabytes into the device's queue. The file system's own small requests
+//! wait behind them, and some of those hold a lock that the next append needs. Such a sync also
+//! computes for milliseconds without a pause, which delays every thread that wants its core.
+//!
+//! Pieces avoid both problems, but the device is idle between them. So the logs set a
+//! [`WritebackPriority`], which decides whether there are pieces and how large they are.
+//!
+//! A file's *tail* is the range that was written since its last sync.
 
-use std::mem::replace;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,167 +20,219 @@ use rustix::io::Result;
 use crate::disk::sparse::trailing_hole;
 
 /// At low append rates, larger pieces hurt produce p99 as much as one `fdatasync` of the file.
-const SMALL_BYTES: u64 = 256 << 10;
-/// At high append rates, the wake-ups of small pieces cost throughput.
-const MEDIUM_BYTES: u64 = 1 << 20;
-/// Two of these keep a device busy.
-const LARGE_BYTES: u64 = 2 << 20;
-/// A shorter tail is over soon enough, and a longer one is far behind already.
-const TAIL_BYTES: Range<u64> = 1 << 20..512 << 20;
-/// Appends come in bursts; so much may they be ahead of small pieces.
-const LEAD_BYTES_MAX: u64 = 1 << 20;
-/// Up to here appends are slow.
-const APPENDED_BYTES_PER_US_MAX: u128 = 256;
-/// How long pieces go on while somebody may be waiting for this very sync.
-const BRIEF: Duration = Duration::from_millis(50);
+const SMALL_PIECE_BYTES: u64 = 256 << 10;
+/// At high append rates, the wake-ups of smaller pieces cost throughput.
+const MEDIUM_PIECE_BYTES: u64 = 1 << 20;
+/// Two pieces of this size keep a device busy.
+const LARGE_PIECE_BYTES: u64 = 2 << 20;
+/// The lengths of the tails that are written back in pieces. A shorter tail is synced quickly
+/// anyway, and with a longer one the writeback lags far behind already.
+const PACED_TAIL_BYTES: Range<u64> = (1 << 20)..(512 << 20);
+/// Appends come in bursts, so they may be this many bytes ahead of small pieces.
+const BURST_BYTES_MAX: u64 = 1 << 20;
+/// The highest append rate that counts as low, in bytes per microsecond.
+const LOW_RATE_BYTES_PER_US: u128 = 256;
+/// The time for which pieces go on while somebody may be waiting for their sync.
+const AWAITED_DELAY_MAX: Duration = Duration::from_millis(50);
 
-/// How soon a shard needs its background syncs.
+/// The urgency of a shard's background syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WritebackPriority {
-    /// Nobody waits for them: one piece of one file at a time.
+    /// Nobody waits for the syncs. One piece of one file is written at a time.
     None,
-    /// Producers are about to be slowed: two large pieces of one file at a time.
+    /// Producers are about to be slowed. Two large pieces of one file are written at a time.
     Behind,
-    /// An acknowledgement may come to wait for one: pieces only briefly, at low append rates.
+    /// An acknowledgement may come to wait for a sync. Pieces are used only briefly, and only at
+    /// low append rates.
     #[default]
     Awaited,
-    /// No pieces.
+    /// The syncs run at full speed, without pieces.
     Full,
 }
 
-/// Begins to write a range of a file back, and waits for that if told to. An empty range fails only
-/// if the call is forbidden.
+/// Starts the writeback of a range of a file, as `sync_file_range(2)` does. If the last argument is
+/// `true`, it also waits for the writeback. For an empty range it fails only if the system call is
+/// forbidden.
 pub type SyncRange = fn(&OwnedFd, Range<u64>, bool) -> Result<()>;
 
-/// What a shard shares with the threads of its background syncs.
+/// The state that a shard shares with the threads of its background syncs.
 #[derive(Debug)]
 pub struct Writeback {
     sync_range: SyncRange,
     priority: Mutex<WritebackPriority>,
+    /// The number of bytes that the shard has written, to any file.
     appended: AtomicU64,
-    /// Held by the file whose turn it is.
-    turn: Mutex<()>,
+    /// Syncs that nobody awaits hold this lock, so that they write back one file at a time.
+    one_file_at_a_time: Mutex<()>,
 }
 
 impl Writeback {
-    /// Its syncs count as awaited until it is told otherwise.
+    /// Creates the state with the priority [`WritebackPriority::Awaited`].
     pub fn new(sync_range: SyncRange) -> Writeback {
-        let (priority, appended, turn) = Default::default();
-        Writeback { sync_range, priority, appended, turn }
+        Writeback {
+            sync_range,
+            priority: Mutex::default(),
+            appended: AtomicU64::new(0),
+            one_file_at_a_time: Mutex::new(()),
+        }
     }
 
-    /// Holds from the next piece on, also for syncs that are in flight.
+    /// Sets the priority. It applies from the next piece on, also to syncs that are in flight.
     pub fn set_writeback_priority(&self, priority: WritebackPriority) {
         *lock(&self.priority) = priority;
     }
 
-    /// The shard has written so many bytes, to any file.
+    /// Records that the shard has written `bytes` bytes, to any file.
     pub fn note_appended(&self, bytes: u64) {
         self.appended.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// `fdatasync` of a file whose `tail` is new. Blocks.
+    /// Writes the file's `tail` back in pieces if that is worthwhile, and then calls `fdatasync`.
+    /// The call blocks.
     ///
     /// # Errors
-    /// Also those of a piece: the kernel reports a failed write once, so `fdatasync` would not.
+    /// Those of `fdatasync`, and those of a piece. The kernel reports a failed write only once, so
+    /// `fdatasync` would not repeat the error of a piece.
     pub fn sync(&self, file: &OwnedFd, tail: Range<u64>) -> Result<()> {
-        let is_worth_it = TAIL_BYTES.contains(&tail.end.saturating_sub(tail.start));
-        if is_worth_it && (self.sync_range)(file, 0..0, false).is_ok() {
+        let tail_bytes = tail.end.saturating_sub(tail.start);
+        if PACED_TAIL_BYTES.contains(&tail_bytes) && self.is_sync_range_allowed(file) {
             self.write_back(file, tail)?;
         }
         rustix::fs::fdatasync(file)
     }
 
+    fn is_sync_range_allowed(&self, file: &OwnedFd) -> bool {
+        self.start_range(file, 0..0).is_ok()
+    }
+
+    /// Starts the writeback of a range, and returns at once.
+    fn start_range(&self, file: &OwnedFd, range: Range<u64>) -> Result<()> {
+        let waits = false;
+        (self.sync_range)(file, range, waits)
+    }
+
+    /// Writes a range back, and waits until that is done.
+    fn complete_range(&self, file: &OwnedFd, range: Range<u64>) -> Result<()> {
+        let waits = true;
+        (self.sync_range)(file, range, waits)
+    }
+
     fn write_back(&self, file: &OwnedFd, tail: Range<u64>) -> Result<()> {
-        let before = self.appended.load(Ordering::Relaxed);
-        let began = Instant::now();
-        let takes_turns =
+        let appended_at_start = self.appended.load(Ordering::Relaxed);
+        let start_time = Instant::now();
+        let is_unawaited =
             matches!(*lock(&self.priority), WritebackPriority::None | WritebackPriority::Behind);
-        let _turn = takes_turns.then(|| lock(&self.turn));
-        let written = tail.end;
+        let _guard = if is_unawaited { Some(lock(&self.one_file_at_a_time)) } else { None };
+
+        let tail_end = tail.end;
         let mut pieces = Pieces::of(tail);
         let mut in_flight = None;
         loop {
             let priority = *lock(&self.priority);
-            let appended = self.appended.load(Ordering::Relaxed) - before;
-            let look = Look {
+            let appended = self.appended.load(Ordering::Relaxed) - appended_at_start;
+            let conditions = Conditions {
                 priority,
-                length: length_of(file, written),
+                length: data_length(file, tail_end),
                 appended,
-                passed: began.elapsed(),
+                elapsed: start_time.elapsed(),
             };
-            let Some(piece) = pieces.next(look) else { return Ok(()) };
-            let overlaps = priority == WritebackPriority::Behind;
-            (self.sync_range)(file, piece.clone(), !overlaps)?;
-            if let Some(former) = replace(&mut in_flight, overlaps.then_some(piece)) {
-                (self.sync_range)(file, former, true)?;
+            let Some(piece) = pieces.next(conditions) else { return Ok(()) };
+
+            let previous_piece = in_flight.take();
+            if priority == WritebackPriority::Behind {
+                // This piece overlaps with the previous one, so the device is never idle.
+                self.start_range(file, piece.clone())?;
+                in_flight = Some(piece);
+            } else {
+                self.complete_range(file, piece)?;
+            }
+            if let Some(previous_piece) = previous_piece {
+                self.complete_range(file, previous_piece)?;
             }
         }
     }
 }
 
-/// The length of a file's data, which has at least `written` bytes. Returns 0 if the file can't be
-/// examined; the sync will report why.
-fn length_of(file: &OwnedFd, written: u64) -> u64 {
+/// The length of a file's data, which is known to have at least `written` bytes. Returns 0 if the
+/// file can't be examined; the sync will report why.
+fn data_length(file: &OwnedFd, written: u64) -> u64 {
     if let Some(hole) = trailing_hole(file, written) {
-        // The last block before it may be the one that is being appended to.
+        // The last block before the hole may be the one that is being appended to.
         return hole.saturating_sub(1).max(written);
     }
-    rustix::fs::fstat(file).ok().and_then(|it| u64::try_from(it.st_size).ok()).unwrap_or(0)
+    let Ok(stat) = rustix::fs::fstat(file) else { return 0 };
+    u64::try_from(stat.st_size).unwrap_or(0)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// How things stand before a piece; `appended` and `passed` count from the sync's beginning.
+/// The inputs from which a sync's next piece is chosen.
 #[derive(Clone, Copy)]
-struct Look {
+struct Conditions {
     priority: WritebackPriority,
-    /// The current length of the file's data. `fdatasync` would write all new data at once.
+    /// The current length of the file's data. Pieces follow a growing file, because `fdatasync`
+    /// would write all new data at once.
     length: u64,
+    /// The number of bytes that the shard has written since the sync began.
     appended: u64,
-    passed: Duration,
+    /// The time since the sync began.
+    elapsed: Duration,
 }
 
-/// One sync's way through its file.
+/// Divides the writeback of one sync into pieces.
 struct Pieces {
-    done: Range<u64>,
-    /// A file that grows as fast as it is written back is followed no further.
+    /// The range that the pieces so far cover.
+    covered: Range<u64>,
+    /// No piece ends after this position. Without the limit, a file that grows as fast as it is
+    /// written back would never be synced.
     end_max: u64,
-    /// What the shard has appended, and when that last changed.
-    appended: (u64, Duration),
+    /// The latest value of [`Conditions::appended`].
+    appended: u64,
+    /// The value of [`Conditions::elapsed`] when `appended` last changed.
+    last_append: Duration,
 }
 
 impl Pieces {
     fn of(tail: Range<u64>) -> Pieces {
-        let at = tail.start - tail.start % SMALL_BYTES;
+        let start = tail.start - tail.start % SMALL_PIECE_BYTES;
+        // The pieces follow a growing file for another length of the tail.
         let end_max = 2 * tail.end - tail.start;
-        Pieces { done: at..at, end_max, appended: (0, Duration::ZERO) }
+        Pieces { covered: start..start, end_max, appended: 0, last_append: Duration::ZERO }
     }
 
-    fn next(&mut self, look: Look) -> Option<Range<u64>> {
-        if self.appended.0 != look.appended {
-            self.appended = (look.appended, look.passed);
+    /// Returns the next piece, or `None` if the rest is left to `fdatasync`.
+    fn next(&mut self, conditions: Conditions) -> Option<Range<u64>> {
+        let Conditions { priority, length, appended, elapsed } = conditions;
+        if self.appended != appended {
+            self.appended = appended;
+            self.last_append = elapsed;
         }
-        // A silent shard has no appends to spare, and may be blocked by this sync.
-        if self.appended.1 + BRIEF <= look.passed {
+        // If the shard has stopped appending, pieces protect nothing. The shard may even be blocked
+        // by this sync.
+        if self.last_append + AWAITED_DELAY_MAX <= elapsed {
             return None;
         }
-        let lead = look.appended.saturating_sub(LEAD_BYTES_MAX);
-        let is_slow = u128::from(lead) <= APPENDED_BYTES_PER_US_MAX * look.passed.as_micros();
-        let keeps_up = is_slow && lead <= self.done.end - self.done.start;
-        let bytes = match look.priority {
-            WritebackPriority::None if is_slow => SMALL_BYTES,
-            WritebackPriority::None => MEDIUM_BYTES,
-            WritebackPriority::Behind => LARGE_BYTES,
-            WritebackPriority::Awaited if keeps_up && look.passed < BRIEF => SMALL_BYTES,
+
+        let sustained_bytes = appended.saturating_sub(BURST_BYTES_MAX);
+        let is_rate_low =
+            u128::from(sustained_bytes) <= LOW_RATE_BYTES_PER_US * elapsed.as_micros();
+        let keeps_up = is_rate_low && sustained_bytes <= self.covered.end - self.covered.start;
+        let piece_bytes = match priority {
+            WritebackPriority::None if is_rate_low => SMALL_PIECE_BYTES,
+            WritebackPriority::None => MEDIUM_PIECE_BYTES,
+            WritebackPriority::Behind => LARGE_PIECE_BYTES,
+            WritebackPriority::Awaited if keeps_up && elapsed < AWAITED_DELAY_MAX => {
+                SMALL_PIECE_BYTES
+            }
             WritebackPriority::Awaited | WritebackPriority::Full => return None,
         };
-        // A rest is left to `fdatasync`: no piece reaches into the page that is being appended to.
-        let piece = self.done.end..self.done.end + bytes;
-        self.done.end = piece.end;
-        (piece.end <= look.length.min(self.end_max)).then_some(piece)
+
+        let piece = self.covered.end..self.covered.end + piece_bytes;
+        self.covered.end = piece.end;
+        // A partial piece is left out, so that none reaches the page that is being appended to.
+        (piece.end <= length.min(self.end_max)).then_some(piece)
     }
 }
 
@@ -190,17 +245,17 @@ mod tests {
     const KIB: u64 = 1 << 10;
     const LONG: Range<u64> = 0..64 << 10;
 
-    /// Where the pieces begin, in KiB, when the shard appends so many KiB to other files during
-    /// each, and so many milliseconds pass.
+    /// Returns the starts of the pieces, in KiB. During each piece the shard appends `kib` KiB to
+    /// other files, and `ms` milliseconds pass.
     fn begins(priority: WritebackPriority, tail: Range<u64>, kib: u64, ms: u64) -> Vec<u64> {
         let mut pieces = Pieces::of(tail.start * KIB..tail.end * KIB);
-        let looks = (0..).map(|count| Look {
+        let history = (0..).map(|count| Conditions {
             priority,
             length: tail.end * KIB,
             appended: count * kib * KIB,
-            passed: Duration::from_millis(count * ms),
+            elapsed: Duration::from_millis(count * ms),
         });
-        looks.map_while(|look| Some(pieces.next(look)?.start / KIB)).collect()
+        history.map_while(|conditions| Some(pieces.next(conditions)?.start / KIB)).collect()
     }
 
     #[test]
@@ -229,7 +284,7 @@ mod tests {
         assert_eq!(begins(WritebackPriority::Behind, LONG, 2048, 10).len(), 32);
         assert_eq!(
             [WritebackPriority::None, WritebackPriority::Behind]
-                .map(|it| begins(it, LONG, 0, 10).len()),
+                .map(|priority| begins(priority, LONG, 0, 10).len()),
             [5, 5]
         );
     }
@@ -237,14 +292,14 @@ mod tests {
     #[test]
     fn pieces_follow_a_growing_file_for_the_length_of_its_tail() {
         let mut pieces = Pieces::of(4 << 20..6 << 20);
-        let look = Look {
+        let conditions = Conditions {
             priority: WritebackPriority::Behind,
             length: 1 << 30,
             appended: 0,
-            passed: Duration::ZERO,
+            elapsed: Duration::ZERO,
         };
-        let all = Vec::from_iter(std::iter::from_fn(|| pieces.next(look)));
-        assert_eq!(all, [4 << 20..6 << 20, 6 << 20..8 << 20]);
+        let ranges: Vec<_> = std::iter::from_fn(|| pieces.next(conditions)).collect();
+        assert_eq!(ranges, [4 << 20..6 << 20, 6 << 20..8 << 20]);
     }
 
     #[test]
@@ -254,9 +309,9 @@ mod tests {
         file.set_len(1 << 30).expect("a hole takes no space");
         let file = OwnedFd::from(file);
         // The page cache may count a whole folio as data.
-        assert!(((1 << 20) - 1..2 << 20).contains(&length_of(&file, 1_000)));
+        assert!(((1 << 20) - 1..2 << 20).contains(&data_length(&file, 1_000)));
         rustix::fs::ftruncate(&file, 1 << 20).expect("it is ours");
-        assert_eq!(length_of(&file, 1_000), 1 << 20);
+        assert_eq!(data_length(&file, 1_000), 1 << 20);
     }
 
     #[test]
@@ -265,7 +320,7 @@ mod tests {
         file.set_len(1 << 20).expect("a hole takes no space");
         let file = OwnedFd::from(file);
         let failing =
-            Writeback::new(|_, it, _| if it.is_empty() { Ok(()) } else { Err(Errno::IO) });
+            Writeback::new(|_, range, _| if range.is_empty() { Ok(()) } else { Err(Errno::IO) });
         assert_eq!(failing.sync(&file, 0..1 << 20), Err(Errno::IO));
         assert_eq!(failing.sync(&file, 1..1 << 20), Ok(()), "too short for pieces");
         assert_eq!(failing.sync(&file, 0..512 << 20), Ok(()), "too long");

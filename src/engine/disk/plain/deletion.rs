@@ -1,9 +1,9 @@
-//! The renames and unlinks of a deleted segment's files, as one job for a thread. Both real disks
-//! use it, so a deletion wakes the shard once and not for each file.
+//! Runs the renames and unlinks of a deleted segment's files as one job of a thread. The plain-file
+//! disk and the ring both do this, so that a deletion wakes the shard once and not for each file.
 
 use rustix::fs::AtFlags;
 
-use super::{outcome, rename, unlink};
+use super::{rename, step_result, unlink};
 use crate::disk::{DiskError, Step, errors};
 use crate::format::names::Suffix;
 
@@ -12,9 +12,9 @@ pub(crate) struct Deletion {
     steps: Vec<Step>,
 }
 
-/// How far a [`Deletion`] has come.
+/// The result of a [`Deletion`].
 pub(crate) struct Deleted {
-    /// How many steps succeeded before the last one that ran.
+    /// The number of steps that succeeded before the last one that ran.
     pub(crate) passed: usize,
     /// The result of that last step.
     pub(crate) result: Result<(), DiskError>,
@@ -25,14 +25,15 @@ impl Deletion {
     pub(crate) fn includes(step: &Step) -> bool {
         match step {
             Step::Rename { to, .. } => to.name.ends_with(Suffix::Deleted.as_str()),
-            _ => matches!(step, Step::Remove { .. }),
+            Step::Remove { .. } => true,
+            _ => false,
         }
     }
 
-    /// The deletion that these steps begin with, if any.
+    /// Copies the leading steps that delete files. Returns `None` if there are none.
     pub(crate) fn at_start_of(steps: &[Step]) -> Option<Deletion> {
-        let leading = steps.iter().take_while(|step| Deletion::includes(step));
-        let copies = leading.map(|step| match step {
+        let leading_steps = steps.iter().take_while(|step| Deletion::includes(step));
+        let copies = leading_steps.map(|step| match step {
             Step::Rename { from, to } => Step::Rename { from: from.clone(), to: to.clone() },
             Step::Remove { place } => Step::Remove { place: place.clone() },
             _ => unreachable!("no other step deletes"),
@@ -44,7 +45,7 @@ impl Deletion {
     /// Runs the steps in order, up to the first failure.
     pub(crate) fn run(&self) -> Deleted {
         for (passed, step) in self.steps.iter().enumerate() {
-            if let Err(error) = carry_out(step) {
+            if let Err(error) = run_step(step) {
                 return Deleted { passed, result: Err(error) };
             }
         }
@@ -52,7 +53,8 @@ impl Deletion {
     }
 }
 
-fn carry_out(step: &Step) -> Result<(), DiskError> {
+/// Runs a rename or an unlink, and retries transient failures.
+fn run_step(step: &Step) -> Result<(), DiskError> {
     let mut retries = 0;
     loop {
         let result = match step {
@@ -60,7 +62,7 @@ fn carry_out(step: &Step) -> Result<(), DiskError> {
             Step::Remove { place } => unlink(place, AtFlags::empty()),
             _ => unreachable!("no other step deletes"),
         };
-        match outcome(step, result) {
+        match step_result(step, result) {
             Err(error) if errors::is_retried(step, 0, error, retries) => retries += 1,
             result => return result,
         }

@@ -1,29 +1,29 @@
 //! Reads and writes of blocks whose first write has failed.
 //!
-//! The device has nothing of such a block, and after a remount it reads as zeros. Until then ext4
-//! (Linux 7.3) fails the read with `EIO` once the page has left the page cache. Recovery would take
-//! that for a bad sector, and keep the partition offline.
+//! Such a block lies in an *unwritten* extent: it is allocated, but the device has no data for it.
+//! After a remount it reads as zeros. Until then, ext4 misbehaves in two ways:
 //!
-//! While the page is still cached, ext4 (Linux 6.18) has forgotten that its extent is unwritten.
-//! Writing and syncing that page succeeds, and the block still reads as zeros afterwards.
+//! - Once the page has left the page cache, ext4 (Linux 7.3) fails a read with `EIO`. Recovery
+//!   would take that for a bad sector, and keep the partition offline.
+//! - While the page is still cached, ext4 (Linux 6.18) has forgotten that its extent is unwritten.
+//!   Writing and syncing that *stale* page succeeds, but the block still reads as zeros afterwards.
 
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{Advice, fadvise, fdatasync, fstat};
-use rustix::io::Errno;
-
-use super::{PlainDisk, folio_bytes_max, read_at, write_at};
+use super::{PlainDisk, StepError, folio_bytes_max, read_at, write_at};
 use crate::disk::aligned::whole_blocks;
 use crate::disk::{BLOCK_BYTES, DiskError, errors};
 use crate::logger;
 use crate::units::{Position, u64_of, usize_of};
+use rustix::fs::{Advice, fadvise, fdatasync, fstat};
 
 /// ext4 puts at most 2,048 blocks into a folio, which bounds a repair's memory with large pages.
 const EXT4_FOLIO_BYTES_MAX: u64 = 8 << 20;
 
-/// Questions about a range of a file. They need a system call that only `ring` may make.
+/// Functions that query the extents of a range of a file. They are passed in, because they need a
+/// system call that only `ring` may make.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extents {
     /// Whether no write to the range has reached the device.
@@ -33,8 +33,8 @@ pub(crate) struct Extents {
 }
 
 impl PlainDisk {
-    /// From now on the blocks of a failed write read as zeros, and a write to them counts. That
-    /// suits a recovery, which checks what it reads.
+    /// Makes the blocks of a failed write read as zeros, and makes new writes to them reach the
+    /// device. That suits a recovery, which validates the bytes that it reads.
     pub(crate) fn for_recovery(mut self, extents: Extents) -> PlainDisk {
         self.extents = Some(extents);
         self
@@ -52,24 +52,30 @@ pub(super) fn replace_stale_pages(
     if !(extents.stays_unwritten)(file, written.clone()) {
         return Ok(());
     }
-    let failed = |errno: Errno| errors::classify(errno.raw_os_error());
-    let length = fstat(file).map_err(failed)?.st_size.unsigned_abs();
-    let folio = folio_bytes_max().min(EXT4_FOLIO_BYTES_MAX);
+    let file_length = fstat(file).map_err(errors::of_errno)?.st_size.unsigned_abs();
+
     // The kernel drops only whole folios, whose other bytes may be nowhere but in the page cache.
-    for start in (written.start - written.start % folio..written.end).step_by(usize_of(folio)) {
-        let mut cached = vec![0; usize_of(folio.min(length.saturating_sub(start)))];
-        read(file, Position(start), &mut cached, extents).map_err(|it| it.1)?;
-        fadvise(file, start, NonZeroU64::new(folio), Advice::DontNeed).map_err(failed)?;
-        // The zeros at the end may be the hole of a preallocated file.
-        let used = cached.iter().rposition(|it| *it != 0).map_or(0, |last| last + 1);
-        write_at(file, Position(start), &[&cached[..used]], u64::MAX).map_err(|it| it.1)?;
+    // So each folio is read before it is dropped, and is written again afterwards.
+    let folio_bytes = folio_bytes_max().min(EXT4_FOLIO_BYTES_MAX);
+    let first_folio_start = written.start - written.start % folio_bytes;
+    for start in (first_folio_start..written.end).step_by(usize_of(folio_bytes)) {
+        let length = folio_bytes.min(file_length.saturating_sub(start));
+        let mut contents = vec![0; usize_of(length)];
+        read(file, Position(start), &mut contents, extents).map_err(|failure| failure.error)?;
+        fadvise(file, start, NonZeroU64::new(folio_bytes), Advice::DontNeed)
+            .map_err(errors::of_errno)?;
+        // The zeros at the end are left out, because they may be the hole of a preallocated file.
+        let data_end = contents.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        write_at(file, Position(start), &[&contents[..data_end]], u64::MAX)
+            .map_err(|(_, error)| error)?;
     }
+
     write_again()?;
     if !(extents.stays_unwritten)(file, written) {
         return Ok(());
     }
     // The sync names the cause if the disk still fails or is full.
-    fdatasync(file).map_err(failed)?;
+    fdatasync(file).map_err(errors::of_errno)?;
     logger::error!(
         "the kernel keeps the pages of a failed write, so records can't be written again. Start \
          again when the last server's connections have closed, or after a reboot"
@@ -77,28 +83,26 @@ pub(super) fn replace_stale_pages(
     Err(errors::input_output())
 }
 
-/// Fills `bytes` block by block. A failure says how many bytes came before it.
+/// Fills `bytes` block by block. A block that fails because it is unwritten reads as zeros.
 pub(super) fn read(
     file: &OwnedFd,
     at: Position,
     bytes: &mut [u8],
     extents: Extents,
-) -> Result<(), (u64, DiskError)> {
+) -> Result<(), StepError> {
     let mut done = 0;
     while done < bytes.len() {
-        let from = at.0 + u64_of(done);
-        let in_block = BLOCK_BYTES - usize_of(from - whole_blocks(from));
-        let length = in_block.min(bytes.len() - done);
+        let start = at.0 + u64_of(done);
+        let left_in_block = BLOCK_BYTES - usize_of(start - whole_blocks(start));
+        let length = left_in_block.min(bytes.len() - done);
         let piece = &mut bytes[done..done + length];
-        match read_at(file, Position(from), piece) {
-            Ok(()) => {}
-            Err((_, error))
-                if error == errors::input_output()
-                    && (extents.is_unwritten)(file, from..from + u64_of(length)) =>
-            {
-                piece.fill(0);
+        if let Err((_, error)) = read_at(file, Position(start), piece) {
+            let is_unwritten = error == errors::input_output()
+                && (extents.is_unwritten)(file, start..start + u64_of(length));
+            if !is_unwritten {
+                return Err(StepError { bytes_done: u64_of(done), error });
             }
-            Err((_, error)) => return Err((u64_of(done), error)),
+            piece.fill(0);
         }
         done += length;
     }

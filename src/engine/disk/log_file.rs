@@ -310,7 +310,7 @@ impl LogFile {
         let Prefix { offset, size, magic } = decode_prefix(prefix).expect("17 bytes hold them");
         if size < SIZE_MIN {
             let what = format!(
-                "BatchFrame record size {size} smaller than minimum record overhead ({SIZE_MIN}) \
+                "Found record size {size} smaller than minimum record overhead ({SIZE_MIN}) \
                  at position {at}"
             );
             return Err(LogFileError::corrupt(&self.path, what));

@@ -133,8 +133,7 @@ pub fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochStart>, CheckpointError> {
     parse(bytes, |[epoch, start]| {
         let epoch = parse_number::<i32>(epoch)?;
         if epoch < 0 {
-            // The error shows every negative epoch as -1.
-            return Err(CheckpointFault::Number(LeaderEpoch::NONE.to_string()));
+            return Err(CheckpointFault::Number(epoch.to_string()));
         }
         Ok(EpochStart { epoch: LeaderEpoch(epoch), start: parse_offset(start)? })
     })
@@ -262,7 +261,8 @@ mod tests {
         let epochs = parse_epochs(b"0\n2\n0 0\n4 17").expect("valid");
         assert_eq!(epochs[1], EpochStart { epoch: LeaderEpoch(4), start: Offset(17) });
         assert_eq!(print_epochs(&epochs[..1]), "0\n1\n0 0\n");
-        assert!(parse_epochs(b"0\n1\n-1 0\n").is_err());
+        let negative = parse_epochs(b"0\n1\n-7 0\n").expect_err("epochs are not negative");
+        assert_eq!(negative.fault, CheckpointFault::Number("-7".into()));
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! How long a shard's writes and syncs have been in flight, for the detection of a hung disk.
+//! Tracks how long a shard's writes and syncs have been in flight, to detect a hung disk.
 //!
-//! Ages are counted in beats of the shard's watchdog, so a plan reads no clock, and a pause of the
-//! process adds nothing.
+//! Ages are counted in *beats*, the periodic signs of life that a shard gives its watchdog. So a
+//! plan reads no clock, and a pause of the process adds nothing to an age.
+
 use rustc_hash::FxHashMap;
 
 use crate::disk::{Lane, Plan, PlanTag, Step};
@@ -21,25 +22,31 @@ pub struct WriteAges {
     pub oldest: u32,
     /// The age of the oldest plan that producers may be waiting for.
     pub oldest_awaited: u32,
-    /// The beats since a plan last completed. They also count while none is in flight.
+    /// The number of beats since a plan last completed. It also rises while no plan is in flight.
     pub beats_without_completion: u32,
-    /// How many syncs and journal records have completed. The page cache can't answer those.
+    /// The number of syncs and journal records that have completed. Unlike other writes, which may
+    /// end in the page cache, these show that the device responds.
     pub syncs: u64,
 }
 
 impl PendingWrites {
+    /// Notes that a plan was submitted. Reads are ignored.
     pub(crate) fn begin(&mut self, tag: PlanTag) {
         if tag.lane != Lane::Read {
             self.ages.insert(tag, 0);
         }
     }
 
+    /// Notes that a plan has completed. `is_journal` says that it has written the commit journal.
     pub(crate) fn end(&mut self, plan: &Plan, is_journal: bool) {
-        if self.ages.remove(&plan.tag).is_some() {
-            let syncs = is_journal || plan.steps.iter().any(|it| matches!(it, Step::Sync { .. }));
-            self.syncs += u64::from(syncs);
-            self.beats_without_completion = 0;
+        let was_pending = self.ages.remove(&plan.tag).is_some();
+        if !was_pending {
+            return;
         }
+        if is_journal || plan.steps.iter().any(|step| matches!(step, Step::Sync { .. })) {
+            self.syncs += 1;
+        }
+        self.beats_without_completion = 0;
     }
 
     /// Ages all plans by one beat.
@@ -50,17 +57,19 @@ impl PendingWrites {
             syncs: self.syncs,
             ..WriteAges::default()
         };
+
         for (tag, age) in &mut self.ages {
             *age = age.saturating_add(1);
-            let awaited = match tag.lane {
+            let awaited_age = match tag.lane {
                 Lane::Append => *age,
-                // Producers wait for a write-out only once the cache or the journal is full.
+                // A write-out copies the write cache to a segment. Producers wait for it only once
+                // the cache or the journal is full, so it counts only while nothing completes.
                 Lane::WriteOut => self.beats_without_completion.min(*age),
-                // The sync of a whole segment may take minutes on a sound disk.
+                // The sync of a whole segment may take minutes on a healthy disk.
                 Lane::Housekeeping | Lane::Read => 0,
             };
             report.oldest = report.oldest.max(*age);
-            report.oldest_awaited = report.oldest_awaited.max(awaited);
+            report.oldest_awaited = report.oldest_awaited.max(awaited_age);
         }
         report
     }

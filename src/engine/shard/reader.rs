@@ -1,22 +1,16 @@
-//! Reads: from an offset to whole batches of one file.
+//! Reads from a partition: from an offset to a range of whole batches in one file.
 //!
-//! The log's index gives the start of a batch at or before the offset and a batch-aligned end; the
-//! headers in between, read in small windows, give the very batch. Bytes are read or spliced
-//! afterwards, from exactly there.
-
-mod entries;
-
-mod times;
-
-mod replay;
-
-mod trust;
+//! The log's sparse index gives the start of a batch at or before the offset, and an end at a batch
+//! boundary. A *header walk*, which steps from one batch header to the next, then finds the exact
+//! batch. The result is a [`ReadSlice`], whose bytes are read or spliced later.
 
 mod checks;
-
+mod entries;
 mod read_ahead;
-
+mod replay;
 mod tail;
+mod times;
+mod trust;
 
 use std::time::Instant;
 
@@ -39,31 +33,31 @@ pub(super) use read_ahead::ReadAhead;
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
-/// How much of a file is read at a time while only headers matter.
+/// The number of bytes that a header walk reads at a time.
 const WINDOW_BYTES: u64 = 8 << 10;
 
-/// The owner that reads on behalf of fetches carry; no log has this number.
+/// The owner in the tag of a reader's plan. No log has this number.
 const READER: u32 = u32::MAX;
 
-/// Why records could not be read.
+/// The reason why records could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The log refuses: out of range, or offline.
+    /// The offset is out of range, or the log is offline.
     #[error(transparent)]
     Log(#[from] crate::log::ReadError),
     /// The file could not be read.
     #[error("reading failed: {0}")]
     Disk(DiskError),
-    /// No valid batch stands where one must.
+    /// The file has no valid batch at a position where one must begin.
     #[error("no valid batch at position {at}")]
     Corrupt {
-        /// Where in the segment's `.log`.
+        /// The position in the segment's `.log`.
         at: Position,
     },
 }
 
 impl ReadError {
-    /// What the operator of a server can do, to follow the message.
+    /// Advice for the operator of a server, to be appended to the error's message. It may be empty.
     pub fn remedy(self) -> &'static str {
         match self {
             ReadError::Corrupt { .. } => "; stop the server and run `uringlog repair`",
@@ -72,24 +66,25 @@ impl ReadError {
     }
 }
 
-/// A record found by its time.
+/// The timestamp, offset and leader epoch of a record that a search by time has found.
 pub type FoundRecord = (Timestamp, Offset, LeaderEpoch);
 
 /// The batch at which a read begins.
-struct Start {
+struct FirstBatch {
     /// The readable range of the batch's segment.
     slice: Slice,
     at: Position,
-    /// The bytes in which the batch's header was found; none if its position was known.
-    headers: Headers,
+    /// The bytes in which the batch's header was found. They are empty if no walk was needed.
+    window: HeaderWindow,
     pin: FilePin,
 }
 
 impl Partition {
-    /// Whole batches from the one that holds `offset` on, at most `bytes_max` bytes of one
-    /// segment; with `at_least_one` the first batch comes whatever its size. `None` when nothing
-    /// is readable there yet (or the first batch is too large). Damaged batches that it finds are
-    /// reported in `lost.jsonl` and left out.
+    /// Locates whole batches of one segment, beginning with the batch that holds `offset`. They
+    /// take at most `bytes_max` bytes, but with `at_least_one` the first batch may have any size.
+    ///
+    /// Returns `None` if nothing is readable there yet, or if the first batch is too large. Damaged
+    /// batches are reported in `lost.jsonl` and left out.
     ///
     /// # Errors
     /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
@@ -104,7 +99,7 @@ impl Partition {
         self.past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one)).await
     }
 
-    /// Locates batches like [`Partition::locate`], but none from the offset `stable` on.
+    /// Locates batches like [`Partition::locate`], but only those before the offset `stable`.
     pub(crate) async fn locate_before(
         &self,
         offset: Offset,
@@ -117,6 +112,8 @@ impl Partition {
             .await
     }
 
+    /// Makes one attempt to locate batches. The caller repeats it after damage or a truncation.
+    /// `stable` is the last stable offset, if the reader may see only committed records.
     pub(super) async fn locate_once(
         &self,
         offset: Offset,
@@ -125,61 +122,68 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let found = self.start(offset, limit, bytes_max).await?;
-        let Some(mut start) = found else { return Ok(None) };
-        if stable.is_some_and(|it| it <= offset) {
+        let Some(mut first) = self.find_batch(offset, limit, bytes_max).await? else {
+            return Ok(None);
+        };
+
+        if let Some(stable) = stable {
+            if stable <= offset {
+                return Ok(None);
+            }
+            // The last stable offset is at a batch boundary, since a transaction begins at one.
+            let is_in_segment = first.slice.next_segment.is_none_or(|next| stable < next);
+            if is_in_segment
+                && let Some(first_unstable) = self.find_batch(stable, limit, ByteCount(0)).await?
+                && first_unstable.slice.file == first.slice.file
+            {
+                first.slice.end = first.slice.end.min(first_unstable.at);
+            }
+        }
+
+        if first.slice.end <= first.at {
             return Ok(None);
         }
-        // The end is a batch's, too: transactions begin with one.
-        let next_segment = start.slice.next_segment;
-        if let Some(stable) = stable.filter(|it| next_segment.is_none_or(|next| *it < next))
-            && let Some(end) = self.start(stable, limit, ByteCount(0)).await?
-            && end.slice.file == start.slice.file
-        {
-            start.slice.end = start.slice.end.min(end.at);
-        }
-        if start.slice.end <= start.at {
-            return Ok(None);
-        }
-        self.cut(start, bytes_max, at_least_one).await
+        self.slice_from(first, bytes_max, at_least_one).await
     }
 
-    /// The aborted transactions that a reader of committed records has to leave out of what it
-    /// reads from `offset` on in `slice`.
+    /// Returns the aborted transactions that a reader of committed records must skip when it reads
+    /// `slice` from `offset` on.
     #[doc(hidden)]
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
         let log = self.cell.log();
         let pin = slice.pin().expect("a slice of this partition");
         let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
-        // A transaction whose marker is passed over would hide its producer's later ones.
+        // The reader never sees a marker in a corrupt range. If that marker's transaction were
+        // listed, the reader would also skip the later transactions of the same producer.
         let from = log.offset_past_corruption(offset.max(pin.segment));
         log.confirmed_aborted(pin.segment, from, end)
     }
 
-    /// What of a segment's readable range, from `start` on, is within the limits.
-    async fn cut(
+    /// Returns the readable batches of a segment, from `first` on, that fit into `bytes_max`.
+    async fn slice_from(
         &self,
-        start: Start,
+        first: FirstBatch,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let Start { slice, at, headers, pin } = start;
-        let whole = slice.end - at;
-        let length = if whole <= bytes_max {
-            whole
+        let FirstBatch { slice, at, window, pin } = first;
+        let readable = slice.end - at;
+        let length = if readable <= bytes_max {
+            readable
         } else {
-            self.aligned_length(&slice, at, headers, bytes_max, at_least_one).await?
+            self.aligned_length(&slice, at, window, bytes_max, at_least_one).await?
         };
         if length.0 == 0 {
             return Ok(None);
         }
+
         self.read_ahead(slice.segment, slice.file, at..at + length);
         Ok(Some(ReadSlice::new(pin, at, length)))
     }
 
-    /// Whole batches of one segment, from the one that holds `offset` on: at most `bytes_max`
-    /// bytes, but at least one batch. Empty when there are none yet. Damaged batches are reported
-    /// in `lost.jsonl` and left out.
+    /// Reads whole batches of one segment, beginning with the batch that holds `offset`: at most
+    /// `bytes_max` bytes, but at least one batch. The result is empty if there are no batches yet.
+    /// Damaged batches are reported in `lost.jsonl` and left out.
     ///
     /// # Errors
     /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
@@ -190,56 +194,74 @@ impl Partition {
         }
     }
 
-    /// Finds the batch that holds `offset`, or the next one behind a gap. So many bytes from there
-    /// on may be served.
-    async fn start(
+    /// Finds the batch that holds `offset`, or the next batch if `offset` lies in a gap. The
+    /// `bytes_to_serve` bytes from that batch on are checked for damage, unless they are trusted.
+    async fn find_batch(
         &self,
         mut offset: Offset,
         limit: ReadLimit,
-        bytes: ByteCount,
-    ) -> Result<Option<Start>, ReadError> {
+        bytes_to_serve: ByteCount,
+    ) -> Result<Option<FirstBatch>, ReadError> {
         loop {
-            let Some(slice) = self.slice(offset, limit).await? else { return Ok(None) };
+            let Some(slice) = self.readable_range(offset, limit).await? else { return Ok(None) };
             let segment = slice.segment;
             let file = slice.file;
-            let mut from = slice.at;
-            let pin = FilePin::new(self, slice.segment, slice.file);
-            let is_known = slice.exact && self.entry_at(segment, file, slice.at).is_none();
-            let mut headers = Headers::default();
-            let start = match is_known {
-                true => Ok(Some(slice.at)),
-                false => self.exact_start(&slice, offset, &mut from, &mut headers).await,
+            let pin = FilePin::new(self, segment, file);
+
+            // A position from a sealed segment's index may be wrong, so a walk must confirm it.
+            let is_position_known =
+                slice.exact && self.unchecked_entry_at(segment, file, slice.at).is_none();
+            let mut trace = WalkTrace { start: slice.at, window: HeaderWindow::default() };
+            let search_result = if is_position_known {
+                Ok(Some(slice.at))
+            } else {
+                self.walk_to_offset(&slice, offset, &mut trace).await
             };
-            // Damage may have misled the walk, so all that it has passed is checked too.
-            let until = match start {
-                Ok(Some(at)) => slice.end.min(Position(at.0.saturating_add(bytes.0.max(1)))),
+
+            // Damage may have misled the walk, so the batches that it has passed are checked too.
+            let check_end = match search_result {
+                Ok(Some(at)) => {
+                    let served_end = Position(at.0.saturating_add(bytes_to_serve.0.max(1)));
+                    slice.end.min(served_end)
+                }
                 Err(ReadError::Corrupt { at }) => at + ByteCount(1),
                 Err(error) if !error.shows_damage() => return Err(error),
                 Ok(None) | Err(_) => slice.end,
             };
-            if self.check(segment, file, from..until).await? != CheckOutcome::Sound {
+            let outcome = self.check(segment, file, trace.start..check_end).await?;
+            if outcome != CheckOutcome::Sound {
                 continue;
             }
-            if until == slice.end && slice.next_segment.is_none() {
-                self.cell.trust.borrow_mut().note_end((slice.segment, until), Instant::now());
+
+            let reaches_log_end = check_end == slice.end && slice.next_segment.is_none();
+            if reaches_log_end {
+                self.cell.trust.borrow_mut().note_end((segment, check_end), Instant::now());
             }
-            if let Some(start) = start? {
-                if !is_known {
-                    self.cell.log_mut().note(offset, slice.file, start);
+            if let Some(at) = search_result? {
+                if !is_position_known {
+                    self.cell.log_mut().note(offset, file, at);
                 }
-                return Ok(Some(Start { slice, at: start, headers, pin }));
+                return Ok(Some(FirstBatch { slice, at, window: trace.window, pin }));
             }
-            let Some(next) = slice.next_segment else { return Ok(None) };
-            offset = next;
+
+            // The offset lies in a gap at the end of this segment.
+            let Some(next_segment) = slice.next_segment else { return Ok(None) };
+            offset = next_segment;
         }
     }
 
-    async fn slice(&self, offset: Offset, limit: ReadLimit) -> Result<Option<Slice>, ReadError> {
+    /// Asks the log for the range of a segment that holds `offset`, and loads the segment if
+    /// necessary.
+    async fn readable_range(
+        &self,
+        offset: Offset,
+        limit: ReadLimit,
+    ) -> Result<Option<Slice>, ReadError> {
         loop {
             let located = self.cell.log_mut().locate_to(offset, limit)?;
             match located {
                 Located::Empty => return Ok(None),
-                Located::Load(plan) => self.load(plan).await?,
+                Located::Load(plan) => self.load_segment(plan).await?,
                 Located::Loading => self.cell.loaded.notified().await,
                 Located::Slice(slice) => {
                     self.core.sealed.borrow_mut().touch(self.cell.number, slice.segment);
@@ -249,81 +271,90 @@ impl Partition {
         }
     }
 
-    /// Loads a sealed segment's index and opens its file. In a task of its own: others may wait for
-    /// the same load, and whoever began it may give up.
-    async fn load(&self, plan: Plan) -> Result<(), ReadError> {
+    /// Runs the plan that loads a sealed segment's index and opens its file.
+    ///
+    /// A separate task completes the load, because the caller may be cancelled while other readers
+    /// wait for the same segment.
+    async fn load_segment(&self, plan: Plan) -> Result<(), ReadError> {
         let running = self.core.run(plan);
         let partition = self.clone();
-        let (outcome, loaded) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         runtime::spawn(async move {
             let finished = running.await;
             let segment = Offset(finished.plan.tag.number);
-            // Not every failed plan is a failed load: retention may have taken the segment.
-            let failed = partition.cell.log_mut().complete(finished, now()).load_failed;
+            // A failed plan is not always a failed load: retention may have deleted the segment.
+            let load_error = partition.cell.log_mut().complete(finished, now()).load_failed;
             if partition.cell.log().has_refused_index(segment) {
                 partition.note_wrong_index(segment);
             }
+
             partition.cell.loaded.notify_waiters();
             partition.core.note_loaded(&partition.cell, &[segment]);
             partition.core.enter_and_reap();
-            partition.note_failed_load(segment, failed).await;
-            // Whoever waited may have given up.
-            let _ = outcome.send(failed);
+            partition.note_failed_load(segment, load_error).await;
+            // The caller may have been cancelled.
+            let _ = sender.send(load_error);
         });
-        let failed = loaded.await.expect("the task lives as long as its runtime");
-        failed.map_or(Ok(()), |error| Err(ReadError::Disk(error)))
+
+        match receiver.await.expect("the task lives as long as its runtime") {
+            Some(error) => Err(ReadError::Disk(error)),
+            None => Ok(()),
+        }
     }
 
-    /// Walks headers from the index's floor, which it leaves in `from`, to the batch that holds
-    /// `offset`. It leaves the bytes that it has read last in `headers`.
-    async fn exact_start(
+    /// Walks from the start of `slice` to the first batch that reaches `offset`, and returns that
+    /// batch's position. The walk's start is left in `trace` even if the walk fails.
+    async fn walk_to_offset(
         &self,
         slice: &Slice,
         offset: Offset,
-        from: &mut Position,
-        headers: &mut Headers,
+        trace: &mut WalkTrace,
     ) -> Result<Option<Position>, ReadError> {
-        let known = self.cell.log().sound_from(slice.segment, slice.at).at;
-        let mut walk = self.walk(slice.segment, slice.file, slice.at..slice.end, known).await?;
-        *from = walk.at;
+        let known_start = self.cell.log().sound_from(slice.segment, slice.at).at;
+        let range = slice.at..slice.end;
+        let mut walk = self.begin_walk(slice.segment, slice.file, range, known_start).await?;
+        trace.start = walk.at;
+
         while let Some((header, at)) = walk.next().await? {
-            let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            if offset <= last {
-                *headers = walk.headers;
+            let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
+            if offset <= last_offset {
+                trace.window = walk.window;
                 return Ok(Some(at));
             }
         }
         Ok(None)
     }
 
-    /// The largest length within the limit that ends at a batch's end.
+    /// Returns the length of the whole batches from `start` on that fit into `bytes_max`. `window`
+    /// has the bytes that were read in the search for `start`.
     async fn aligned_length(
         &self,
         slice: &Slice,
         start: Position,
-        headers: Headers,
+        window: HeaderWindow,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<ByteCount, ReadError> {
         let limit = start + bytes_max;
-        let floor = self.cell.log().align_end(slice, start, limit);
-        // Behind the last index entry lie a few more whole batches; none is when the index has an
-        // entry a batch, so the walk costs one small read.
-        let from = floor.max(start);
-        let mut walk = self.walk(slice.segment, slice.file, from..slice.end, start).await?;
+        // A few more whole batches may fit after the last index entry before the limit. None do if
+        // the index has an entry for each batch. So the walk costs one small read.
+        let last_indexed = self.cell.log().align_end(slice, start, limit);
+        let range = last_indexed.max(start)..slice.end;
+        let mut walk = self.begin_walk(slice.segment, slice.file, range, start).await?;
         if walk.at == start {
             // A new window would reach into a further page, and wait for the device once more.
-            walk.headers = headers;
+            walk.window = window;
         }
+
         let mut end = walk.at;
         while let Some((header, at)) = walk.next().await? {
-            let next = at + header.size;
-            let first = at == start;
-            if limit < next && !(first && at_least_one) {
+            let batch_end = at + header.size;
+            let may_exceed_limit = at_least_one && at == start;
+            if limit < batch_end && !may_exceed_limit {
                 break;
             }
-            end = next;
-            if limit <= next {
+            end = batch_end;
+            if limit <= batch_end {
                 break;
             }
         }
@@ -332,33 +363,25 @@ impl Partition {
 }
 
 impl Core {
-    async fn bytes_of(
+    /// Reads a range of a `.log`. Bytes that the write cache has are taken from there.
+    async fn read_range(
         &self,
         file: FileId,
         at: Position,
         length: ByteCount,
     ) -> Result<BytesMut, ReadError> {
-        self.fill(file, at, BytesMut::zeroed(usize_of(length.0))).await
+        let mut bytes = BytesMut::zeroed(usize_of(length.0));
+        let missing = self.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
+        fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
     }
 
-    /// A plan that belongs to no log.
+    /// Makes a plan of one step that belongs to no log.
     pub(crate) fn reader_plan(&self, step: Step) -> Plan {
         let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
         Plan { tag, steps: [step].into_iter().collect() }
     }
 
-    /// Fills `bytes` from a position of a `.log` on, from the write cache where that has them.
-    async fn fill(
-        &self,
-        file: FileId,
-        at: Position,
-        mut bytes: BytesMut,
-    ) -> Result<BytesMut, ReadError> {
-        let missing = self.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
-        fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
-    }
-
-    /// Fills `bytes` from a file that is known to have them, without a look at the write cache.
+    /// Fills `bytes` from a file that is known to have them. The write cache is not consulted.
     pub(crate) async fn read_file(
         &self,
         file: FileId,
@@ -366,10 +389,11 @@ impl Core {
         mut bytes: BytesMut,
     ) -> Result<BytesMut, ReadError> {
         if self.read_at_once(file, at, &mut bytes) {
-            // A long scan would hold the shard.
+            // A long scan whose reads never wait must still let the shard's other tasks run.
             tokio::task::coop::consume_budget().await;
             return Ok(bytes);
         }
+
         let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
         finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
         match finished.plan.steps.pop() {
@@ -379,51 +403,62 @@ impl Core {
     }
 }
 
-/// Has `read` fill the first `missing` bytes of a buffer whose other bytes came from the cache.
+/// Fills the first `missing` bytes of a buffer by calling `read`. The rest of the buffer has
+/// already been copied from the write cache.
 pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, ReadError>>>(
     mut bytes: BytesMut,
     missing: usize,
     read: impl FnOnce(BytesMut) -> F,
 ) -> Result<BytesMut, ReadError> {
     if missing == 0 {
-        // A long scan would hold the shard.
+        // A long scan whose reads never wait must still let the shard's other tasks run.
         tokio::task::coop::consume_budget().await;
         return Ok(bytes);
     }
     if missing == bytes.len() {
         return read(bytes).await;
     }
+
     let cached = bytes.split_off(missing);
     let mut bytes = read(bytes).await?;
     bytes.unsplit(cached);
     Ok(bytes)
 }
 
-/// Batch headers of a file, one after the other, read in windows.
+/// Iterates over the batch headers in a range of a file, which it reads one window at a time.
 struct HeaderWalk<'a> {
     core: &'a Core,
     file: FileId,
+    /// The position of the next batch.
     at: Position,
     end: Position,
-    headers: Headers,
+    window: HeaderWindow,
 }
 
-/// The window of a file that a walk has read last.
+/// The bytes of a file that a walk has read last, and their position.
 #[derive(Default)]
-struct Headers {
+struct HeaderWindow {
     bytes: BytesMut,
     at: Position,
 }
 
+/// The by-products of a walk to an offset.
+struct WalkTrace {
+    /// The position at which the walk began. A wrong index entry moves it back.
+    start: Position,
+    /// The window in which the walk found its batch.
+    window: HeaderWindow,
+}
+
 impl<'a> HeaderWalk<'a> {
     fn new(core: &'a Core, file: FileId, at: Position, end: Position) -> HeaderWalk<'a> {
-        HeaderWalk { core, file, at, end, headers: Headers::default() }
+        HeaderWalk { core, file, at, end, window: HeaderWindow::default() }
     }
 
-    /// The next header and its place; `None` at the end.
+    /// Returns the next header and its position, or `None` at the end of the range.
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
         loop {
-            let window = Window { bytes: &self.headers.bytes, at: self.headers.at };
+            let window = Window { bytes: &self.window.bytes, at: self.window.at };
             match scan::header_at(window, self.at, self.end) {
                 Scan::End => return Ok(None),
                 Scan::Batch { header, at, next } => {
@@ -431,9 +466,9 @@ impl<'a> HeaderWalk<'a> {
                     return Ok(Some((header, at)));
                 }
                 Scan::NeedMore { .. } => {
-                    let length = (self.end - self.at).0.min(WINDOW_BYTES);
-                    let bytes = self.core.bytes_of(self.file, self.at, ByteCount(length)).await?;
-                    self.headers = Headers { bytes, at: self.at };
+                    let length = (self.end - self.at).min(ByteCount(WINDOW_BYTES));
+                    let bytes = self.core.read_range(self.file, self.at, length).await?;
+                    self.window = HeaderWindow { bytes, at: self.at };
                 }
                 Scan::Invalid(_) => return Err(ReadError::Corrupt { at: self.at }),
             }

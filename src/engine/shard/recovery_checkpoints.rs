@@ -1,4 +1,7 @@
 //! The `durable-points` file, which holds the recovery checkpoints of all partitions.
+//!
+//! A checkpoint, or *point*, describes a durable prefix of a log. Recovery need not read that
+//! prefix.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,16 +16,17 @@ use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
 use crate::logger;
 use crate::units::{Offset, TopicId};
 
-/// The file. Writing blocks, so no shard's own thread does it.
+/// The shared handle of the file. Writes block, so they must not run on a shard's thread.
 pub struct RecoveryCheckpoints {
     file: Mutex<CheckpointFile>,
-    /// What it said at the start, of partitions that have not been opened.
-    found: Mutex<BTreeMap<PartitionName, KeptCheckpoints>>,
+    /// The points that the file had at the start, for the partitions that are not open yet.
+    unopened: Mutex<BTreeMap<PartitionName, KeptCheckpoints>>,
+    /// Whether the last call of [`RecoveryCheckpoints::add`] has failed.
     is_failing: AtomicBool,
 }
 
 impl RecoveryCheckpoints {
-    /// Reads it. One that can't be read counts as empty.
+    /// Reads the file in the data directory `root`. A file that cannot be read counts as empty.
     pub fn load(root: &Path) -> RecoveryCheckpoints {
         let mut file = CheckpointFile::new(0, root.into());
         match file.load(&mut disk()) {
@@ -33,18 +37,18 @@ impl RecoveryCheckpoints {
             ),
             Err(error) => logger::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
         }
-        let found = Mutex::new(file.points().clone());
-        RecoveryCheckpoints { file: Mutex::new(file), found, is_failing: AtomicBool::new(false) }
+        let unopened = Mutex::new(file.points().clone());
+        RecoveryCheckpoints { file: Mutex::new(file), unopened, is_failing: AtomicBool::new(false) }
     }
 
-    /// The points of a partition that has not been opened.
+    /// Returns the points that the file had at the start, for a partition that is not open yet.
     pub fn found(&self, name: PartitionName) -> KeptCheckpoints {
-        lock(&self.found).get(&name).cloned().unwrap_or_default()
+        lock(&self.unopened).get(&name).cloned().unwrap_or_default()
     }
 
-    /// The highest offset that an unopened partition has reached, according to its points.
+    /// Returns the highest offset that an unopened partition has reached, according to its points.
     pub fn reached(&self, name: PartitionName) -> Option<Offset> {
-        self.found(name).iter().map(|it| it.next).max()
+        self.found(name).iter().map(|point| point.next).max()
     }
 
     /// Whether the file has points of a partition, of this run or an earlier one.
@@ -52,8 +56,8 @@ impl RecoveryCheckpoints {
         lock(&self.file).points().contains_key(&name)
     }
 
-    /// The partition is open. With `is_short` it ends before one of its points, which other records
-    /// must never pass for.
+    /// Notes that a partition is open. `is_short` says that its log ends before one of its points.
+    /// The points are then voided, or they would vouch for the new records that get those offsets.
     ///
     /// # Errors
     /// The points could not be voided.
@@ -61,19 +65,20 @@ impl RecoveryCheckpoints {
         if is_short {
             self.void(name)?;
         }
-        lock(&self.found).remove(&name);
+        lock(&self.unopened).remove(&name);
         Ok(())
     }
 
-    /// Takes back all points of a partition, durably.
+    /// Durably invalidates all points of a partition.
     ///
     /// # Errors
     /// The file could not be written.
     pub fn void(&self, name: PartitionName) -> Result<(), OpenError> {
+        // A frame without a point voids the partition's earlier frames.
         lock(&self.file).write(&mut disk(), vec![(name, None)])
     }
 
-    /// Forgets the points of all other partitions.
+    /// Forgets the points of the partitions for which `stays` returns `false`.
     pub fn retain(&self, stays: impl Fn(&PartitionName) -> bool) {
         lock(&self.file).retain(stays);
     }
@@ -83,11 +88,13 @@ impl RecoveryCheckpoints {
         lock(&self.file).forget_topic(topic);
     }
 
-    /// Appends checkpoints to the file. Blocks.
+    /// Appends checkpoints to the file. This blocks. Only the first of consecutive failures is
+    /// logged.
     pub fn add(&self, frames: Vec<Frame>) {
-        let written = lock(&self.file).write(&mut disk(), frames);
-        if let (false, Err(error)) =
-            (self.is_failing.swap(written.is_err(), Ordering::Relaxed), written)
+        let result = lock(&self.file).write(&mut disk(), frames);
+        let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
+        if let Err(error) = result
+            && !was_failing
         {
             logger::warn!("{FILE_NAME}: {error}; until it can be written a start reads more");
         }

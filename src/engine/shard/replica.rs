@@ -1,10 +1,13 @@
-//! A partition as a follower uses it: the leader's batches, high watermark and log start go in.
+//! The operations of a follower, which copies its leader's batches, high watermark and log start.
 //! None of this is part of the library's interface.
+//!
+//! A batch is *stored* when it is as durable as the partition's mode promises. It is *committed*
+//! when the high watermark has passed it.
 
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::format::batch::RecordBatch;
 use crate::log::recovery::ReplicaOpening;
@@ -20,15 +23,18 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
 #[doc(hidden)]
 pub struct StoredWait {
     cell: Rc<PartitionCell>,
+    /// The offset after the awaited batches.
     due: Offset,
+    /// The period of serving in which the batches were appended. A later period may assign their
+    /// offsets again.
     term: Term,
-    /// Who is woken already when it is due.
+    /// The waker that is registered with the partition, if the future has been polled.
     waker: Option<Waker>,
 }
 
 #[doc(hidden)]
 impl Engine {
-    /// [`Engine::create`] for a replica.
+    /// Creates a replica, as [`Engine::create`] creates a partition.
     ///
     /// # Errors
     /// As [`Engine::create`].
@@ -36,7 +42,8 @@ impl Engine {
         self.create_with(spec, PartitionLog::create_replica).await
     }
 
-    /// [`Engine::open`] for a replica whose checkpoint has this high watermark.
+    /// Opens a replica, as [`Engine::open`] opens a partition. `high_watermark` comes from the
+    /// replica's checkpoint.
     ///
     /// # Errors
     /// As [`Engine::open`].
@@ -53,49 +60,55 @@ impl Engine {
 
 #[doc(hidden)]
 impl Partition {
-    /// Appends a leader's batches as they are; they are written at the end of this turn. Returns
-    /// the offset after the last one, for [`Partition::wait_until_stored`].
+    /// Appends a leader's batches unchanged. They are written at the end of this turn. Returns the
+    /// offset after the last one, for [`Partition::wait_until_stored`].
     ///
     /// # Errors
     /// [`ReplicateError`]; no batch is appended then.
     pub fn append_replicated(&self, batches: Vec<RecordBatch>) -> Result<Offset, ReplicateError> {
         self.check_attached()?;
-        let count = u64_of(batches.len());
-        let bytes = ByteCount(batches.iter().map(|it| it.size().0).sum());
-        let records = batches.iter().map(|it| u64::try_from(it.header().record_count).unwrap_or(0));
-        let records = records.sum();
+
+        let batch_count = u64_of(batches.len());
+        let mut bytes = 0;
+        let mut records = 0;
+        for batch in &batches {
+            bytes += batch.size().0;
+            records += u64::try_from(batch.header().record_count).unwrap_or(0);
+        }
+
         let number = self.cell.number;
         let end = self.core.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
-        if 0 < count {
-            self.count_staged(count, bytes, records, Instant::now());
+        if 0 < batch_count {
+            self.count_staged(batch_count, ByteCount(bytes), records, Instant::now());
         }
         Ok(end)
     }
 
-    /// Waits until the batches before `due` are as durable as the mode promises, whatever the high
-    /// watermark does. Like [`Partition::wait_for_high_watermark`] it is to be called at once.
+    /// Waits until the batches before `due` are stored, whether or not they are committed. Like
+    /// [`Partition::wait_for_high_watermark`], this must be called right after the append.
     ///
     /// # Errors
-    /// The future's [`AppendError`] when the partition has dropped these batches before that.
+    /// The future returns an [`AppendError`] if the partition drops the batches before they are
+    /// stored.
     pub fn wait_until_stored(&self, due: Offset) -> StoredWait {
         StoredWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
     }
 
-    /// First offset that is not as durable as the mode promises.
+    /// Returns the first offset that is not stored yet.
     pub fn stored_end(&self) -> Offset {
         self.cell.log().stored_end()
     }
 
-    /// Takes the leader's high watermark, after the batches of the same answer. Readers get what
-    /// lies before it as soon as that is stored.
+    /// Adopts the leader's high watermark. Call this after appending the batches of the same fetch
+    /// response. Readers get the batches before the offset as soon as those are stored.
     pub fn follow_high_watermark(&self, offset: Offset) {
-        let moved = self.cell.log_mut().follow_high_watermark(offset);
-        if let Some(high_watermark) = moved {
+        let advanced_to = self.cell.log_mut().follow_high_watermark(offset);
+        if let Some(high_watermark) = advanced_to {
             self.cell.waiting.borrow_mut().release(high_watermark);
         }
     }
 
-    /// Takes the leader's log start, as far as the high watermark allows.
+    /// Adopts the leader's log start, as far as the high watermark allows.
     pub fn follow_log_start(&self, offset: Offset) {
         self.cell.log_mut().follow_log_start(offset);
     }
@@ -103,22 +116,22 @@ impl Partition {
     /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log
     /// stops serving or is truncated first. It polls, so it suits only rare events.
     pub async fn sync_stored(&self) -> bool {
-        const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(10);
+        const POLL_INTERVAL: Duration = Duration::from_millis(10);
         let end = self.stored_end();
         while self.cursors().durable_end < end {
-            if self.core.is_stopped()
-                || self.state() != LogState::Serving
-                || self.stored_end() < end
-            {
+            let is_serving = !self.core.is_stopped() && self.state() == LogState::Serving;
+            let was_truncated = self.stored_end() < end;
+            if !is_serving || was_truncated {
                 return false;
             }
             self.core.change(&self.cell, |log| log.sync_segments());
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }
 
-    /// Another broker leads the partition in `epoch`, so this one [resigns](Partition::resign).
+    /// Notes that another broker leads the partition in `epoch`. This broker
+    /// [resigns](Partition::resign).
     pub fn become_follower(&self, epoch: LeaderEpoch) {
         self.resign();
         if self.leader_epoch() != epoch {
@@ -127,12 +140,12 @@ impl Partition {
         self.cell.log_mut().become_follower(epoch);
     }
 
-    /// The newest entry of the epoch cache.
+    /// Returns the newest epoch in the leader epoch cache.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.cell.log().last_epoch()
     }
 
-    /// Whether it was created or opened as a replica.
+    /// Whether the partition was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.cell.log().is_replica()
     }
@@ -140,7 +153,7 @@ impl Partition {
 
 #[doc(hidden)]
 impl HighWatermarkWait {
-    /// The wait for the same batch that ends when it is stored, committed or not.
+    /// Returns a wait for the same batch that ends when the batch is stored, committed or not.
     pub fn only_stored(&self) -> StoredWait {
         StoredWait { cell: self.cell.clone(), due: self.due, term: self.term.clone(), waker: None }
     }
@@ -153,7 +166,9 @@ impl Future for StoredWait {
         if let Some(outcome) = stored_outcome(&self.cell, &self.term, self.due) {
             return Poll::Ready(outcome);
         }
-        if !self.waker.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
+        let is_registered =
+            self.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));
+        if !is_registered {
             self.cell.waiting.borrow_mut().for_store(self.due, context.waker());
             self.waker = Some(context.waker().clone());
         }
@@ -161,12 +176,13 @@ impl Future for StoredWait {
     }
 }
 
-/// The outcome of a wait that began in this term, if it is decided.
+/// Returns the outcome of a wait for the batches before `due`, or `None` if the wait goes on.
 fn stored_outcome(
     cell: &PartitionCell,
     term: &Term,
     due: Offset,
 ) -> Option<Result<(), AppendError>> {
+    // Once the term has ended, only the batches that were stored by then count.
     if let Some(stop) = term.get() {
         return Some(if due <= stop.stored_end { Ok(()) } else { Err(stop.error.clone()) });
     }

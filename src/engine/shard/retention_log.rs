@@ -1,5 +1,7 @@
-//! The log lines about the records that retention deletes. A topic gets at most one line in a
-//! period, which adds up its deletions since its last line, so a busy topic crowds out no other.
+//! Logs the deletions that retention makes, at a limited rate.
+//!
+//! A topic gets at most one line in each period, so a busy topic crowds out no other. That line
+//! adds up the topic's deletions since its previous line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -8,27 +10,30 @@ use crate::logger;
 use crate::shard::partition::PartitionCell;
 use crate::units::{ByteCount, Offset};
 
-/// The target of the lines. The server's default filter lets it through at the level INFO.
+/// The log target of these lines. The server's default filter passes it at the level INFO.
 pub const RETENTION_TARGET: &str = "uringlog::retention";
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The topics that a shard names in a period. One further line counts the others.
+/// The number of topics that get their own line from one shard in a period. One further line sums
+/// up the others.
 const RETENTION_LINES_MAX: usize = 10;
 
-/// One shard's deletions.
+/// One shard's deletions that are yet to be logged, and the state of its rate limit.
 #[derive(Default)]
 pub(super) struct RetentionLog {
     period_start: Option<Instant>,
     /// The topics that have had their line in this period.
-    named: BTreeSet<String>,
-    /// The deletions that are in no line yet, by topic.
+    logged_topics: BTreeSet<String>,
+    /// The deletions that have not been logged yet, by topic.
     pending: BTreeMap<String, Deletions>,
 }
 
-/// A topic's deletions. All fields but `offsets` describe the latest one.
+/// The deletions in one topic. All fields but `offsets` describe the latest deletion.
 struct Deletions {
+    /// The number of deleted offsets, over all of the deletions.
     offsets: u64,
+    /// The name of the partition's folder: the topic, a hyphen and the partition's number.
     partition: String,
     log_start: Offset,
     retention_ms: Option<u64>,
@@ -56,33 +61,37 @@ impl RetentionLog {
         write(&self.take_due(now));
     }
 
-    /// Writes all that is pending, before a stop.
+    /// Logs all pending deletions regardless of the rate, before the shard stops.
     pub fn write_all(&mut self) {
         write(&self.take_all());
     }
 
     fn add(&mut self, mut latest: Deletions) {
-        let topic = latest.partition.rsplit_once('-').map_or(&*latest.partition, |(name, _)| name);
-        let topic = topic.to_owned();
+        let topic = match latest.partition.rsplit_once('-') {
+            Some((topic, _)) => topic.to_owned(),
+            None => latest.partition.clone(),
+        };
         let earlier = self.pending.get(&topic).map_or(0, |deletions| deletions.offsets);
         latest.offsets = latest.offsets.saturating_add(earlier);
         self.pending.insert(topic, latest);
     }
 
+    /// Returns the lines that the rate allows now. When a period is over, the next one begins.
     fn take_due(&mut self, now: Instant) -> Vec<String> {
         if self.pending.is_empty() {
             return Vec::new();
         }
         if self.period_start.is_some_and(|start| now < start + PERIOD) {
-            return self.take_unnamed();
+            return self.take_unlogged_topics();
         }
         self.period_start = Some(now);
         self.take_all()
     }
 
+    /// Resets the rate limit, and returns lines that cover all pending deletions.
     fn take_all(&mut self) -> Vec<String> {
-        self.named.clear();
-        let mut lines = self.take_unnamed();
+        self.logged_topics.clear();
+        let mut lines = self.take_unlogged_topics();
         let others = std::mem::take(&mut self.pending);
         if !others.is_empty() {
             let offsets = others.values().map(|other| other.offsets).fold(0, u64::saturating_add);
@@ -94,13 +103,17 @@ impl RetentionLog {
         lines
     }
 
-    fn take_unnamed(&mut self) -> Vec<String> {
-        let unnamed = self.pending.keys().filter(|topic| !self.named.contains(*topic));
-        let topics = Vec::from_iter(unnamed.take(RETENTION_LINES_MAX - self.named.len()).cloned());
+    /// Returns a line for each pending topic that has had none in this period, up to the limit.
+    fn take_unlogged_topics(&mut self) -> Vec<String> {
+        let lines_left = RETENTION_LINES_MAX - self.logged_topics.len();
+        let unlogged = self.pending.keys().filter(|topic| !self.logged_topics.contains(*topic));
+        let topics: Vec<String> = unlogged.take(lines_left).cloned().collect();
+
         let mut lines = Vec::new();
         for topic in topics {
-            lines.push(self.pending.remove(&topic).expect("it is a key").line(&topic));
-            self.named.insert(topic);
+            let deletions = self.pending.remove(&topic).expect("it is a key");
+            lines.push(deletions.line(&topic));
+            self.logged_topics.insert(topic);
         }
         lines
     }
@@ -108,6 +121,7 @@ impl RetentionLog {
 
 impl Deletions {
     fn line(&self, topic: &str) -> String {
+        // Kafka's settings write "no limit" as -1.
         let limit = |value: Option<u64>| value.map_or(-1, i128::from);
         format!(
             "retention deleted records of topic {topic} ({} offsets); {} starts at offset {}, with \

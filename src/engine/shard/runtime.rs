@@ -1,13 +1,18 @@
-//! The network edge: one module, two faces.
+//! The async runtime of a shard and its sockets, on top of either tokio-uring or plain tokio.
 //!
-//! Where io_uring works, a shard's runtime is tokio-uring's: accept, receive and send are
-//! completions of its ring. Where io_uring is refused, tokio-uring cannot start either, and the
-//! same calls go to plain tokio. Nothing outside this module names either. Both mostly wait for an
-//! empty socket by epoll, where the thread sleeps anyway: a receive of the ring would be a detour.
+//! Where io_uring works, a shard runs on tokio-uring, and accept, receive and send are operations
+//! of tokio-uring's ring. This *network ring* is separate from the ring for files. Where io_uring
+//! is refused, tokio-uring cannot start, and the same calls go to plain tokio. Nothing outside this
+//! module depends on the choice.
 //!
-//! tokio-uring 0.5 has no maintainer, which is why it ends here. Two of its traits shape the
-//! callers: a dropped receive may swallow bytes, so only a stop races one in a `select`; and a
-//! connection is ended by `shutdown(2)`, which completes whatever waits on it.
+//! Both runtimes mostly use epoll to wait for data on an empty socket. The thread sleeps in epoll
+//! anyway, so a receive through the ring would be a detour.
+//!
+//! tokio-uring 0.5 has no maintainer, so its use is confined to this module. Two of its properties
+//! affect the callers:
+//!
+//! - A receive that is dropped may lose bytes, so a `select` may race it only against a stop.
+//! - A connection is ended by `shutdown(2)`, which completes all operations that wait on it.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -32,7 +37,7 @@ use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
 
-/// Which face a shard's runtime has.
+/// The library on which a shard's runtime is built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RuntimeKind {
     /// tokio-uring.
@@ -41,39 +46,43 @@ pub enum RuntimeKind {
     Tokio,
 }
 
-/// Submission entries of the edge's own ring; completions get eight times as many.
+/// The size of the network ring's submission queue. The completion queue is eight times as large.
 const NETWORK_SQ_ENTRIES: u32 = 1024;
 const NETWORK_CQ_ENTRIES: u32 = 8 * NETWORK_SQ_ENTRIES;
 
-/// Answers up to this size leave at once: an entry of the ring would wait until the thread has
-/// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
+/// Responses up to this size are sent by a direct system call, because a send through the ring
+/// waits until the thread has nothing else to do. For the pieces of a long response that wait is
+/// useful: it lets the other connections run.
 const SEND_NOW_BYTES_MAX: usize = 160 << 10;
 
-/// Waits by epoll could keep a busy thread from ever going idle, which is when tokio-uring submits.
-/// After so many of them beside an unsubmitted entry, further ones let the thread run dry first.
+/// tokio-uring submits its entries only when the thread goes idle, and sockets that epoll keeps
+/// reporting as ready could prevent that for ever. After this many epoll waits while an entry may
+/// be unsubmitted, each further wait first lets the thread go idle.
 const EPOLL_WAITS_MAX: u32 = 32;
 
-/// How far the edge's ring is known to have been submitted.
+/// Tracks whether the network ring may have entries that are not submitted yet. Operations are
+/// numbered in the order in which they start.
 #[derive(Clone, Copy)]
 struct Submissions {
     /// The number of operations that were started.
     started: u64,
     /// The newest operation that has completed. All earlier ones have entered the kernel.
     submitted: u64,
+    /// The number of epoll waits since `submitted` last advanced, while it is behind `started`.
     epoll_waits: u32,
 }
 
 thread_local! {
     static SUBMISSIONS: Cell<Submissions> =
         const { Cell::new(Submissions { started: 0, submitted: 0, epoll_waits: 0 }) };
-    /// The face of the runtime that this thread is in.
-    static RUNNING: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
+    /// The kind of runtime that this thread is running.
+    static CURRENT_KIND: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
 }
 
 /// Runs `main` to its end on a single-threaded runtime of the given kind.
 ///
 /// # Errors
-/// When the runtime can't be made: for tokio-uring whatever `io_uring_setup` says.
+/// The runtime could not be built. For tokio-uring, this is the error of `io_uring_setup`.
 pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     match kind {
         RuntimeKind::Uring => {
@@ -82,9 +91,9 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
             let mut builder = tokio_uring::builder();
             builder.entries(NETWORK_SQ_ENTRIES).uring_builder(&ring);
             let runtime = tokio_uring::Runtime::new(&builder)?;
-            RUNNING.set(RuntimeKind::Uring);
+            CURRENT_KIND.set(RuntimeKind::Uring);
             let outcome = runtime.block_on(main);
-            RUNNING.set(RuntimeKind::Tokio);
+            CURRENT_KIND.set(RuntimeKind::Tokio);
             Ok(outcome)
         }
         RuntimeKind::Tokio => {
@@ -101,27 +110,32 @@ pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
     tokio::task::spawn_local(task);
 }
 
-/// Lets every other task and the network have their turn; long work does so between its pieces.
+/// Lets all other tasks and the network I/O run. Long computations call this between their steps.
 ///
-/// tokio-uring enters the kernel only when the thread has nothing left to do, and `yield_now` never
-/// lets it come to that: receives and sends would wait until all the work is over. An empty
-/// operation of its ring comes back only after the others were submitted.
+/// tokio-uring enters the kernel only when the thread has nothing left to do. With `yield_now` that
+/// never happens, so receives and sends would wait until the whole computation is over. This
+/// function awaits a no-op of the ring instead, which completes only after the earlier entries were
+/// submitted.
 pub async fn yield_to_reactor() {
-    if RUNNING.get() == RuntimeKind::Tokio || by_ring(tokio_uring::no_op()).await.is_err() {
-        tokio::task::yield_now().await;
+    if CURRENT_KIND.get() == RuntimeKind::Uring {
+        let result = on_ring(tokio_uring::no_op()).await;
+        if result.is_ok() {
+            return;
+        }
     }
+    tokio::task::yield_now().await;
 }
 
 /// A listening socket.
 pub enum Listener {
-    /// tokio-uring's.
+    /// A listener of tokio-uring.
     Uring(tokio_uring::net::TcpListener),
-    /// tokio's.
+    /// A listener of plain tokio.
     Tokio(tokio::net::TcpListener),
 }
 
 impl Listener {
-    /// Takes a bound listener over; must run on a runtime of that kind.
+    /// Takes over a bound socket. The calling thread must be running a runtime of this `kind`.
     ///
     /// # Errors
     /// When the socket can't be registered.
@@ -138,15 +152,15 @@ impl Listener {
         }
     }
 
-    /// The next connection.
+    /// Waits for the next connection.
     ///
     /// # Errors
-    /// As accept(2); `EMFILE` and the like pass when descriptors come free.
+    /// As accept(2). Errors such as `EMFILE` are temporary: they end when descriptors become free.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         let (stream, peer) = match self {
             Listener::Uring(listener) => {
-                let (stream, peer) = by_ring(listener.accept()).await?;
-                (Stream::of_ring(stream)?, peer)
+                let (stream, peer) = on_ring(listener.accept()).await?;
+                (Stream::from_uring(stream)?, peer)
             }
             Listener::Tokio(listener) => {
                 let (stream, peer) = listener.accept().await?;
@@ -163,7 +177,7 @@ enum Stream {
 }
 
 impl Stream {
-    fn of_ring(stream: tokio_uring::net::TcpStream) -> io::Result<Stream> {
+    fn from_uring(stream: tokio_uring::net::TcpStream) -> io::Result<Stream> {
         watch(SharedDescriptor::new(stream)).map(Stream::Uring)
     }
 
@@ -175,20 +189,22 @@ impl Stream {
         }
     }
 
-    /// Right after the socket was found empty, or full. What the runtime has heard of it is older
-    /// than that, and is forgotten; what has come since, epoll has yet to tell.
-    fn forget(&self, interest: Interest) {
-        let blocks = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+    /// Clears the readiness that the runtime has cached for the socket. Call this right after a
+    /// system call has found the socket empty or full. The cached readiness is older than that
+    /// call, and epoll will still report any event that has come since.
+    fn clear_readiness(&self, interest: Interest) {
+        // tokio clears the readiness when the closure of `try_io` reports `WouldBlock`.
+        let would_block = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         let _ = match self {
-            Stream::Uring(stream) => stream.try_io(interest, |_| blocks()),
-            Stream::Tokio(stream) => stream.stream().try_io(interest, blocks),
+            Stream::Uring(stream) => stream.try_io(interest, |_| would_block()),
+            Stream::Tokio(stream) => stream.stream().try_io(interest, would_block),
         };
     }
 
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Stream::Uring(stream) => {
-                stream.poll_read_ready(context).map_ok(|mut it| it.retain_ready())
+                stream.poll_read_ready(context).map_ok(|mut guard| guard.retain_ready())
             }
             Stream::Tokio(stream) => stream.stream().poll_read_ready(context),
         }
@@ -202,25 +218,29 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Takes a connection over that another thread has accepted or served, on this thread's
-    /// runtime.
+    /// Registers a connection with this thread's runtime. Another thread has accepted or served it
+    /// so far.
     ///
     /// # Errors
     /// When the socket can't be registered.
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
-        Socket::new(match RUNNING.get() {
-            RuntimeKind::Uring => Stream::of_ring(tokio_uring::net::TcpStream::from_std(stream))?,
-            RuntimeKind::Tokio => {
-                Stream::Tokio(SharedDescriptor::new(tokio::net::TcpStream::from_std(stream)?))
+        let stream = match CURRENT_KIND.get() {
+            RuntimeKind::Uring => {
+                Stream::from_uring(tokio_uring::net::TcpStream::from_std(stream))?
             }
-        })
+            RuntimeKind::Tokio => {
+                let stream = tokio::net::TcpStream::from_std(stream)?;
+                Stream::Tokio(SharedDescriptor::new(stream))
+            }
+        };
+        Socket::new(stream)
     }
 
     fn new(stream: Stream) -> io::Result<Socket> {
         let descriptor = stream.descriptor();
-        // Non-blocking from here on: a splice to a full socket then says EAGAIN instead of parking
-        // a kernel worker. Receives and sends of the edge's ring are poll-armed all the same.
+        // On a non-blocking socket that is full, a splice fails with EAGAIN instead of blocking a
+        // kernel worker. The network ring's receives and sends still wait, by polling the socket.
         let flags = fcntl_getfl(descriptor)?;
         fcntl_setfl(descriptor, flags | OFlags::NONBLOCK)?;
         match rustix::net::sockopt::set_tcp_nodelay(descriptor, true) {
@@ -231,13 +251,13 @@ impl Socket {
         Ok(Socket { stream: Rc::new(stream) })
     }
 
-    /// The socket as the storage ring's splices take it.
+    /// The socket's descriptor, for splices on the ring for files.
     pub fn descriptor(&self) -> &Rc<OwnedFd> {
         self.stream.descriptor()
     }
 
-    /// Receives into the spare capacity of `buffer`, which comes back longer by what arrived.
-    /// Zero bytes are the end of the stream. The spare capacity must not be empty.
+    /// Receives into the spare capacity of `buffer`, which must have some. Returns the number of
+    /// bytes received, and the buffer with those bytes appended. Zero means the end of the stream.
     pub async fn receive(&self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         assert!(buffer.len() < buffer.capacity());
         match &*self.stream {
@@ -246,7 +266,8 @@ impl Socket {
         }
     }
 
-    /// Takes what has arrived already, without waiting: `None` when that is nothing.
+    /// Receives the bytes that have already arrived, without waiting. Returns `None` if there are
+    /// none.
     ///
     /// # Errors
     /// As recv(2).
@@ -260,20 +281,24 @@ impl Socket {
             Err(rustix::io::Errno::AGAIN) => None,
             Err(error) => return Err(error.into()),
         };
+        // A receive that leaves room in the buffer has emptied the socket.
         if buffer.len() < buffer.capacity() {
-            self.stream.forget(Interest::READABLE);
+            self.stream.clear_readiness(Interest::READABLE);
         }
         Ok(received)
     }
 
-    /// As [`Socket::receive`], after [`Socket::receive_now`] has found too little to fill its
-    /// buffer.
+    /// Receives like [`Socket::receive`], but waits by epoll first. Use this after
+    /// [`Socket::receive_now`] has emptied the socket without filling its buffer.
     pub async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         loop {
-            let waited = self.readable().await;
-            if let Some(received) = waited.and_then(|()| self.receive_now(&mut buffer)).transpose()
-            {
-                return (received, buffer);
+            if let Err(error) = self.readable().await {
+                return (Err(error), buffer);
+            }
+            match self.receive_now(&mut buffer) {
+                Ok(Some(count)) => return (Ok(count), buffer),
+                Ok(None) => {}
+                Err(error) => return (Err(error), buffer),
             }
         }
     }
@@ -287,8 +312,11 @@ impl Socket {
         poll_fn(|context| self.stream.poll_readable(context)).await
     }
 
-    /// Waits for so many bytes, the stream's end or `otherwise`, right after the socket was found
-    /// empty; fewer bytes don't wake the thread. It may end earlier, and must not be cancelled.
+    /// Waits until `count` bytes have arrived, the stream has ended, or `otherwise` completes.
+    /// Fewer bytes do not wake the thread, but the call may return early.
+    ///
+    /// Call this right after the socket was found empty. The future must not be cancelled, because
+    /// it has to reset the socket's `SO_RCVLOWAT`.
     #[doc(hidden)]
     pub async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
         if is_ring_starved() {
@@ -298,18 +326,20 @@ impl Socket {
         if set_receive_low_water(self.descriptor(), count).is_err() {
             return Ok(());
         }
-        let waited = tokio::select! {
+
+        let result = tokio::select! {
             biased;
-            waited = poll_fn(|context| self.stream.poll_readable(context)) => waited,
+            readiness = poll_fn(|context| self.stream.poll_readable(context)) => readiness,
             _ = otherwise => Ok(()),
         };
-        set_receive_low_water(self.descriptor(), 1).and(waited)
+        set_receive_low_water(self.descriptor(), 1)?;
+        result
     }
 
     /// Sends all of `bytes`.
     ///
     /// # Errors
-    /// As send(2); the connection is of no more use then.
+    /// As send(2). The connection cannot be used after an error.
     pub async fn send(&self, mut bytes: Bytes) -> io::Result<()> {
         if bytes.len() <= SEND_NOW_BYTES_MAX {
             self.send_now(&mut bytes, SendFlags::empty())?;
@@ -317,7 +347,7 @@ impl Socket {
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
                 Stream::Uring(stream) => {
-                    by_ring(stream.get_ref().stream().write(bytes).submit()).await
+                    on_ring(stream.get_ref().stream().write(bytes).submit()).await
                 }
                 Stream::Tokio(stream) => send_by_tokio(stream.stream(), bytes).await,
             };
@@ -333,8 +363,8 @@ impl Socket {
         Ok(())
     }
 
-    /// Hands the kernel the first part of an answer whose records follow by splice, so that both
-    /// leave in the same segments (`MSG_MORE`).
+    /// Sends the first part of a response whose records follow by splice. `MSG_MORE` lets both
+    /// parts share TCP segments.
     ///
     /// # Errors
     /// As [`Socket::send`].
@@ -343,7 +373,7 @@ impl Socket {
         self.send(bytes).await
     }
 
-    /// Takes off `bytes` what the socket has room for.
+    /// Sends as much as the socket has room for, without waiting, and advances `bytes` past it.
     fn send_now(&self, bytes: &mut Bytes, flags: SendFlags) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
@@ -359,11 +389,12 @@ impl Socket {
 
     /// Ends the connection in both directions; a receive that waits completes with zero bytes.
     pub fn shut_down(&self) {
-        // ENOTCONN is the peer having been faster.
+        // The call fails with ENOTCONN if the peer has ended the connection first.
         let _ = rustix::net::shutdown(self, rustix::net::Shutdown::Both);
     }
 
-    /// The bytes that were sent and that the peer has not acknowledged; 0 if the kernel won't say.
+    /// Returns the number of sent bytes that the peer has not acknowledged, or 0 if the kernel does
+    /// not tell.
     pub fn undelivered_bytes(&self) -> i32 {
         undelivered_bytes(self.descriptor()).unwrap_or(0)
     }
@@ -374,12 +405,14 @@ impl Socket {
         self.wait(Interest::WRITABLE, PollFlags::OUT).await
     }
 
-    /// Waits by epoll for the rare cases that no ring waits for.
+    /// Waits by epoll until the socket is ready, in the rare case that an operation has failed with
+    /// EAGAIN. `interest` and `flags` name the same event, for tokio and for poll(2).
     async fn wait(&self, interest: Interest, flags: PollFlags) -> io::Result<()> {
         // The event may have come since the call that failed, so the kernel is asked again.
-        self.stream.forget(interest);
-        let now = || poll(&mut [PollFd::new(self, flags)], Some(&Timespec::default()));
-        if rustix::io::retry_on_intr(now)? != 0 {
+        self.stream.clear_readiness(interest);
+        let poll_now = || poll(&mut [PollFd::new(self, flags)], Some(&Timespec::default()));
+        let is_ready = rustix::io::retry_on_intr(poll_now)? != 0;
+        if is_ready {
             return Ok(());
         }
         match &*self.stream {
@@ -395,7 +428,7 @@ impl Socket {
     ) -> (io::Result<usize>, Vec<u8>) {
         loop {
             let filled = buffer.len();
-            let (result, slice) = by_ring(stream.read(buffer.slice(filled..))).await;
+            let (result, slice) = on_ring(stream.read(buffer.slice(filled..))).await;
             buffer = slice.into_inner();
             match result {
                 Err(error) if is_interrupted(&error) => {}
@@ -410,7 +443,7 @@ impl Socket {
     }
 }
 
-/// Has the runtime's epoll watch a descriptor that is owned, alone or shared.
+/// Registers a descriptor with the runtime's epoll. `T` must own the descriptor, alone or shared.
 ///
 /// # Errors
 /// As `epoll_ctl(2)`.
@@ -430,18 +463,22 @@ fn is_would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// Runs an operation of the edge's ring, and keeps [`Submissions`].
-async fn by_ring<F: Future>(operation: F) -> F::Output {
-    let started = SUBMISSIONS.get().started + 1;
-    SUBMISSIONS.set(Submissions { started, ..SUBMISSIONS.get() });
+/// Runs an operation of the network ring, and records its start and its end in [`Submissions`].
+async fn on_ring<F: Future>(operation: F) -> F::Output {
+    let number = SUBMISSIONS.get().started + 1;
+    SUBMISSIONS.set(Submissions { started: number, ..SUBMISSIONS.get() });
+
     let outcome = operation.await;
-    if SUBMISSIONS.get().submitted < started {
-        SUBMISSIONS.set(Submissions { submitted: started, epoll_waits: 0, ..SUBMISSIONS.get() });
+
+    let submissions = SUBMISSIONS.get();
+    if submissions.submitted < number {
+        SUBMISSIONS.set(Submissions { submitted: number, epoll_waits: 0, ..submissions });
     }
     outcome
 }
 
-/// Counts a wait by epoll, and returns whether an entry of the ring may have waited for too many.
+/// Counts a wait by epoll. Returns whether an entry of the network ring may have stayed unsubmitted
+/// during more than [`EPOLL_WAITS_MAX`] such waits.
 fn is_ring_starved() -> bool {
     let Submissions { started, submitted, epoll_waits } = SUBMISSIONS.get();
     let epoll_waits = if submitted < started { epoll_waits.saturating_add(1) } else { 0 };
@@ -457,7 +494,8 @@ async fn receive_by_tokio(
         if let Err(error) = stream.readable().await {
             return (Err(error), buffer);
         }
-        // The spare capacity is exact, so that a frame never takes bytes of the next one.
+        // The read must not exceed the spare capacity. Callers size it to fit one frame, so that
+        // they never get bytes of the next frame.
         let mut limited = bytes::BufMut::limit(&mut buffer, usize::MAX);
         let room = limited.get_ref().capacity() - limited.get_ref().len();
         limited.set_limit(room);

@@ -1,35 +1,38 @@
-//! Which sealed segments are open, and how much heap their indexes take: a least-recently-used
-//! list for the whole shard.
+//! A least-recently-used list of a shard's open sealed segments. It bounds their number, and the
+//! memory that their indexes take.
 //!
-//! A sealed segment costs a partition a few dozen bytes until somebody reads it; then its index is
-//! loaded and its file opened. Beyond the limits the segments that were read longest ago are
-//! forgotten again.
+//! A sealed segment costs a few dozen bytes until it is read. Then its index is loaded and its file
+//! is opened. When a limit is exceeded, the segments that were read longest ago are closed again.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::units::{ByteCount, Offset};
 
 /// A log's number and a segment's base offset.
-type Key = (u32, Offset);
+type SegmentKey = (u32, Offset);
 
-/// The list.
+/// The sealed segments that one shard has open.
 pub struct SealedFiles {
     bytes_max: ByteCount,
     files_max: usize,
+    /// The memory that the indexes of all entries take.
     bytes: u64,
-    entries: HashMap<Key, Entry>,
-    /// By the time of the last use; the first is the victim.
-    by_use: BTreeMap<u64, Key>,
-    uses: u64,
+    entries: HashMap<SegmentKey, Entry>,
+    /// The segments by [`Entry::last_use`]. The first one is the next to be closed.
+    by_use: BTreeMap<u64, SegmentKey>,
+    /// A logical clock, which advances with each use of a segment.
+    clock: u64,
 }
 
 struct Entry {
+    /// The memory that the segment's indexes take.
     bytes: u64,
-    used: u64,
+    /// The value of the clock when the segment was last used.
+    last_use: u64,
 }
 
 impl SealedFiles {
-    /// An empty list with its limits.
+    /// Makes an empty list with these limits.
     pub fn new(bytes_max: ByteCount, files_max: usize) -> SealedFiles {
         SealedFiles {
             bytes_max,
@@ -37,72 +40,71 @@ impl SealedFiles {
             bytes: 0,
             entries: HashMap::new(),
             by_use: BTreeMap::new(),
-            uses: 0,
+            clock: 0,
         }
     }
 
-    /// A segment is open, and its indexes take `bytes` of heap.
-    pub fn note(&mut self, number: u32, segment: Offset, bytes: ByteCount) {
-        if let Some(entry) = self.entries.get_mut(&(number, segment)) {
+    /// Notes that a segment is open, and that its indexes take `bytes` of memory. For a segment
+    /// that is in the list already, only the size changes.
+    pub fn note(&mut self, log_number: u32, segment: Offset, bytes: ByteCount) {
+        let key = (log_number, segment);
+        if let Some(entry) = self.entries.get_mut(&key) {
             self.bytes = self.bytes - entry.bytes + bytes.0;
             entry.bytes = bytes.0;
             return;
         }
-        self.uses += 1;
+
+        self.clock += 1;
         self.bytes += bytes.0;
-        self.entries.insert((number, segment), Entry { bytes: bytes.0, used: self.uses });
-        self.by_use.insert(self.uses, (number, segment));
+        self.entries.insert(key, Entry { bytes: bytes.0, last_use: self.clock });
+        self.by_use.insert(self.clock, key);
     }
 
-    /// A segment is read; nothing happens when it isn't in the list (an active one).
-    pub fn touch(&mut self, number: u32, segment: Offset) {
-        let Some(entry) = self.entries.get_mut(&(number, segment)) else { return };
-        self.by_use.remove(&entry.used);
-        self.uses += 1;
-        entry.used = self.uses;
-        self.by_use.insert(self.uses, (number, segment));
+    /// Marks a segment as just read. An active segment is not in the list, and is ignored.
+    pub fn touch(&mut self, log_number: u32, segment: Offset) {
+        let key = (log_number, segment);
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        self.by_use.remove(&entry.last_use);
+        self.clock += 1;
+        entry.last_use = self.clock;
+        self.by_use.insert(self.clock, key);
     }
 
-    /// Takes the segments out of the list that must go so that the limits hold.
-    pub fn over_limit(&mut self) -> Vec<Key> {
-        let mut victims = Vec::new();
+    /// Removes segments from the list until the limits hold. Returns them for the caller to close.
+    pub fn over_limit(&mut self) -> Vec<SegmentKey> {
+        let mut evicted = Vec::new();
         while self.files_max < self.entries.len() || self.bytes_max.0 < self.bytes {
-            // The one just loaded stays, however large: its reader is about to use it.
+            // The newest segment stays, however large it is, because its reader is about to use it.
             if self.entries.len() <= 1 {
                 break;
             }
             let Some((_, key)) = self.by_use.pop_first() else { break };
             let entry = self.entries.remove(&key).expect("both maps hold the same keys");
             self.bytes -= entry.bytes;
-            victims.push(key);
+            evicted.push(key);
         }
-        victims
+        evicted
     }
 
-    /// A log is gone.
-    pub fn forget(&mut self, number: u32) {
-        self.forget_if(|(log, _)| log == number);
+    /// Removes all segments of a log.
+    pub fn forget(&mut self, log_number: u32) {
+        self.forget_if(|(log, _)| log == log_number);
     }
 
-    /// A log begins at `first` now: the segments before it are deleted.
-    pub fn forget_before(&mut self, number: u32, first: Offset) {
-        self.forget_if(|(log, segment)| log == number && segment < first);
+    /// Removes a log's segments before `first`, which have been deleted.
+    pub fn forget_before(&mut self, log_number: u32, first: Offset) {
+        self.forget_if(|(log, segment)| log == log_number && segment < first);
     }
 
-    /// The segments of a range were replaced by one that nobody has read.
-    pub fn forget_range(&mut self, number: u32, from: Offset, to: Offset) {
-        self.forget_if(|(log, segment)| log == number && from <= segment && segment < to);
+    /// Removes a log's segments in `from..to`. The segment that has replaced them is not open yet.
+    pub fn forget_range(&mut self, log_number: u32, from: Offset, to: Offset) {
+        self.forget_if(|(log, segment)| log == log_number && from <= segment && segment < to);
     }
 
-    fn forget_if(&mut self, is_gone: impl Fn(Key) -> bool) {
-        let bytes = &mut self.bytes;
-        self.entries.retain(|key, entry| {
-            let is_gone = is_gone(*key);
-            if is_gone {
-                *bytes -= entry.bytes;
-            }
-            !is_gone
-        });
+    fn forget_if(&mut self, is_gone: impl Fn(SegmentKey) -> bool) {
+        for (_, entry) in self.entries.extract_if(|key, _| is_gone(*key)) {
+            self.bytes -= entry.bytes;
+        }
         self.by_use.retain(|_, key| !is_gone(*key));
     }
 }

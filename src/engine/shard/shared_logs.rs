@@ -1,6 +1,8 @@
-//! The logs of a shard, as its tasks share them. The end of each mutable borrow tells the
-//! [subscribers](super::subscriptions) of the logs that it has changed. So no change needs code of
-//! its own for that, and a subscriber knows of a change before anybody has an answer about it.
+//! The logs of a shard, which its tasks share.
+//!
+//! When a mutable borrow ends, it notifies the [subscribers](super::subscriptions) of the logs that
+//! have changed. So the code that makes a change need not notify anybody, and a subscriber learns
+//! of the change before any client gets a response about it.
 
 use std::cell::{Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
@@ -17,13 +19,15 @@ pub(crate) struct SharedLogs {
 
 /// A mutable borrow of all logs, or of one.
 pub struct Changing<'a, T> {
-    /// This field is dropped first, so that the next one can borrow the logs again.
+    /// This field must come first. It is dropped before the notifier, which borrows the logs again.
     value: RefMut<'a, T>,
     _notifier: Option<Notifier<'a>>,
 }
 
-/// Tells the subscribers when it is dropped.
-struct Notifier<'a>(&'a SharedLogs);
+/// Notifies the subscribers of the changed logs when it is dropped.
+struct Notifier<'a> {
+    shared: &'a SharedLogs,
+}
 
 impl SharedLogs {
     #[inline]
@@ -33,13 +37,13 @@ impl SharedLogs {
 
     #[inline]
     pub fn borrow_mut(&self) -> Changing<'_, Logs> {
-        Changing { value: self.logs.borrow_mut(), _notifier: Some(Notifier(self)) }
+        Changing { value: self.logs.borrow_mut(), _notifier: Some(Notifier { shared: self }) }
     }
 
     /// Borrows the log with this number, which must exist.
     pub fn log_mut(&self, number: u32) -> Changing<'_, PartitionLog> {
         let value = RefMut::map(self.logs.borrow_mut(), |logs| logs.log_mut(number));
-        Changing { value, _notifier: Some(Notifier(self)) }
+        Changing { value, _notifier: Some(Notifier { shared: self }) }
     }
 }
 
@@ -67,11 +71,12 @@ impl<T> DerefMut for Changing<'_, T> {
 impl Drop for Notifier<'_> {
     #[inline]
     fn drop(&mut self) {
-        let mut logs = self.0.logs.borrow_mut();
+        let mut logs = self.shared.logs.borrow_mut();
+        // The logs cache a summary of each log's offsets, and drop it when that log may change.
         while let Some(DroppedSummary { number, summary }) = logs.pop_dropped_summary() {
-            let mut subscribers = self.0.subscribers.borrow_mut();
+            let mut subscribers = self.shared.subscribers.borrow_mut();
             if subscribers.has_any(number) {
-                // The table keeps the new summary, so the next change is noticed too.
+                // This call caches the new summary, so the next change is noticed too.
                 match logs.summary(number) {
                     Some(current) => subscribers.notify_of_change(number, summary, current),
                     None => subscribers.notify_all(number),

@@ -1,11 +1,12 @@
-//! Ranges of files on their way to a reader, on this shard or on another.
+//! Slices: ranges of segment files on their way to a reader, on this shard or on another.
 //!
-//! A range stays readable to its end whatever becomes of its segment: deletion is unlink, and the
-//! file stays open. Here it does because a plan's `Close` of it is put off until the last slice is
-//! gone; another shard is lent a descriptor of its own.
+//! A slice stays readable whatever becomes of its segment, because a deletion only unlinks the
+//! file. On the segment's own shard, the slice *pins* the file: a plan's `Close` of that file is
+//! put off until the last pin is gone. A slice that is *lent* to another shard has a descriptor of
+//! its own.
 //!
-//! The end of a range may be in the write cache and not yet in the file. A slice looks there first,
-//! at the moment at which it is read, and keeps nothing from being evicted.
+//! The end of a slice may be in the write cache and not yet in the file. A slice looks in the cache
+//! first, at the moment when it is read. It keeps nothing in the cache from being evicted.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -27,52 +28,65 @@ use crate::shard::storage::{EngineKind, Storage};
 use crate::shard::truncation::CutFlag;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
-/// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
+/// Whole batches of one segment's file, ready to be sent. The file stays open while the slice
+/// exists.
 pub struct ReadSlice {
     origin: Origin,
     /// The position of the first byte in the file.
     pub at: Position,
-    /// How many bytes.
+    /// The number of bytes.
     pub length: ByteCount,
     /// The shard that sends the slice.
     pub core: Rc<Core>,
-    /// Tells a slice beyond the high watermark that a truncation has cut its file in place.
-    cut: Option<CutFlag>,
+    /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
+    /// truncation begins, which may change the file in place.
+    cut_flag: Option<CutFlag>,
 }
 
 #[derive(Clone)]
 enum Origin {
+    /// The segment belongs to this shard.
     Own(FilePin),
+    /// The segment belongs to another shard.
     Lent(Rc<Loan>),
 }
 
-/// What another shard needs to read a range.
+/// The resources with which a shard reads a slice of another shard's segment.
 struct Loan {
     file: Arc<OwnedFd>,
+    /// The end of the slice that was in the write cache when the slice was lent.
     cached: WeakSuffix,
-    /// Its partition's count of bytes sent.
+    /// The partition's counter of the bytes sent to readers.
     sent: Arc<AtomicU64>,
 }
 
-/// A slice that can go to another shard, which makes it its own by `Engine::borrow_slice`.
+/// A slice that can be sent to another shard. There, `Engine::borrow_slice` turns it into a
+/// [`ReadSlice`].
 pub struct LentSlice {
     loan: Loan,
     at: Position,
     length: ByteCount,
-    cut: Option<CutFlag>,
+    cut_flag: Option<CutFlag>,
 }
 
-/// A slice's file, which is not parked meanwhile.
+/// The descriptor of a slice's file. While this value exists, the shard does not *park* the file,
+/// that is, close it temporarily to make room for other files.
 pub struct HeldFile<'a> {
     slice: &'a ReadSlice,
     pub descriptor: Arc<OwnedFd>,
 }
 
-/// The files that a shard has lent: all who read one share its descriptor.
+/// The files that a shard has lent. All lent slices of one file share a descriptor.
 pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
 
-/// The pinned files that each plan in flight was to close.
-pub(crate) type Spared = HashMap<PlanTag, (Rc<PartitionCell>, Vec<FileId>)>;
+/// The closes that were taken out of the plans in flight, by plan.
+pub(crate) type Spared = HashMap<PlanTag, SparedFiles>;
+
+/// The pinned files of one partition that a plan was to close. The plan holds a pin on each.
+pub(crate) struct SparedFiles {
+    cell: Rc<PartitionCell>,
+    files: Vec<FileId>,
+}
 
 /// Keeps a segment's file open and its index loaded.
 pub(crate) struct FilePin {
@@ -81,33 +95,41 @@ pub(crate) struct FilePin {
     pub file: FileId,
 }
 
-/// What a partition knows of a file that is pinned.
+/// The state of a file that has at least one pin.
 pub(crate) struct Pinned {
     pub segment: Offset,
-    count: u32,
-    /// The log takes it for closed; the last pin closes it.
-    is_given_up: bool,
+    pin_count: u32,
+    /// Whether the log regards the file as closed. The last pin then closes it.
+    is_close_deferred: bool,
 }
 
 impl ReadSlice {
     pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
         let core = pin.partition.core.clone();
-        ReadSlice { core, origin: Origin::Own(pin), at, length, cut: None }
+        ReadSlice { core, origin: Origin::Own(pin), at, length, cut_flag: None }
     }
 
-    /// For a slice that was just located, and may reach beyond the high watermark.
+    /// Makes the slice's reads fail after a truncation, if it reaches beyond the high watermark.
+    /// Call this right after the slice was located.
     pub(super) fn guarded(self) -> ReadSlice {
         let end = self.at + self.length;
-        let pin = self.pin().filter(|it| !it.partition.cell.log().is_committed(it.segment, end));
-        ReadSlice { cut: pin.map(|it| it.partition.cell.next_cut()), ..self }
+        let cut_flag = match self.pin() {
+            Some(pin) if !pin.partition.cell.log().is_committed(pin.segment, end) => {
+                Some(pin.partition.cell.next_cut())
+            }
+            _ => None,
+        };
+        ReadSlice { cut_flag, ..self }
     }
 
-    /// Whether its bytes in the file never change, so that a socket may refer to their pages.
+    /// Whether the slice's bytes in the file never change, so that a socket may refer to their
+    /// pages.
     pub fn is_immutable(&self) -> bool {
-        self.cut.is_none()
+        self.cut_flag.is_none()
     }
 
-    /// Whether its segment will never have more: a reader behind it has no reason to wait.
+    /// Whether the slice's segment will get no more records. A reader of such a segment is lagging,
+    /// and has no reason to wait for more.
     pub fn is_of_complete_segment(&self) -> bool {
         self.pin().is_some_and(|pin| pin.partition.cell.log().is_complete(pin.segment))
     }
@@ -117,7 +139,9 @@ impl ReadSlice {
     /// # Errors
     /// [`ReadError::Disk`].
     pub async fn bytes(&self) -> Result<Bytes, ReadError> {
-        Ok(self.read_into(BytesMut::zeroed(usize_of(self.length.0))).await?.freeze())
+        let buffer = BytesMut::zeroed(usize_of(self.length.0));
+        let bytes = self.read_into(buffer).await?;
+        Ok(bytes.freeze())
     }
 
     /// Reads the slice into `buffer`, whose length is the slice's.
@@ -134,11 +158,14 @@ impl ReadSlice {
         fill_start(buffer, missing, |start| self.read_file(start)).await
     }
 
+    /// Fills `buffer` with the start of the slice from the file. It fails after a truncation.
     async fn read_file(&self, buffer: BytesMut) -> Result<BytesMut, ReadError> {
-        let read = self.read_origin(buffer).await;
-        // Other batches may stand there now, with good checksums.
-        let is_cut = self.cut.as_ref().is_some_and(CutFlag::is_set);
-        if is_cut { Err(ReadError::Disk(DiskError::UnexpectedEnd)) } else { read }
+        let result = self.read_origin(buffer).await;
+        // After a truncation, other batches with valid checksums may be at this position.
+        if self.cut_flag.as_ref().is_some_and(CutFlag::is_set) {
+            return Err(ReadError::Disk(DiskError::UnexpectedEnd));
+        }
+        result
     }
 
     async fn read_origin(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
@@ -154,7 +181,8 @@ impl ReadSlice {
         }
     }
 
-    /// What the write cache has of its end right now. The file has the bytes before that.
+    /// Returns the end of the slice that is in the write cache right now. The file has the bytes
+    /// before that.
     pub fn cached(&self) -> CachedSuffix {
         match &self.origin {
             Origin::Own(pin) => self.core.cached(pin.file, self.at, self.length),
@@ -162,7 +190,7 @@ impl ReadSlice {
         }
     }
 
-    /// Its partition's count of bytes sent.
+    /// The partition's counter of the bytes sent to readers.
     pub fn meter(&self) -> &Arc<AtomicU64> {
         match &self.origin {
             Origin::Own(pin) => &pin.partition.cell.meter.bytes_out,
@@ -170,7 +198,7 @@ impl ReadSlice {
         }
     }
 
-    /// Counts it as sent, for this shard and for its partition.
+    /// Counts the slice as sent, for this shard and for its partition.
     pub fn count_sent(&self) {
         self.meter().fetch_add(self.length.0, Ordering::Relaxed);
         self.core.stats.bytes_out.add(self.length.0);
@@ -181,25 +209,33 @@ impl ReadSlice {
         self.length < self.core.options.splice_bytes_min
     }
 
-    /// Whether it goes to a socket by splice. On a ring a lent one does at any size: a read may be
-    /// slow.
+    /// Whether the slice is sent by splice. With io_uring, a lent slice is spliced even if it is
+    /// small, because reading it may be slow.
     pub fn is_spliced(&self) -> bool {
-        !self.is_small() || (self.core.options.kind == EngineKind::Ring && self.pin().is_none())
+        let is_lent = matches!(self.origin, Origin::Lent(_));
+        !self.is_small() || (is_lent && self.core.options.kind == EngineKind::Ring)
     }
 
-    /// Its file, for system calls that may wait for the device: `None` on a ring, and for want of
-    /// room for open files.
+    /// Returns the slice's file, for system calls that may wait for the device. Returns `None` with
+    /// io_uring, and if the shard has no room to keep the file open.
     pub fn hold(&self) -> Option<HeldFile<'_>> {
         let mut storage = self.core.storage.borrow_mut();
         let Storage::Plain(plain) = storage.below() else { return None };
         let descriptor = match &self.origin {
-            Origin::Own(pin) => plain.share(pin.file).filter(|_| storage.hold(pin.file))?,
+            Origin::Own(pin) => {
+                let descriptor = plain.share(pin.file)?;
+                let is_held = storage.hold(pin.file);
+                if !is_held {
+                    return None;
+                }
+                descriptor
+            }
             Origin::Lent(loan) => loan.file.clone(),
         };
         Some(HeldFile { slice: self, descriptor })
     }
 
-    /// The file as a splice names it.
+    /// Returns the file in the form that a splice takes.
     pub(crate) fn source(&self) -> SpliceFile {
         match &self.origin {
             Origin::Own(pin) => SpliceFile::Own(pin.file),
@@ -207,7 +243,7 @@ impl ReadSlice {
         }
     }
 
-    /// Its segment, if that is this shard's.
+    /// Returns the pin of the slice's file, or `None` if another shard has lent the slice.
     pub(crate) fn pin(&self) -> Option<&FilePin> {
         match &self.origin {
             Origin::Own(pin) => Some(pin),
@@ -215,16 +251,19 @@ impl ReadSlice {
         }
     }
 
-    /// Its first `length` bytes.
+    /// Returns a slice of the first `length` bytes.
     pub fn prefix(&self, length: ByteCount) -> ReadSlice {
         assert!(length <= self.length);
-        let origin = self.origin.clone();
-        let core = self.core.clone();
-        let cut = self.cut.clone();
-        ReadSlice { origin, at: self.at, length, core, cut }
+        ReadSlice {
+            origin: self.origin.clone(),
+            at: self.at,
+            length,
+            core: self.core.clone(),
+            cut_flag: self.cut_flag.clone(),
+        }
     }
 
-    /// Takes the first `length` bytes off, to be read on their own.
+    /// Splits off and returns the first `length` bytes. This slice keeps the rest.
     pub fn split_to(&mut self, length: ByteCount) -> ReadSlice {
         let first = self.prefix(length);
         self.at += length;
@@ -232,18 +271,19 @@ impl ReadSlice {
         first
     }
 
-    /// Lends the slice to another shard; `None` when this shard has lent `files_max` other files,
-    /// or the process has no descriptor left.
+    /// Lends the slice to another shard. Returns `None` if this shard has already lent `files_max`
+    /// other files, or if the process has no descriptor left.
     pub fn lend(&self, files_max: usize) -> Option<LentSlice> {
-        let file = self.core.loan_of(self.pin()?.file, files_max)?;
-        let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
+        let pin = self.pin()?;
+        let file = self.core.loan_of(pin.file, files_max)?;
+        let sent = pin.partition.cell.meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
-        Some(LentSlice { loan, at: self.at, length: self.length, cut: self.cut.clone() })
+        Some(LentSlice { loan, at: self.at, length: self.length, cut_flag: self.cut_flag.clone() })
     }
 }
 
 impl LentSlice {
-    /// Keeps only a range of its bytes.
+    /// Keeps only `range`, which is relative to the start of the slice.
     pub fn narrow(self, range: Range<usize>) -> LentSlice {
         assert!(byte_count(range.end) <= self.length);
         LentSlice { at: self.at + byte_count(range.start), length: byte_count(range.len()), ..self }
@@ -259,93 +299,116 @@ impl Drop for HeldFile<'_> {
 }
 
 impl Engine {
-    /// What another shard has lent, to be sent by this one.
-    pub(crate) fn borrow_slice(&self, LentSlice { loan, at, length, cut }: LentSlice) -> ReadSlice {
-        ReadSlice { origin: Origin::Lent(Rc::new(loan)), at, length, core: self.core.clone(), cut }
+    /// Takes a slice that another shard has lent, so that this shard can send it.
+    pub(crate) fn borrow_slice(&self, slice: LentSlice) -> ReadSlice {
+        let LentSlice { loan, at, length, cut_flag } = slice;
+        let origin = Origin::Lent(Rc::new(loan));
+        ReadSlice { origin, at, length, core: self.core.clone(), cut_flag }
     }
 }
 
 impl Core {
+    /// Returns the descriptor that all lent slices of a file share, and opens it if necessary.
     fn loan_of(&self, file: FileId, files_max: usize) -> Option<Arc<OwnedFd>> {
         let mut loans = self.loans.borrow_mut();
-        if let Some(lent) = loans.get(&file).and_then(Weak::upgrade) {
-            return Some(lent);
+        if let Some(descriptor) = loans.get(&file).and_then(Weak::upgrade) {
+            return Some(descriptor);
         }
+
         if files_max <= loans.len() {
-            loans.retain(|_, lent| lent.strong_count() != 0);
+            // Make room by removing the loans whose slices are all gone.
+            loans.retain(|_, descriptor| descriptor.strong_count() != 0);
+            if files_max <= loans.len() {
+                return None;
+            }
         }
-        if files_max <= loans.len() {
-            return None;
-        }
-        let lent = Arc::new(self.lend(file).ok()?);
-        loans.insert(file, Arc::downgrade(&lent));
-        Some(lent)
+
+        let descriptor = Arc::new(self.lend(file).ok()?);
+        loans.insert(file, Arc::downgrade(&descriptor));
+        Some(descriptor)
     }
 
-    /// Takes the closing of pinned files out of a plan that deletes or retires them.
+    /// Removes the `Close` steps of pinned files from a plan that deletes or retires those files.
     pub(crate) fn spare_pinned(&self, plan: &mut Plan) {
         let closes = plan.steps.iter().filter(|step| matches!(step, Step::Close { .. })).count();
-        // One that only closes is for files that nobody reads, and must not become empty.
+        // A plan that only closes files is for files that nobody reads. It must not become empty.
         if closes == 0 || closes == plan.steps.len() {
             return;
         }
         let Some(cell) = self.cell(plan.tag.owner) else { return };
-        let mut spared = Vec::new();
-        plan.steps.retain(|step| match step {
-            Step::Close { file } if cell.give_up(*file) => {
-                spared.push(*file);
-                false
+
+        let mut files = Vec::new();
+        plan.steps.retain(|step| {
+            let Step::Close { file } = step else { return true };
+            let is_deferred = cell.defer_close(*file);
+            if is_deferred {
+                files.push(*file);
             }
-            _ => true,
+            !is_deferred
         });
-        if !spared.is_empty() {
-            self.spared.borrow_mut().insert(plan.tag, (cell, spared));
+        if !files.is_empty() {
+            self.spared.borrow_mut().insert(plan.tag, SparedFiles { cell, files });
         }
     }
 
-    /// A plan is over, and no longer needs the files whose closing was taken out of it.
+    /// Releases a finished plan's pins on the files whose `Close` steps were removed from it.
     pub(super) fn release_spared(&self, tag: PlanTag) {
         if self.spared.borrow().is_empty() {
             return;
         }
-        let Some((cell, files)) = self.spared.borrow_mut().remove(&tag) else { return };
-        files.into_iter().for_each(|file| self.unpin(&cell, file));
+        let Some(spared) = self.spared.borrow_mut().remove(&tag) else { return };
+        for file in spared.files {
+            self.unpin(&spared.cell, file);
+        }
     }
 
-    /// Closes a file that its log no longer has, or leaves that to its last pin.
+    /// Closes a file that its log no longer has. If the file is pinned, the last pin closes it.
     pub(super) fn close_after_readers(&self, cell: &PartitionCell, file: FileId) {
-        match cell.give_up(file) {
-            true => self.unpin(cell, file),
-            false => self.submit(self.reader_plan(Step::Close { file })),
+        let is_deferred = cell.defer_close(file);
+        if is_deferred {
+            // Release the pin that `defer_close` has added.
+            self.unpin(cell, file);
+        } else {
+            self.submit(self.reader_plan(Step::Close { file }));
         }
     }
 
     fn unpin(&self, cell: &PartitionCell, file: FileId) {
         let mut pins = cell.pins.borrow_mut();
         let pinned = pins.get_mut(&file).expect("it was pinned before");
-        pinned.count -= 1;
-        if pinned.count == 0 && pins.remove(&file).is_some_and(|it| it.is_given_up) {
+        pinned.pin_count -= 1;
+        if pinned.pin_count != 0 {
+            return;
+        }
+
+        let must_close = pinned.is_close_deferred;
+        pins.remove(&file);
+        if must_close {
             self.submit(self.reader_plan(Step::Close { file }));
         }
     }
 }
 
 impl PartitionCell {
-    /// Leaves the closing of a file to its pins; whether it has any. The plan becomes one of them:
-    /// it may still sync the file when the last reader is gone.
-    fn give_up(&self, file: FileId) -> bool {
+    /// If a file is pinned, makes its last pin close it and returns `true`.
+    ///
+    /// The caller then holds a pin too, and must release it. A plan needs that pin, because it may
+    /// still sync the file when the last reader is gone.
+    fn defer_close(&self, file: FileId) -> bool {
         let mut pins = self.pins.borrow_mut();
         let Some(pinned) = pins.get_mut(&file) else { return false };
-        pinned.is_given_up = true;
-        pinned.count = pinned.count + 1;
+        pinned.is_close_deferred = true;
+        pinned.pin_count += 1;
         true
     }
 }
 
 impl FilePin {
     pub fn new(partition: &Partition, segment: Offset, file: FileId) -> FilePin {
-        let first = Pinned { segment, count: 0, is_given_up: false };
-        partition.cell.pins.borrow_mut().entry(file).or_insert(first).count += 1;
+        let mut pins = partition.cell.pins.borrow_mut();
+        let pinned =
+            pins.entry(file).or_insert(Pinned { segment, pin_count: 0, is_close_deferred: false });
+        pinned.pin_count += 1;
         FilePin { partition: partition.clone(), segment, file }
     }
 }

@@ -32,20 +32,22 @@ const URGENT_INDEX_BYTES: ByteCount = ByteCount(64 << 10);
 pub struct StateLimits {
     /// The memory that the indexes of all active segments may take.
     pub active_index_bytes_max: ByteCount,
-    /// The producers that all partitions together may remember.
+    /// The number of producers that all partitions together may remember.
     pub producers_max: usize,
-    /// The local segments of all partitions, from which on producers can add none.
+    /// When all partitions together have this many local segments, producers can add no more.
     pub segments_max: usize,
 }
 
 /// A shard's use of its limits.
 #[derive(Default)]
 pub(crate) struct StateUsage {
+    /// The limit on producers. It is `None` on a shard without limits.
     producers_max: Cell<Option<usize>>,
-    /// The count of the last check, and the producers that were admitted since.
+    /// The number of producers at the last check, plus those that were admitted since.
     producers: Cell<usize>,
     /// Whether the last check has found as many segments as the shard may have.
     is_out_of_segments: Cell<bool>,
+    /// Starts the next check before its interval has passed.
     check_now: Notify,
 }
 
@@ -53,7 +55,7 @@ impl Engine {
     /// Enforces the limits from now on.
     pub(crate) fn limit_state(&self, limits: StateLimits) {
         self.core.state_usage.producers_max.set(Some(limits.producers_max));
-        runtime::spawn(run(self.core.clone(), limits));
+        runtime::spawn(enforce_limits(self.core.clone(), limits));
     }
 }
 
@@ -71,16 +73,17 @@ impl Partition {
         if limit <= usage.producers.get() {
             return Err(AppendError::TooManyProducers { limit });
         }
-        usage.producers.update(|it| it + 1);
+        usage.producers.update(|count| count + 1);
         Ok(())
     }
 
-    /// Whether a producer's batch needs a new segment while the shard has all that it may have.
+    /// Whether a producer's batch needs a new segment while the shard is at its limit of segments.
     pub(crate) fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
         self.core.state_usage.is_out_of_segments.get() && self.cell.log().would_roll(batch, now())
     }
 
-    /// A run with more memory may have left larger indexes than all partitions together may have.
+    /// Asks for an immediate check if a newly opened partition has large indexes. An earlier run
+    /// with more memory may have left indexes that exceed the limit of the whole shard.
     pub(super) fn check_opened_indexes(&self) {
         if URGENT_INDEX_BYTES < self.cell.log().active_index_bytes() {
             self.core.state_usage.check_now.notify_one();
@@ -88,18 +91,22 @@ impl Partition {
     }
 }
 
-async fn run(core: Rc<Core>, limits: StateLimits) {
+/// Periodically measures the shard's usage, and frees memory where a limit requires that.
+async fn enforce_limits(core: Rc<Core>, limits: StateLimits) {
     loop {
         let _ = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
         if core.is_stopped() {
             return;
         }
+
         let mut usage = core.logs.borrow().usage();
-        // Room is made early, because a refusal is fatal to most producers.
+        // Outdated producers are removed at three quarters of the limit already, because a refusal
+        // is fatal to most producers.
         if limits.producers_max / 4 * 3 <= usage.producers {
             forget_outdated_producers(&core);
             usage = core.logs.borrow().usage();
         }
+
         core.state_usage.producers.set(usage.producers);
         core.state_usage.is_out_of_segments.set(limits.segments_max <= usage.segments);
         if limits.active_index_bytes_max < usage.active_index_bytes {
@@ -118,19 +125,22 @@ fn forget_outdated_producers(core: &Core) {
     }
 }
 
-/// Rolls segments until the indexes of the active ones fit.
-fn roll_largest(core: &Core, bytes: ByteCount, bytes_max: ByteCount) {
-    let mut total = bytes.0;
+/// Rolls the active segments with the largest indexes until all active indexes fit into
+/// `bytes_max`.
+fn roll_largest(core: &Core, used_bytes: ByteCount, bytes_max: ByteCount) {
+    let mut total = used_bytes.0;
     let mut cells = core.cells();
-    cells.sort_by_cached_key(|it| Reverse(it.log().active_index_bytes()));
+    cells.sort_by_cached_key(|cell| Reverse(cell.log().active_index_bytes()));
+
     for cell in cells {
-        let bytes = cell.log().active_index_bytes();
-        if total <= bytes_max.0 || bytes < ROLLED_INDEX_BYTES_MIN {
+        let index_bytes = cell.log().active_index_bytes();
+        if total <= bytes_max.0 || index_bytes < ROLLED_INDEX_BYTES_MIN {
             return;
         }
-        if core.change(&cell, |log| log.roll_to_free_indexes(now())) {
+        let has_rolled = core.change(&cell, |log| log.roll_to_free_indexes(now()));
+        if has_rolled {
             core.stats.memory_rolls.add(1);
-            total -= bytes.0;
+            total -= index_bytes.0;
         }
     }
 }

@@ -1,5 +1,6 @@
-//! What a shard counts, and how long each stage takes. Written by the shard alone; whoever wants
-//! them asks by mailbox and gets a copy.
+//! A shard's counters, gauges and latency histograms.
+//!
+//! Only the shard itself writes them. Other threads ask through the shard's mailbox and get a copy.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::ring::RingCounters;
 use crate::shard::channel::Channel;
 use crate::shard::journal::JournalStats;
 
-/// Latencies are kept from 1 us to this, with two significant digits; longer ones count as this.
+/// The largest latency that a histogram records; longer ones count as this. The smallest is one
+/// microsecond, and the precision is two significant digits.
 const LATENCY_MAX_US: u64 = 60_000_000;
 
 /// A count that only rises.
@@ -21,28 +23,29 @@ const LATENCY_MAX_US: u64 = 60_000_000;
 pub struct Count(Cell<u64>);
 
 impl Count {
-    /// Adds to it.
+    /// Raises the count by `more`.
     pub fn add(&self, more: u64) {
         self.0.set(self.0.get().wrapping_add(more));
     }
 
-    /// Takes over a count that is kept elsewhere.
+    /// Copies the value of a count that is kept elsewhere.
     pub fn set(&self, count: u64) {
         self.0.set(count);
     }
 
-    /// As it stands.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
 }
 
-/// What passes through one partition.
+/// The traffic counters of one partition.
 #[derive(Default)]
 pub struct Meter {
     pub records_in: Count,
     pub bytes_in: Count,
-    /// Shared: a slice that is lent is counted by the shard that sends it.
+    /// This counter is atomic, because another shard may send a slice of the partition, and then
+    /// counts its bytes.
     pub bytes_out: Arc<AtomicU64>,
 }
 
@@ -64,44 +67,44 @@ impl Meter {
     }
 }
 
-/// How long one stage took, each time, in microseconds.
+/// A histogram of the durations of one stage of the work, in microseconds.
 pub struct StageTimes(RefCell<Histogram<u64>>);
 
 impl Default for StageTimes {
     fn default() -> Self {
-        let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, 2);
-        StageTimes(RefCell::new(
-            histogram.expect("the bounds are constants that hdrhistogram takes"),
-        ))
+        let significant_digits = 2;
+        let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, significant_digits)
+            .expect("the bounds are constants that hdrhistogram takes");
+        StageTimes(RefCell::new(histogram))
     }
 }
 
-/// What rises and falls.
+/// A gauge: a value that rises and falls.
 #[derive(Default)]
 pub struct Level(Cell<u64>);
 
 impl Level {
-    /// It is this now.
+    /// Sets the current value.
     pub fn set(&self, value: u64) {
         self.0.set(value);
     }
 
-    /// As it stands.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
 }
 
 impl StageTimes {
-    /// Records one passage.
+    /// Records one duration.
     pub fn record(&self, took: Duration) {
         self.record_many(took, 1);
     }
 
-    /// Records so many passages that took the same time.
+    /// Records the same duration `count` times.
     pub fn record_many(&self, took: Duration, count: u64) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(LATENCY_MAX_US);
-        self.0.borrow_mut().saturating_record_n(us.max(1), count);
+        let micros = u64::try_from(took.as_micros()).unwrap_or(LATENCY_MAX_US);
+        self.0.borrow_mut().saturating_record_n(micros.max(1), count);
     }
 
     fn copy(&self) -> Histogram<u64> {
@@ -109,6 +112,8 @@ impl StageTimes {
     }
 }
 
+/// Defines [`Stats`] and its copy [`ShardStats`] from one list of metrics. The name of a field is
+/// also the name of its metric, and its `doc` attribute is the metric's help text.
 macro_rules! stats {
     (
         counts { $($(#[doc = $count_doc:literal])* $count:ident,)* }
@@ -130,21 +135,21 @@ macro_rules! stats {
             counts: Vec<(&'static str, &'static str, u64)>,
             /// Name, help text and value of each gauge.
             levels: Vec<(&'static str, &'static str, u64)>,
-            /// Name and latencies (us) of each stage.
+            /// The name of each stage, and its latencies in microseconds.
             pub stages: Vec<(&'static str, Histogram<u64>)>,
             /// The storage ring's counters; `None` on plain files.
             pub ring: Option<RingCounters>,
-            /// The commit journal's; `None` where there is none.
+            /// The commit journal's statistics, or `None` if the shard has no journal.
             pub journal: Option<JournalStats>,
         }
 
         impl ShardStats {
-            /// What each of `stages` measures.
+            /// The help text of each entry of `stages`, in the same order.
             pub const STAGE_HELP: &[&str] = &[$(concat!($($doc),*),)*];
         }
 
         impl Stats {
-            /// A copy.
+            /// Returns a copy of all values, together with those of the ring and the journal.
             pub fn snapshot(
                 &self,
                 ring: Option<RingCounters>,
@@ -286,7 +291,8 @@ stats! {
 }
 
 impl ShardStats {
-    /// Name, help text and value of each counter, the ring's included (0 on plain files).
+    /// Returns the name, help text and value of each counter. The ring's counters are included, and
+    /// are 0 on plain files.
     pub fn counts(&self) -> Vec<(&'static str, &'static str, u64)> {
         let ring = self.ring.unwrap_or_default();
         let mut counts = self.counts.clone();
@@ -310,32 +316,36 @@ impl ShardStats {
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
             ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),
         ]);
-        counts.extend(journal_counts(self.journal.map(|it| it.counters).unwrap_or_default()));
+
+        let journal_counters = self.journal.map(|journal| journal.counters).unwrap_or_default();
+        counts.extend(journal_counts(journal_counters));
         counts
     }
 
-    /// Name, help text and value of what rises and falls.
+    /// Returns the name, help text and value of each gauge.
     pub fn gauges(&self) -> Vec<(&'static str, &'static str, u64)> {
-        let journal = self.journal;
-        let bytes = |of: fn(JournalStats) -> u64| journal.map_or(0, of);
+        let used_bytes = self.journal.map_or(0, |journal| journal.used.0);
+        let capacity = self.journal.map_or(0, |journal| journal.capacity.0);
+        let is_serving = self.journal.is_some_and(|journal| journal.is_serving);
+
         let mut gauges = vec![
             (
                 "journal_used_bytes",
                 "Bytes of the commit journal that a replay would look at.",
-                bytes(|it| it.used.0),
+                used_bytes,
             ),
-            ("journal_bytes", "Bytes that it has for records.", bytes(|it| it.capacity.0)),
+            ("journal_bytes", "Bytes that it has for records.", capacity),
             (
                 "journal_serving",
                 "1 while it takes appends, 0 where there is none or it can't be written.",
-                bytes(|it| u64::from(it.is_serving)),
+                u64::from(is_serving),
             ),
         ];
         gauges.extend(self.levels.iter().copied());
         gauges
     }
 
-    /// With what the shard has sent to the others.
+    /// Adds the counters of the channel on which the shard sends to the other shards.
     pub fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
         self.counts.extend([
             ("handovers", "Requests and results sent to other shards.", channel.messages.get()),
@@ -345,9 +355,10 @@ impl ShardStats {
         self
     }
 
-    /// One counter by its name.
+    /// Returns the value of the counter with this name.
     pub fn count(&self, name: &str) -> Option<u64> {
-        self.counts().into_iter().find(|(it, _, _)| *it == name).map(|(_, _, value)| value)
+        let (_, _, value) = self.counts().into_iter().find(|(counter, _, _)| *counter == name)?;
+        Some(value)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The disk under a shard: the ring, or plain files.
+//! The disk on which a shard runs its plans: an io_uring ring, or plain system calls.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,17 +11,18 @@ use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan
 use crate::ring::{RingDisk, sync_range};
 use crate::units::{ByteCount, Position};
 
-/// Which engine runs the plans.
+/// The engine that runs the plans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EngineKind {
     /// io_uring: a plan is one chain of linked entries.
     Ring,
-    /// System calls on the shard's thread: what the reports compare with, and the fallback.
+    /// System calls on the shard's thread. This is the fallback, and the baseline of the benchmark
+    /// reports.
     PlainFile,
 }
 
 impl EngineKind {
-    /// As `--engine` and the start lines name it.
+    /// The name that `--engine` takes and that the server logs at its start.
     pub fn name(self) -> &'static str {
         match self {
             EngineKind::Ring => "uring",
@@ -32,14 +33,15 @@ impl EngineKind {
 
 /// The disk of one shard.
 pub enum Storage {
-    /// The ring.
+    /// A disk that uses io_uring.
     Ring(Box<RingDisk>),
-    /// Plain files.
+    /// A disk that uses plain system calls.
     Plain(Box<PlainDisk>),
 }
 
 impl Storage {
-    /// What becomes readable when plans that were not over at once can be reaped.
+    /// Returns a descriptor that becomes readable when a plan that did not finish at once can be
+    /// reaped.
     ///
     /// # Errors
     /// When no descriptor is left.
@@ -50,17 +52,18 @@ impl Storage {
         }
     }
 
-    /// Whether all of the bytes were read: by the ring only if that takes no waiting.
+    /// Tries to fill `bytes` without a plan, and returns whether it has. The ring succeeds only if
+    /// it need not wait for the device. A plain disk may block.
     pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         match self {
             Storage::Ring(ring) => ring.read_cached(file, at, bytes),
             Storage::Plain(plain) => {
-                plain.share(file).is_some_and(|it| read_at(&it, at, bytes).is_ok())
+                plain.share(file).is_some_and(|descriptor| read_at(&descriptor, at, bytes).is_ok())
             }
         }
     }
 
-    /// Tells the background syncs.
+    /// Sets the priority of the background syncs.
     pub fn set_writeback_priority(&self, priority: WritebackPriority) {
         let writeback = match self {
             Storage::Ring(ring) => ring.writeback(),
@@ -71,7 +74,7 @@ impl Storage {
         }
     }
 
-    /// Bytes that were written past the page cache to segments.
+    /// The number of bytes that were written to segments by direct I/O.
     pub fn direct_bytes(&self) -> u64 {
         match self {
             Storage::Ring(ring) => ring.counters().direct_bytes,
@@ -79,7 +82,8 @@ impl Storage {
         }
     }
 
-    /// Descriptors that are kept for open files, up to a share of the process's.
+    /// The number of descriptors that are kept for open files. It is bounded by a share of the
+    /// process's limit.
     pub fn cached_descriptors(&self) -> usize {
         match self {
             Storage::Ring(ring) => ring.cached_descriptors(),
@@ -87,7 +91,7 @@ impl Storage {
         }
     }
 
-    /// The ring, when this is one and splices are to be had.
+    /// Returns the ring, if this disk has one. Only a ring can splice.
     pub fn ring(&mut self) -> Option<&mut RingDisk> {
         match self {
             Storage::Ring(ring) => Some(ring),
@@ -144,20 +148,26 @@ impl Disk for Storage {
     }
 }
 
-/// The disk as straight-line code uses it (opening a log, recovering one) while plans of other
-/// logs, and reads of the same one, are in flight: those are kept aside when they finish, for the
-/// engine to complete.
+/// The shard's disk as blocking code sees it, for example the code that opens or recovers one log.
+///
+/// Plans of other logs, and reads of the same log, may be in flight meanwhile. When such a plan
+/// finishes, it is set aside for the engine to complete later.
 pub struct Aside<'a> {
     storage: &'a mut dyn Disk,
-    aside: &'a mut Vec<Finished>,
+    set_aside: &'a mut Vec<Finished>,
+    /// The number of the log whose plans the blocking code runs.
     owner: u32,
     _not_send: std::marker::PhantomData<Rc<()>>,
 }
 
 impl<'a> Aside<'a> {
-    /// Lends `storage` to the log numbered `owner`; whatever else finishes goes to `aside`.
-    pub fn new(storage: &'a mut dyn Disk, aside: &'a mut Vec<Finished>, owner: u32) -> Aside<'a> {
-        Aside { storage, aside, owner, _not_send: std::marker::PhantomData }
+    /// Lends `storage` to the log numbered `owner`. All other finished plans go to `set_aside`.
+    pub fn new(
+        storage: &'a mut dyn Disk,
+        set_aside: &'a mut Vec<Finished>,
+        owner: u32,
+    ) -> Aside<'a> {
+        Aside { storage, set_aside, owner, _not_send: std::marker::PhantomData }
     }
 }
 
@@ -178,7 +188,7 @@ impl Disk for Aside<'_> {
             if tag.owner == self.owner && tag.lane != Lane::Read {
                 return Some(finished);
             }
-            self.aside.push(finished);
+            self.set_aside.push(finished);
         }
     }
 

@@ -1,6 +1,8 @@
-//! Subscriptions to the next change of a partition. Unlike a [`Watch`](super::Watch) they outlast a
-//! request, and their reader may be on any shard. A reader thus learns which of its partitions have
-//! news without looking at the others.
+//! Subscriptions to the next change of a partition. They tell a reader which of its partitions have
+//! changed, so that it need not look at the others.
+//!
+//! Unlike a [`Watch`](super::Watch), a subscription outlasts a request, and its reader may be on
+//! any shard.
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -12,19 +14,22 @@ use crate::log::Summary;
 use crate::shard::partition::Partition;
 use crate::shard::watch::ReaderEnd;
 
-/// Cancelled subscriptions are not searched for while a shard has fewer entries than this.
+/// A shard with fewer entries than this does not sweep out its cancelled subscriptions.
 const SWEEP_AT_MIN: usize = 1024;
 
 /// Collects the keys of one reader's subscriptions whose partitions have changed.
 #[derive(Debug, Default)]
 pub struct Feed {
     keys: Mutex<Vec<u64>>,
+    /// Signals that `keys` is no longer empty.
     filled: Notify,
 }
 
-/// Puts a key into a feed at a partition's next change, once. Dropping it cancels that.
+/// Puts a key into a feed, once, at a partition's next change. Dropping the subscription cancels
+/// it.
 #[derive(Debug)]
 pub struct Subscription {
+    /// The only lasting strong reference. The shard's list has a weak one.
     _subscriber: Arc<Subscriber>,
 }
 
@@ -38,16 +43,17 @@ struct Subscriber {
 /// The subscribers of a shard's logs.
 #[derive(Default)]
 pub(super) struct Subscribers {
-    /// No list is empty.
+    /// The subscribers by the number of their log. No list is empty. An entry that cannot be
+    /// upgraded belongs to a cancelled subscription.
     by_log: FxHashMap<u32, Vec<Weak<Subscriber>>>,
-    /// The entries of all lists, cancelled or not.
+    /// The number of entries in all lists, cancelled or not.
     count: usize,
     /// The count after cancelled entries were last removed.
     count_after_sweep: usize,
 }
 
 impl Feed {
-    /// Adds a key, and wakes whoever waits.
+    /// Adds a key, and wakes the tasks that wait for one.
     pub fn push(&self, key: u64) {
         let mut keys = self.keys();
         keys.push(key);
@@ -58,13 +64,14 @@ impl Feed {
         }
     }
 
-    /// Takes all keys out.
+    /// Removes and returns all keys.
     pub fn take(&self) -> Vec<u64> {
         take(&mut self.keys())
     }
 
     /// Waits until there is a key.
     pub async fn wait(&self) {
+        // The future is created before the test, so that a push between the two is not missed.
         let filled = self.filled.notified();
         let is_empty = self.keys().is_empty();
         if is_empty {
@@ -78,15 +85,17 @@ impl Feed {
 }
 
 impl Partition {
-    /// Subscribes to the next change of the partition's summary, or to its loss. Returns `None` if
-    /// the partition has no summary.
+    /// Subscribes to the next change of the partition's [`Summary`], a compact copy of its offsets
+    /// and its leadership. The loss of the summary counts as a change. Returns `None` if the
+    /// partition has no summary now.
     pub(crate) fn subscribe(
         &self,
         feed: &Arc<Feed>,
         key: u64,
         end: ReaderEnd,
     ) -> Option<Subscription> {
-        // Only the change of a summary that the table holds is noticed.
+        // This call also caches the summary in the shard's table, and only a change to a cached
+        // summary is noticed.
         self.summary()?;
         let subscriber = Arc::new(Subscriber { feed: feed.clone(), key, end });
         self.core.logs.subscribers.borrow_mut().add(self.number, &subscriber);
@@ -109,7 +118,9 @@ impl Subscribers {
         if before == after {
             return;
         }
-        let concerns_consumers = before != Summary { stored_end: before.stored_end, ..after };
+        // Only followers can see a change of `stored_end`.
+        let after_for_consumers = Summary { stored_end: before.stored_end, ..after };
+        let concerns_consumers = before != after_for_consumers;
         self.notify(number, |end| concerns_consumers || end == ReaderEnd::Stored);
     }
 
@@ -118,16 +129,18 @@ impl Subscribers {
         self.notify(number, |_| true);
     }
 
+    /// Notifies and removes the subscribers of a log that a change concerns. Cancelled entries are
+    /// removed as well.
     fn notify(&mut self, number: u32, is_concerned: impl Fn(ReaderEnd) -> bool) {
         let Some(list) = self.by_log.get_mut(&number) else { return };
         self.count -= list.len();
-        list.retain(|subscriber| match subscriber.upgrade() {
-            Some(subscriber) if is_concerned(subscriber.end) => {
-                subscriber.feed.push(subscriber.key);
-                false
+        list.retain(|entry| {
+            let Some(subscriber) = entry.upgrade() else { return false };
+            if !is_concerned(subscriber.end) {
+                return true;
             }
-            Some(_) => true,
-            None => false,
+            subscriber.feed.push(subscriber.key);
+            false
         });
         self.count += list.len();
         if list.is_empty() {
@@ -136,7 +149,9 @@ impl Subscribers {
     }
 
     fn add(&mut self, number: u32, subscriber: &Arc<Subscriber>) {
-        if SWEEP_AT_MIN.max(2 * self.count_after_sweep) <= self.count {
+        // A sweep is due whenever the count has doubled, so its cost per entry is constant.
+        let sweep_threshold = SWEEP_AT_MIN.max(2 * self.count_after_sweep);
+        if sweep_threshold <= self.count {
             self.sweep();
         }
         self.by_log.entry(number).or_default().push(Arc::downgrade(subscriber));

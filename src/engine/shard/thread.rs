@@ -1,4 +1,4 @@
-//! A shard's thread: pinned, with a runtime of its own.
+//! Starts a shard's thread, which is pinned to a core and has a runtime of its own.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -7,21 +7,22 @@ use crate::logger;
 use crate::ring::affinity::pin_current_thread;
 use crate::shard::runtime::{self, RuntimeKind};
 
-/// How a shard's thread is set up.
+/// The settings of a shard's thread.
 #[derive(Clone, Debug)]
 pub struct ThreadOptions {
-    /// Name of the thread, at most 15 bytes.
+    /// The name of the thread, at most 15 bytes long.
     pub name: String,
-    /// The core that it is pinned to.
+    /// The core to pin the thread to, if any.
     pub core: Option<usize>,
-    /// Its runtime.
+    /// The kind of async runtime that the thread runs.
     pub runtime: RuntimeKind,
 }
 
-/// Runs `main` on a thread of its own, pinned, with a runtime for a shard's tasks.
+/// Runs `main` on a new thread, inside a runtime for a shard's tasks.
 ///
 /// # Errors
-/// When the thread can't be started. What the runtime says comes with the thread's result.
+/// The thread could not be started. If its runtime cannot be built, that error is the thread's
+/// result.
 pub fn start_thread<T, M, F>(
     options: ThreadOptions,
     main: M,
@@ -32,7 +33,9 @@ where
     F: Future<Output = T>,
 {
     std::thread::Builder::new().name(options.name).spawn(move || {
-        if let Some(Err(error)) = options.core.map(pin_current_thread) {
+        if let Some(core) = options.core
+            && let Err(error) = pin_current_thread(core)
+        {
             logger::warn!("{error}; the shard runs unpinned");
         }
         runtime::run(options.runtime, async move { main().await })

@@ -1,5 +1,8 @@
-//! Runs the [truncation](crate::log::truncation) of a replica. Another thread cuts and recovers the
-//! files, and the partition's reads wait meanwhile. This is no part of the library's interface.
+//! Runs the [truncation](crate::log::truncation) of a replica. This is no part of the library's
+//! interface.
+//!
+//! The step of a truncation that changes the files is the *cut*. A worker thread shortens and
+//! recovers the files, and the partition's reads wait meanwhile.
 
 use std::cell::{Cell, OnceCell};
 use std::future::Future;
@@ -24,60 +27,67 @@ use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::runtime;
 use crate::units::Offset;
 
-/// Partitions of one shard whose files are cut at a time.
+/// The number of partitions whose files one shard cuts at a time.
 const CUTS_MAX: usize = 4;
 
-/// How long a cut waits for its log's sync and abort entry. A journal that another log keeps full
-/// or frozen never takes that entry.
+/// The longest time that a cut waits for its log's sync and for the log's abort entry in the commit
+/// journal. A journal that another log keeps full or frozen never accepts that entry.
 const PREPARATION_MAX: Duration = Duration::from_secs(60);
 
-/// Meanwhile it looks at these intervals, each twice as long as the one before.
+/// The pauses between the checks whether a log is ready for its cut.
 const BACKOFF: Backoff = Backoff::from_millis(1, 50);
 
-/// Why a log was not truncated.
+/// The reason why a log was not truncated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TruncateError {
     /// The log is read-only, offline or closed.
     #[error("{}", .0.replica_message())]
     NotServing(#[from] AppendError),
-    /// The log has been elected since the truncation was asked for.
+    /// This broker has become the partition's leader since the truncation was requested.
     #[error("this broker leads the partition")]
     Leading,
-    /// The log is offline now.
+    /// The truncation has failed, and has taken the log offline.
     #[error("the truncation has failed: {0}")]
     Failed(String),
 }
 
-/// Makes durable outside a partition's folder that it was cut: the checkpoint files follow its
-/// cursors, and its durable points are void. `None` if the server stops first.
+/// A callback that durably records a cut in the files outside the partition's folder. It updates
+/// the partition's offsets in the checkpoint files, and voids its recovery checkpoints. The future
+/// returns `None` if the server stops first.
 pub type RecordCut =
     Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = Option<Result<(), String>>>>>>;
 
-/// What a shard needs for truncations.
+/// The resources that a shard's truncations share.
 pub struct Truncations {
     workers: Workers,
-    /// An engine without it has no checkpoints.
+    /// The callback that records a cut. It stays unset in an engine that has no checkpoints.
     pub record: OnceCell<RecordCut>,
 }
 
 /// The truncations of one partition.
 #[derive(Default)]
 pub(super) struct Cuts {
-    /// Held from the beginning of one to its end.
-    turn: Mutex<()>,
+    /// Each truncation holds this lock from its beginning to its end.
+    lock: Mutex<()>,
+    /// The number of truncations that have begun.
     begun: Cell<u64>,
     blocks_reads: Cell<bool>,
-    /// The flag of the next one, if anybody has asked for it.
-    next: Cell<Option<CutFlag>>,
+    /// The flag that the next truncation sets, if a reader has asked for it.
+    next_flag: Cell<Option<CutFlag>>,
 }
 
-/// Tells readers on any shard that a truncation has begun. It is set before a file changes, so
-/// what was read while it is still clear is from before the cut.
+/// Tells readers on any shard that a truncation has begun. The flag is set before a file changes.
+/// If it is still clear after a read, that read has returned bytes from before the cut.
 #[derive(Clone, Default)]
 pub(super) struct CutFlag(Arc<AtomicBool>);
 
-/// Why a partition goes offline, and the same in more words.
-struct OfflineReason(Cause, String);
+/// A failure that takes a partition offline.
+struct OfflineReason {
+    /// The cause that the log records.
+    cause: Cause,
+    /// A longer description for the caller's error.
+    message: String,
+}
 
 impl Default for Truncations {
     fn default() -> Truncations {
@@ -87,9 +97,10 @@ impl Default for Truncations {
 
 #[doc(hidden)]
 impl Partition {
-    /// Cuts the batches that have `offset` or a later one, durably. Returns where the log ends,
-    /// which is before `offset` if that lies inside a batch or a gap. Once begun it is carried out,
-    /// even if whoever wants it gives up.
+    /// Durably removes the batches that contain `offset` or a later offset. Returns the new end of
+    /// the log, which is before `offset` if that lies inside a batch or a gap.
+    ///
+    /// A truncation that has begun runs to its end, even if this future is dropped.
     ///
     /// # Errors
     /// [`TruncateError`].
@@ -105,34 +116,39 @@ impl Partition {
         self.truncate(Truncation::RestartAt(offset), None).await
     }
 
-    /// The offset to truncate to, so that no damage is left that reads go around.
+    /// Returns the offset at which the first corrupt range begins. A truncation to this offset
+    /// removes all damage that reads have to skip.
     pub fn first_damage(&self) -> Option<Offset> {
         self.cell.log().first_damage()
     }
 }
 
 impl Partition {
-    /// Removes all batches, durably. The log continues after these segments in the bucket.
+    /// Removes all batches, durably. The log continues after the segments that `remote` lists in
+    /// the bucket.
     pub(crate) async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
         self.truncate(Truncation::RestartAt(remote.catalog.log_start), Some(remote)).await
     }
 
+    /// Runs a truncation in a separate task, after the partition's earlier truncations.
     async fn truncate(
         &self,
         truncation: Truncation,
         remote: Option<RemoteStart>,
     ) -> Result<Offset, TruncateError> {
-        let (outcome, truncated) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         runtime::spawn(async move {
-            let _turn = partition.cell.cuts.turn.lock().await;
-            // Whoever waited may have given up.
-            let _ = outcome.send(partition.truncate_alone(truncation, remote).await);
+            let _guard = partition.cell.cuts.lock.lock().await;
+            let result = partition.truncate_locked(truncation, remote).await;
+            // The caller may have been cancelled.
+            let _ = sender.send(result);
         });
-        truncated.await.expect("the task lives as long as its runtime")
+        receiver.await.expect("the task lives as long as its runtime")
     }
 
-    async fn truncate_alone(
+    /// Runs a truncation. The caller holds the partition's truncation lock.
+    async fn truncate_locked(
         &self,
         truncation: Truncation,
         remote: Option<RemoteStart>,
@@ -141,24 +157,34 @@ impl Partition {
         if self.leadership().is_some() {
             return Err(TruncateError::Leading);
         }
-        self.cell.log().append_refusal().map_or(Ok(()), Err)?;
+        self.check_accepts_appends()?;
         if !self.cell.log().is_changed_by(truncation) {
             return Ok(self.cursors().next);
         }
+
         self.core.in_turn(|logs| logs.begin_truncation(self.cell.number))?;
-        if let Some(CutFlag(flag)) = self.cell.cuts.next.take() {
+        if let Some(CutFlag(flag)) = self.cell.cuts.next_flag.take() {
             flag.store(true, Ordering::SeqCst);
         }
-        self.cell.block_reads(true);
-        let replaced = self.replace_log(truncation, remote).await;
-        self.cell.block_reads(false);
-        replaced?;
+        self.cell.block_reads();
+        let result = self.replace_log(truncation, remote).await;
+        self.cell.unblock_reads();
+        result?;
+
         self.record_cut().await?;
         self.cell.log_mut().end_truncation();
-        self.cell.log().append_refusal().map_or(Ok(()), Err)?;
+        self.check_accepts_appends()?;
         Ok(self.cursors().next)
     }
 
+    fn check_accepts_appends(&self) -> Result<(), AppendError> {
+        match self.cell.log().append_refusal() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    /// Cuts the files, and replaces the log in memory with one that is recovered from them.
     async fn replace_log(
         &self,
         truncation: Truncation,
@@ -169,11 +195,18 @@ impl Partition {
         if let Some(remote) = remote {
             job.continue_after(remote);
         }
-        let truncated = self.run_cut(job).await.map_err(|failure| self.fail(failure))?;
+        let truncated = match self.run_cut(job).await {
+            Ok(truncated) => truncated,
+            Err(reason) => return Err(self.take_offline(reason)),
+        };
+
         let Partition { core, cell, .. } = self;
-        for file in core.in_turn(|logs| logs.replace_truncated(truncated)) {
+        let old_files = core.in_turn(|logs| logs.replace_truncated(truncated));
+        for file in old_files {
             core.close_after_readers(cell, file);
         }
+
+        // Discard what the shard knew about the old log, and fail the waits for its offsets.
         core.sealed.borrow_mut().forget(cell.number);
         cell.headroom.set(None);
         self.distrust();
@@ -183,7 +216,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Returns in the turn in which the log has become ready.
+    /// Waits until the log is ready for its cut. This returns in the same turn in which it finds
+    /// the log ready, so the caller can start the cut before anything changes.
     async fn prepare_cut(&self) -> Result<(), TruncateError> {
         let began = Instant::now();
         let mut pause = BACKOFF.first;
@@ -195,78 +229,87 @@ impl Partition {
             }
             if PREPARATION_MAX < began.elapsed() {
                 let error = errors::classify(Errno::TIMEDOUT.raw_os_error());
-                return Err(
-                    self.fail(OfflineReason::of("waiting for its sync or the journal", error))
-                );
+                let reason =
+                    OfflineReason::from_disk_error("waiting for its sync or the journal", error);
+                return Err(self.take_offline(reason));
             }
             tokio::time::sleep(pause).await;
             pause = BACKOFF.after(pause);
         }
     }
 
-    /// The cut gives names to other files, and the shard's disk does not see that. So no file that
-    /// a reader holds may be opened by its name again. `false` while one is being opened.
+    /// Makes the shard's disk forget the names of the files that readers have pinned. The cut gives
+    /// those names to other files without the disk's knowledge, so the disk must not reopen a
+    /// pinned file by name. Returns `false` while one of the files is being reopened.
     fn detach_pinned(&self) -> bool {
         let mut storage = self.core.storage.borrow_mut();
         self.cell.pins.borrow().keys().all(|file| storage.forget_name(*file))
     }
 
+    /// Runs the cut on a worker thread, and opens the resulting log's files on the shard's disk.
     async fn run_cut(&self, job: TruncationJob) -> Result<TruncatedLog, OfflineReason> {
         let faults = self.core.options.faults.clone();
         let cut = move || job.run(&mut PlainDisk::new(usize::MAX, faults), now());
-        let truncated = on(&self.core.truncations.workers, cut).await;
-        let truncated = truncated.map_err(|error| OfflineReason(error.cause, error.to_string()))?;
+        let truncated = on(&self.core.truncations.workers, cut)
+            .await
+            .map_err(|error| OfflineReason { cause: error.cause, message: error.to_string() })?;
+
         let Finished { plan, result } = self.core.run(truncated.log.move_in()).await;
-        let Err(StepFailure { step, error, .. }) = result else { return Ok(truncated) };
-        if 0 < step {
-            self.core.run(Plan { tag: plan.tag, steps: left_open(&plan.steps[..step]) }).await;
+        let Err(StepFailure { step: failed_step, error, .. }) = result else {
+            return Ok(truncated);
+        };
+
+        // Close the files that the steps before the failure have opened.
+        if 0 < failed_step {
+            let closes = left_open(&plan.steps[..failed_step]);
+            self.core.run(Plan { tag: plan.tag, steps: closes }).await;
         }
-        Err(OfflineReason::of("opening its last segment", error))
+        Err(OfflineReason::from_disk_error("opening its last segment", error))
     }
 
-    /// A checkpoint from before the cut would vouch for the batches that take its place.
+    /// Updates the checkpoints. One from before the cut would vouch for the new batches that get
+    /// the removed offsets.
     async fn record_cut(&self) -> Result<(), TruncateError> {
-        let name = self.cell.log().name();
-        let Some((record, name)) = self.core.truncations.record.get().zip(name) else {
-            return Ok(());
-        };
+        let Some(name) = self.cell.log().name() else { return Ok(()) };
+        let Some(record) = self.core.truncations.record.get() else { return Ok(()) };
         match record(name).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(reason)) if self.check_attached().is_ok() => {
+            Some(Err(message)) if self.check_attached().is_ok() => {
                 let cause = Cause::Write { file: FileName::Other, error: errors::input_output() };
-                Err(self.fail(OfflineReason(cause, reason)))
+                Err(self.take_offline(OfflineReason { cause, message }))
             }
             // The log refuses appends until it is closed, and the stop writes the checkpoints.
             Some(Err(_)) | None => {
-                Err(AppendError::Offline { reason: "the server is being stopped".to_owned() }
-                    .into())
+                let reason = "the server is being stopped".to_owned();
+                Err(TruncateError::NotServing(AppendError::Offline { reason }))
             }
         }
     }
 
-    fn fail(&self, OfflineReason(cause, reason): OfflineReason) -> TruncateError {
-        let stopped = self.cell.log_mut().fail_truncation(cause);
+    /// Takes the log offline after a failed truncation, and returns the error for the caller.
+    fn take_offline(&self, reason: OfflineReason) -> TruncateError {
+        let stopped = self.cell.log_mut().fail_truncation(reason.cause);
         let completed = Completed { stopped: Some(stopped), ..Completed::default() };
         self.cell.moved(&completed, &self.core.stats);
-        TruncateError::Failed(reason)
+        TruncateError::Failed(reason.message)
     }
 }
 
 impl PartitionCell {
-    /// How many truncations have begun. What was read of the files counts only if this is the same
-    /// before and after.
+    /// Returns the number of truncations that have begun. A read of the files is valid only if this
+    /// number is the same before and after it.
     pub fn cuts_begun(&self) -> u64 {
         self.cuts.begun.get()
     }
 
-    /// The flag that the next truncation sets.
+    /// Returns the flag that the next truncation sets.
     pub(super) fn next_cut(&self) -> CutFlag {
-        let flag = self.cuts.next.take().unwrap_or_default();
-        self.cuts.next.set(Some(flag.clone()));
+        let flag = self.cuts.next_flag.take().unwrap_or_default();
+        self.cuts.next_flag.set(Some(flag.clone()));
         flag
     }
 
-    /// Waits until no truncation keeps reads waiting; returns [`PartitionCell::cuts_begun`].
+    /// Waits until no truncation blocks reads, and returns [`PartitionCell::cuts_begun`].
     pub(super) async fn between_cuts(&self) -> u64 {
         while self.cuts.blocks_reads.get() {
             self.loaded.notified().await;
@@ -274,9 +317,15 @@ impl PartitionCell {
         self.cuts_begun()
     }
 
-    fn block_reads(&self, blocks: bool) {
-        self.cuts.begun.set(self.cuts_begun() + u64::from(blocks));
-        self.cuts.blocks_reads.set(blocks);
+    /// Counts the beginning of a truncation, and makes new reads wait.
+    fn block_reads(&self) {
+        self.cuts.begun.set(self.cuts_begun() + 1);
+        self.cuts.blocks_reads.set(true);
+        self.loaded.notify_waiters();
+    }
+
+    fn unblock_reads(&self) {
+        self.cuts.blocks_reads.set(false);
         self.loaded.notify_waiters();
     }
 }
@@ -288,7 +337,10 @@ impl CutFlag {
 }
 
 impl OfflineReason {
-    fn of(what: &str, error: DiskError) -> OfflineReason {
-        OfflineReason(Cause::Write { file: FileName::Other, error }, format!("{what}: {error}"))
+    fn from_disk_error(action: &str, error: DiskError) -> OfflineReason {
+        OfflineReason {
+            cause: Cause::Write { file: FileName::Other, error },
+            message: format!("{action}: {error}"),
+        }
     }
 }

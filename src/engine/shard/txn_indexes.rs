@@ -1,12 +1,15 @@
 //! Confirms transaction indexes before their first use.
 //!
-//! Another thread reads the segment. Only the reader or the cleaner that needs it waits.
+//! A segment's `.txnindex` lists its aborted transactions. To *confirm* it, a worker thread
+//! compares it with the segment's batches, and a wrong index is rewritten. Only the reader or the
+//! cleaner that needs the index waits for that.
 
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
+use crate::log::producers::Ended;
 use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{OpenError, PartitionLog};
 use crate::logger;
@@ -18,73 +21,74 @@ use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
 use crate::units::{ByteCount, Offset, Position};
 
-/// Segments of one shard that are confirmed at a time.
+/// The number of segments that one shard confirms at a time.
 pub(super) const CONFIRMATIONS_MAX: usize = 2;
 
-/// Files that one confirmation has open.
+/// The number of files that one confirmation may have open.
 const FILES_MAX: usize = 4;
 
 impl Partition {
-    /// [`Partition::locate`] for a reader of committed records: no batch from `stable` on, which is
-    /// a last stable offset of this partition. [`Partition::aborted_in`] is right about the slice.
+    /// Locates batches like [`Partition::locate`], for a reader of committed records. The read
+    /// begins at `offset` and ends before `stable`, which is a last stable offset of this
+    /// partition. The indexes that [`Partition::aborted_in`] needs for the slice are confirmed.
     ///
     /// # Errors
     /// As [`Partition::locate`].
     #[doc(hidden)]
     pub async fn locate_stable(
         &self,
-        offsets: (Offset, Offset),
+        (offset, stable): (Offset, Offset),
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         loop {
-            let slice = self.locate_before(offsets.0, offsets.1, bytes_max, at_least_one).await?;
+            let slice = self.locate_before(offset, stable, bytes_max, at_least_one).await?;
             let Some(slice) = slice else { return Ok(None) };
             let segment = slice.pin().expect("a slice of this partition").segment;
             if self.cell.log().unconfirmed_for(segment).is_none() {
                 self.confirm_ahead(segment, &slice);
                 return Ok(Some(slice));
             }
+            // A slice without transactions needs no index.
             if self.lacks_transactions(&slice).await {
                 return Ok(Some(slice));
             }
+
             drop(slice);
-            let guard = self.cell.confirming.clone().lock_owned().await;
-            let confirmed = self.confirm(guard, move |log| log.unconfirmed_for(segment));
-            confirmed.await.expect("the task lives as long as its runtime")?;
+            self.confirm(move |log| log.unconfirmed_for(segment)).await?;
         }
     }
 
-    /// The aborted transactions that begin before `to` and end in the segment at `local_start` or
-    /// later. Returns `None` if that segment was evicted meanwhile.
+    /// Returns the aborted transactions that begin before `to` and end in the segment at
+    /// `local_start` or later. Returns `None` if that segment was evicted meanwhile.
     pub(crate) async fn aborted_from_local_start(
         &self,
         local_start: Offset,
         to: Offset,
-    ) -> Result<Option<Vec<crate::log::producers::Ended>>, ReadError> {
+    ) -> Result<Option<Vec<Ended>>, ReadError> {
         if self.cell.log().unconfirmed_for(local_start).is_some() {
-            let guard = self.cell.confirming.clone().lock_owned().await;
-            let confirmed = self.confirm(guard, move |log| log.unconfirmed_for(local_start));
-            confirmed.await.expect("the task lives as long as its runtime")?;
+            self.confirm(move |log| log.unconfirmed_for(local_start)).await?;
         }
+
         let log = self.cell.log();
-        let is_same = log.local_start() <= local_start;
-        Ok(is_same.then(|| log.confirmed_aborted(local_start, local_start, to)))
+        let was_evicted = local_start < log.local_start();
+        if was_evicted {
+            return Ok(None);
+        }
+        Ok(Some(log.confirmed_aborted(local_start, local_start, to)))
     }
 
     /// Confirms all segments.
     pub(crate) async fn confirm_all(&self) -> Result<(), ReadError> {
-        let guard = self.cell.confirming.clone().lock_owned().await;
-        let confirmed = self.confirm(guard, |log| log.first_unconfirmed(Offset(0)));
-        confirmed.await.expect("the task lives as long as its runtime")
+        self.confirm(|log| log.first_unconfirmed(Offset(0))).await
     }
 
-    /// Checks the index of a segment again, which the scrubber has found wrong.
+    /// Confirms a segment again in the background, because the scrubber has found its index wrong.
     pub(crate) fn confirm_again(&self, segment: Offset) {
         let partition = self.clone();
         runtime::spawn(async move {
             let _guard = partition.cell.confirming.lock().await;
-            if let Err(error) = partition.confirm_one(segment).await {
+            if let Err(error) = partition.confirm_segment(segment).await {
                 let directory = partition.directory().display();
                 logger::warn!(
                     "{directory}: the .txnindex of segment {segment} may be wrong: {error}"
@@ -93,106 +97,143 @@ impl Partition {
         });
     }
 
-    /// A reader that goes on within a segment with transactions will probably need the next one.
+    /// Begins to confirm the segment after `segment` in the background. A reader that is past the
+    /// start of a segment with transactions will probably need the next segment too.
     fn confirm_ahead(&self, segment: Offset, slice: &ReadSlice) {
-        let next = self.cell.log().inherited_after(segment).filter(|_| Position(0) < slice.at);
-        let next = next.filter(|it| self.cell.log().unconfirmed_for(*it).is_some());
-        let Some(next) = next.filter(|_| !self.is_known_to_lack_transactions(slice)) else {
+        if slice.at == Position(0) {
             return;
-        };
+        }
+        let Some(next_segment) = self.cell.log().inherited_after(segment) else { return };
+        let is_confirmed = self.cell.log().unconfirmed_for(next_segment).is_none();
+        if is_confirmed || self.is_known_to_lack_transactions(slice) {
+            return;
+        }
+
         if let Ok(guard) = self.cell.confirming.clone().try_lock_owned() {
-            // After a failure the reader tries again when it gets there.
-            drop(self.confirm(guard, move |log| log.unconfirmed_for(next)));
+            // The result is ignored. After a failure, the reader tries again when it gets there.
+            drop(self.spawn_confirmation(guard, move |log| log.unconfirmed_for(next_segment)));
         }
     }
 
-    /// Confirms segments as long as `next` names one. In a task of its own, so that the work is not
-    /// lost if the reader gives up.
-    fn confirm(
+    /// Waits for the partition's running confirmation, and then confirms segments for as long as
+    /// `next_segment` returns one.
+    async fn confirm(
+        &self,
+        next_segment: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
+    ) -> Result<(), ReadError> {
+        let guard = self.cell.confirming.clone().lock_owned().await;
+        let receiver = self.spawn_confirmation(guard, next_segment);
+        receiver.await.expect("the task lives as long as its runtime")
+    }
+
+    /// Confirms segments until `next_segment` returns `None` or a confirmation fails. A separate
+    /// task does this, so that the work is not lost if the reader is cancelled.
+    fn spawn_confirmation(
         &self,
         guard: OwnedMutexGuard<()>,
-        next: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
+        next_segment: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
     ) -> oneshot::Receiver<Result<(), ReadError>> {
-        let (outcome, confirmed) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         runtime::spawn(async move {
-            let wanted = || next(&partition.cell.log());
-            let mut result = Ok(());
-            while let Some(segment) = wanted().filter(|_| result.is_ok()) {
-                result = partition.confirm_one(segment).await;
-            }
+            let result = loop {
+                let unconfirmed = next_segment(&partition.cell.log());
+                let Some(segment) = unconfirmed else { break Ok(()) };
+                if let Err(error) = partition.confirm_segment(segment).await {
+                    break Err(error);
+                }
+            };
             drop(guard);
-            // Whoever waited may have given up.
-            let _ = outcome.send(result);
+            // The caller may have been cancelled.
+            let _ = sender.send(result);
         });
-        confirmed
+        receiver
     }
 
-    async fn confirm_one(&self, segment: Offset) -> Result<(), ReadError> {
-        let cuts = self.cell.between_cuts().await;
+    /// Confirms one segment. If the segment changes meanwhile, it stays unconfirmed.
+    async fn confirm_segment(&self, segment: Offset) -> Result<(), ReadError> {
+        let cuts_before = self.cell.between_cuts().await;
         let Some(check) = self.cell.log().txn_index_check(segment) else {
-            return Ok(self.cell.log().check_readable()?);
+            self.cell.log().check_readable()?;
+            return Ok(());
         };
-        let found = self.run_index_check(&check, cuts).await;
-        if self.is_outdated(&check, cuts) {
+
+        let result = self.run_index_check(&check, cuts_before).await;
+        if self.is_outdated(&check, cuts_before) {
             return Ok(());
         }
-        let found = found?;
-        if !found.is_index_right && !self.core.is_stopped() {
-            // The shard waits for this rare write, so that no deletion or swap can come between.
+        let confirmation = result?;
+
+        if !confirmation.is_index_right && !self.core.is_stopped() {
+            // The shard blocks during this rare write, so that the segment cannot be deleted or
+            // replaced meanwhile.
             let owner = self.core.next_number();
-            let rewritten = self.core.blocking(owner, |disk| check.rewrite(disk, owner, &found));
+            let rewritten =
+                self.core.blocking(owner, |disk| check.rewrite(disk, owner, &confirmation));
             self.cell.log_mut().note_txn_index(segment, rewritten);
         }
-        self.cell.log_mut().confirm_txn_index(segment, found);
+        self.cell.log_mut().confirm_txn_index(segment, confirmation);
         Ok(())
     }
 
-    /// Whether retention, the cleaner or a truncation has been at the segment since a check began.
-    fn is_outdated(&self, check: &TxnIndexCheck, cuts: u64) -> bool {
-        cuts != self.cell.cuts_begun()
-            || self.cell.log().txn_index_check(check.segment).is_none_or(|it| it.end != check.end)
+    /// Whether retention, the cleaner or a truncation has changed the segment since a check began.
+    /// `cuts_before` is the number of truncations that had begun at that time.
+    fn is_outdated(&self, check: &TxnIndexCheck, cuts_before: u64) -> bool {
+        if cuts_before != self.cell.cuts_begun() {
+            return true;
+        }
+        let current_check = self.cell.log().txn_index_check(check.segment);
+        current_check.is_none_or(|current| current.end != check.end)
     }
 
-    /// Does the work on another thread, and reports the transactions that it finds in doubt.
+    /// Runs a check on a worker thread, and reports the transaction markers that damage has taken.
     async fn run_index_check(
         &self,
         check: &TxnIndexCheck,
-        cuts: u64,
+        cuts_before: u64,
     ) -> Result<Confirmation, ReadError> {
-        let work = check.clone();
-        let found = match on(&self.core.confirmers, move || run(&work)).await {
-            Ok(found) => found,
+        let job = check.clone();
+        let confirmation = match on(&self.core.confirmers, move || run_blocking(&job)).await {
+            Ok(confirmation) => confirmation,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
         };
-        let doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
-        // A file that was swapped during the check looks damaged.
-        if !found.lost.is_empty() && !self.is_outdated(check, cuts) {
-            if self.is_replica() {
-                return Err(self.note_lost_marker(check.segment).await);
-            }
-            // The cleaner would remove records that a restored segment may yet show as committed,
-            // and take a transaction without its marker and the next one for the same.
-            self.cell.is_uncleanable.set(true);
-            let directory = self.cell.directory.clone();
-            let place = directory.display();
-            let count = found.lost.len();
-            logger::warn!(
-                "{place}: transaction markers lost: {count}; no compaction until `repair`"
-            );
-            let add = move || {
-                let mut report = LossReport::load(&directory);
-                report.add_doubts(doubts);
-                report.tally()
-            };
-            on(&self.core.reporter, add).await.count(&self.core.stats);
+
+        // A file that was replaced during the check only looks damaged.
+        if confirmation.lost.is_empty() || self.is_outdated(check, cuts_before) {
+            return Ok(confirmation);
         }
-        Ok(found)
+        if self.is_replica() {
+            return Err(self.note_lost_marker(check.segment).await);
+        }
+        self.report_lost_markers(&confirmation.lost).await;
+        Ok(confirmation)
+    }
+
+    /// Stops the partition's compaction, and adds the transactions in doubt to its loss report.
+    async fn report_lost_markers(&self, markers: &[LostMarker]) {
+        // The cleaner would remove records that a restored segment may yet show as committed. It
+        // would also take a transaction without a marker for a part of the producer's next one.
+        self.cell.is_uncleanable.set(true);
+
+        let directory = self.cell.directory.clone();
+        let path = directory.display();
+        let count = markers.len();
+        logger::warn!("{path}: transaction markers lost: {count}; no compaction until `repair`");
+
+        let doubts: Vec<Loss> = markers.iter().filter_map(LostMarker::loss).collect();
+        let add_to_report = move || {
+            let mut report = LossReport::load(&directory);
+            report.add_doubts(doubts);
+            report.tally()
+        };
+        let tally = on(&self.core.reporter, add_to_report).await;
+        tally.count(&self.core.stats);
     }
 }
 
-fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
-    let coordinator = super::coordinator_log::beside(&check.directory);
-    check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&coordinator))
+/// Runs a check. It may consult the transaction coordinator's log in the same data directory.
+fn run_blocking(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
+    let ask_coordinator = super::coordinator_log::beside(&check.directory);
+    check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&ask_coordinator))
 }

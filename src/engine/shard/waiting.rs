@@ -1,5 +1,7 @@
-//! Requests that are not due yet: acknowledgements that wait for their offset, and fetches that
-//! wait for more.
+//! The tasks that wait on one partition: producers that wait for an acknowledgement, and fetches
+//! that wait for more records.
+//!
+//! Each waiting fetch has a *place*: a serial number that identifies its wait on this partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -10,31 +12,47 @@ use tokio::sync::Notify;
 use crate::log::ReadLimit;
 use crate::units::Offset;
 
-/// The tasks that wait on one partition's high watermark.
+/// The tasks that wait for a partition's high watermark, or for the end of its stored batches. A
+/// batch is *stored* when it is as durable as the mode promises, whether or not it is committed.
 #[derive(Default)]
 pub struct Waiting {
-    /// Acknowledgements; their offsets rise, since appends are waited for in their order, so the
-    /// front is due first. A late-comer with a lower offset is put where it belongs.
-    acks: VecDeque<(Offset, Waker)>,
-    /// Tasks that wait until a batch is stored, committed or not, in the order of their offsets.
-    stores: VecDeque<(Offset, Waker)>,
-    /// Fetches by place; whatever moves the watermark wakes those that it passes.
-    readers: Readers,
-    /// Followers' fetches by place. They wait until more batches are stored.
+    /// The writers that wait for the high watermark.
+    acks: WriterQueue,
+    /// The writers that wait until their batch is stored.
+    stores: WriterQueue,
+    /// The fetches of consumers, which wait for the high watermark.
+    consumers: Readers,
+    /// The fetches of followers, which wait until more batches are stored.
     followers: Readers,
-    places: u64,
-    /// The wait of this place and of all earlier ones is over, whatever has moved.
-    interrupted: u64,
+    /// The place that was given out last.
+    last_place: u64,
+    /// The waits of this place and of all earlier ones are over, even if no offset has moved.
+    interrupted_through: u64,
 }
 
-/// How a reader is woken.
+/// The means by which a reader is woken.
 pub enum Wakeup {
+    /// The waker of a task that waits on this partition alone.
     Task(Waker),
     /// The signal that all partitions of a [`Watch`](super::Watch) share.
     Watch(Rc<Notify>),
 }
 
-/// Readers by place. One is stored inline, so that a partition's only reader needs no heap.
+/// Writers in the order of their offsets, so the front is due first. Appends are usually awaited in
+/// their order, so a new writer mostly goes to the back.
+#[derive(Default)]
+struct WriterQueue {
+    writers: VecDeque<Writer>,
+}
+
+/// A task that waits for a batch that it has appended.
+struct Writer {
+    /// The offset after the batch.
+    due: Offset,
+    waker: Waker,
+}
+
+/// Readers by place. One is stored inline, so that a partition's only reader needs no allocation.
 #[derive(Default)]
 struct Readers {
     inline: Option<Reader>,
@@ -43,6 +61,7 @@ struct Readers {
 
 struct Reader {
     place: u64,
+    /// The reader is woken when the readable end of the log exceeds this offset.
     beyond: Offset,
     wakeup: Wakeup,
 }
@@ -50,40 +69,38 @@ struct Reader {
 impl Waiting {
     /// Wakes `waker` once the high watermark is `due` or more.
     pub fn for_ack(&mut self, due: Offset, waker: &Waker) {
-        insert(&mut self.acks, due, waker);
+        self.acks.insert(due, waker);
     }
 
     /// Wakes `waker` once the batches before `due` are stored.
     pub fn for_store(&mut self, due: Offset, waker: &Waker) {
-        insert(&mut self.stores, due, waker);
+        self.stores.insert(due, waker);
     }
 
-    /// Wakes those for whom enough is stored. `end` is asked only if anybody waits.
-    pub fn release_stored(&mut self, end: impl FnOnce() -> Offset) {
-        if !(self.stores.is_empty() && self.followers.is_empty()) {
-            let end = end();
-            wake_due(&mut self.stores, end);
-            wake_passed(&mut self.followers, end);
+    /// Wakes the tasks whose batches are stored now. `stored_end` is called only if a task waits.
+    pub fn release_stored(&mut self, stored_end: impl FnOnce() -> Offset) {
+        if self.stores.is_empty() && self.followers.is_empty() {
+            return;
         }
+        let end = stored_end();
+        self.stores.wake_due(end);
+        self.followers.wake_before(end);
     }
 
-    /// Takes back a [`Waiting::for_ack`] whose producer has given up. The high watermark may stand
-    /// still for long, while producers try again and again.
+    /// Cancels a [`Waiting::for_ack`] whose producer has given up. Otherwise the queue would grow
+    /// while the high watermark stands still and producers retry.
     pub fn forget_ack(&mut self, due: Offset, waker: &Waker) {
-        let first = self.acks.partition_point(|(other, _)| *other < due);
-        let mut same = self.acks.range(first..).take_while(|(other, _)| *other == due);
-        if let Some(at) = same.position(|(_, other)| other.will_wake(waker)) {
-            self.acks.remove(first + at);
-        }
+        self.acks.remove(due, waker);
     }
 
-    /// A place for one reader.
+    /// Returns a new place for a reader.
     pub fn place(&mut self) -> u64 {
-        self.places += 1;
-        self.places
+        self.last_place += 1;
+        self.last_place
     }
 
-    /// Wakes a reader once the limit is beyond an offset; a place holds one reader.
+    /// Wakes a reader once `limit` exceeds the offset `beyond`. This replaces an earlier request
+    /// with the same place.
     pub fn for_more(
         &mut self,
         place: u64,
@@ -92,7 +109,7 @@ impl Waiting {
         wakeup: impl Into<Wakeup>,
     ) {
         let readers = match limit {
-            ReadLimit::HighWatermark => &mut self.readers,
+            ReadLimit::HighWatermark => &mut self.consumers,
             ReadLimit::Stored => &mut self.followers,
         };
         readers.insert(Reader { place, beyond, wakeup: wakeup.into() });
@@ -100,36 +117,41 @@ impl Waiting {
 
     /// Whether the reader of this place has yet to be woken.
     pub fn has_reader(&self, place: u64) -> bool {
-        self.readers.has(place) || self.followers.has(place)
+        self.consumers.contains(place) || self.followers.contains(place)
     }
 
-    /// Ends the waits of all readers: the partition has another leader or epoch.
+    /// Ends the waits of all readers, because the partition has another leader or epoch.
     pub fn interrupt_readers(&mut self) {
-        self.interrupted = self.places;
-        wake_passed(&mut self.readers, Offset::MAX);
-        wake_passed(&mut self.followers, Offset::MAX);
+        self.interrupted_through = self.last_place;
+        self.consumers.wake_before(Offset::MAX);
+        self.followers.wake_before(Offset::MAX);
     }
 
+    /// Whether [`Waiting::interrupt_readers`] was called after this place was given out.
     pub fn is_interrupted(&self, place: u64) -> bool {
-        place <= self.interrupted
+        place <= self.interrupted_through
     }
 
-    /// The reader of this place waits no longer: a long poll may have timed out.
+    /// Removes the reader of this place, for example because its long poll has timed out.
     pub fn forget(&mut self, place: u64) {
-        self.readers.remove(place).or_else(|| self.followers.remove(place));
+        let consumer = self.consumers.remove(place);
+        if consumer.is_none() {
+            self.followers.remove(place);
+        }
     }
 
-    /// The high watermark is now `end`: wakes everything that is due.
-    pub fn release(&mut self, end: Offset) {
-        wake_due(&mut self.acks, end);
-        wake_passed(&mut self.readers, end);
+    /// Wakes the writers and consumers that a new high watermark has made due.
+    pub fn release(&mut self, high_watermark: Offset) {
+        self.acks.wake_due(high_watermark);
+        self.consumers.wake_before(high_watermark);
     }
 
-    /// Wakes everything: the partition went offline, and each must look for itself.
+    /// Wakes all tasks, because the partition has gone offline. Each finds out its own outcome.
     pub fn release_all(&mut self) {
-        self.acks.drain(..).chain(self.stores.drain(..)).for_each(|(_, waker)| waker.wake());
-        self.readers.wake_if(|_| true);
-        wake_passed(&mut self.followers, Offset::MAX);
+        self.acks.wake_all();
+        self.stores.wake_all();
+        self.consumers.wake_if(|_| true);
+        self.followers.wake_before(Offset::MAX);
     }
 }
 
@@ -139,13 +161,57 @@ impl From<&Waker> for Wakeup {
     }
 }
 
+impl Wakeup {
+    fn wake(&self) {
+        match self {
+            Wakeup::Task(waker) => waker.wake_by_ref(),
+            Wakeup::Watch(signal) => signal.notify_one(),
+        }
+    }
+}
+
+impl WriterQueue {
+    fn is_empty(&self) -> bool {
+        self.writers.is_empty()
+    }
+
+    fn insert(&mut self, due: Offset, waker: &Waker) {
+        let index = self.writers.partition_point(|writer| writer.due <= due);
+        self.writers.insert(index, Writer { due, waker: waker.clone() });
+    }
+
+    fn remove(&mut self, due: Offset, waker: &Waker) {
+        let first = self.writers.partition_point(|writer| writer.due < due);
+        let mut candidates = self.writers.range(first..).take_while(|writer| writer.due == due);
+        if let Some(distance) = candidates.position(|writer| writer.waker.will_wake(waker)) {
+            self.writers.remove(first + distance);
+        }
+    }
+
+    /// Wakes and removes the writers whose batches end at or before `end`.
+    fn wake_due(&mut self, end: Offset) {
+        while self.writers.front().is_some_and(|writer| writer.due <= end) {
+            if let Some(writer) = self.writers.pop_front() {
+                writer.waker.wake();
+            }
+        }
+    }
+
+    fn wake_all(&mut self) {
+        for writer in self.writers.drain(..) {
+            writer.waker.wake();
+        }
+    }
+}
+
 impl Readers {
     fn is_empty(&self) -> bool {
         self.inline.is_none() && self.others.is_empty()
     }
 
-    fn has(&self, place: u64) -> bool {
-        self.inline.as_ref().is_some_and(|it| it.place == place) || self.others.contains_key(&place)
+    fn contains(&self, place: u64) -> bool {
+        let is_inline = self.inline.as_ref().is_some_and(|reader| reader.place == place);
+        is_inline || self.others.contains_key(&place)
     }
 
     fn insert(&mut self, reader: Reader) {
@@ -158,42 +224,32 @@ impl Readers {
     }
 
     fn remove(&mut self, place: u64) -> Option<Reader> {
-        self.inline.take_if(|it| it.place == place).or_else(|| self.others.remove(&place))
+        if let Some(reader) = self.inline.take_if(|reader| reader.place == place) {
+            return Some(reader);
+        }
+        self.others.remove(&place)
+    }
+
+    /// Wakes and removes the readers that wait at an offset before `end`.
+    fn wake_before(&mut self, end: Offset) {
+        self.wake_if(|reader| reader.beyond < end);
     }
 
     /// Wakes and removes the readers that are due.
     fn wake_if(&mut self, is_due: impl Fn(&Reader) -> bool) {
-        let wake = |reader: &Reader| {
-            let is_woken = is_due(reader);
-            if is_woken {
-                match &reader.wakeup {
-                    Wakeup::Task(waker) => waker.wake_by_ref(),
-                    Wakeup::Watch(signal) => signal.notify_one(),
-                }
+        if let Some(reader) = self.inline.take_if(|reader| is_due(reader)) {
+            reader.wakeup.wake();
+        }
+        if self.others.is_empty() {
+            return;
+        }
+        self.others.retain(|_, reader| {
+            if !is_due(reader) {
+                return true;
             }
-            is_woken
-        };
-        self.inline.take_if(|reader| wake(reader));
-        if !self.others.is_empty() {
-            self.others.retain(|_, reader| !wake(reader));
-        }
-    }
-}
-
-fn insert(queue: &mut VecDeque<(Offset, Waker)>, due: Offset, waker: &Waker) {
-    let at = queue.partition_point(|(other, _)| *other <= due);
-    queue.insert(at, (due, waker.clone()));
-}
-
-fn wake_passed(readers: &mut Readers, end: Offset) {
-    readers.wake_if(|reader| reader.beyond < end);
-}
-
-fn wake_due(queue: &mut VecDeque<(Offset, Waker)>, end: Offset) {
-    while queue.front().is_some_and(|(due, _)| *due <= end) {
-        if let Some((_, waker)) = queue.pop_front() {
-            waker.wake();
-        }
+            reader.wakeup.wake();
+            false
+        });
     }
 }
 

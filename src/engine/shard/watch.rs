@@ -1,5 +1,7 @@
-//! One reader's wait for many partitions of a shard. It needs no future and no waker for each
-//! partition, and after a wake-up it looks only at the logs that have moved.
+//! One reader's wait for many partitions of a shard.
+//!
+//! All partitions share one signal, so the wait needs no future and no waker for each of them.
+//! After a wake-up it looks only at the logs that have sent the signal.
 
 use std::rc::Rc;
 
@@ -10,35 +12,38 @@ use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::waiting::Wakeup;
 use crate::units::Offset;
 
-/// The offset at which a log ends for a reader.
+/// The offset at which a log ends for a kind of reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReaderEnd {
-    /// For consumers.
+    /// Consumers read up to the high watermark.
     HighWatermark,
-    /// For consumers of committed records.
+    /// Consumers of committed records read up to the last stable offset.
     LastStable,
-    /// For followers.
+    /// Followers read all batches that are as durable as the mode promises.
     Stored,
 }
 
-/// The partitions that a reader waits for. Dropping it ends the wait.
+/// The partitions that a reader waits for. Dropping the watch ends the wait.
 pub struct Watch {
     end: ReaderEnd,
     signal: Rc<Notify>,
-    watched: Vec<Watched>,
+    partitions: Vec<WatchedPartition>,
+    /// Whether one of the partitions has ended the wait.
     is_over: bool,
 }
 
-struct Watched {
+struct WatchedPartition {
     cell: Rc<PartitionCell>,
-    /// The reader's place among those that wait on the partition.
+    /// The number that identifies this reader among those that wait on the partition.
     place: u64,
-    beyond: Offset,
+    /// The end of the log as the reader last saw it.
+    seen_end: Offset,
+    /// Whether the partition has changed, so that the reader must look at it again.
     has_moved: bool,
 }
 
 impl ReaderEnd {
-    /// Where this end is in a summary, which has only those of consumers.
+    /// Returns this end from a log's summary, which serves only consumers: a follower gets `None`.
     pub fn of_summary(self, summary: &Summary) -> Option<Offset> {
         match self {
             ReaderEnd::HighWatermark => Some(summary.high_watermark),
@@ -47,7 +52,7 @@ impl ReaderEnd {
         }
     }
 
-    /// Where this end is in a log.
+    /// Returns this end of a log.
     pub fn of(self, log: &PartitionLog) -> Offset {
         match self {
             ReaderEnd::HighWatermark => log.cursors().high_watermark,
@@ -58,82 +63,106 @@ impl ReaderEnd {
 }
 
 impl Partition {
-    /// [`Logs::summary`](crate::log::Logs::summary), unless the replica waits to be healed.
+    /// Returns [`Logs::summary`](crate::log::Logs::summary), a compact copy of the log's offsets. A
+    /// damaged replica has no summary until it is healed.
     #[inline]
     pub(crate) fn summary(&self) -> Option<Summary> {
-        let summary = self.core.logs.borrow().summary(self.number);
-        summary.filter(|_| !self.core.damaged.borrow().contains(&self.number))
+        let summary = self.core.logs.borrow().summary(self.number)?;
+        if self.core.damaged.borrow().contains(&self.number) {
+            return None;
+        }
+        Some(summary)
     }
 }
 
 impl Watch {
-    /// An empty watch with room for so many partitions.
-    pub fn new(end: ReaderEnd, partitions: usize) -> Watch {
-        let watched = Vec::with_capacity(partitions);
-        Watch { end, signal: Rc::default(), watched, is_over: false }
+    /// Makes an empty watch with room for `capacity` partitions.
+    pub fn new(end: ReaderEnd, capacity: usize) -> Watch {
+        let partitions = Vec::with_capacity(capacity);
+        Watch { end, signal: Rc::default(), partitions, is_over: false }
     }
 
-    /// Adds a partition whose end the reader last saw at `beyond`. The end is compared with the log
-    /// here, so a move since then is not missed.
-    pub fn add(&mut self, partition: Partition, beyond: Offset) {
-        let unmoved = partition.summary().filter(|it| self.end.of_summary(it) == Some(beyond));
+    /// Adds a partition whose end the reader last saw at `seen_end`. That offset is compared with
+    /// the log here, so a move since then is not missed.
+    pub fn add(&mut self, partition: Partition, seen_end: Offset) {
+        let summary = partition.summary();
         let cell = partition.cell;
         let place = cell.waiting.borrow_mut().place();
-        let mut watched = Watched { cell, place, beyond, has_moved: false };
-        if let Some(Summary { high_watermark, .. }) = unmoved {
-            let limit = ReadLimit::HighWatermark;
+        let mut watched = WatchedPartition { cell, place, seen_end, has_moved: false };
+
+        if let Some(summary) = summary
+            && self.end.of_summary(&summary) == Some(seen_end)
+        {
+            // The summary shows that the end has not moved, which saves a look at the log.
             let wakeup = Wakeup::Watch(self.signal.clone());
-            watched.cell.waiting.borrow_mut().for_more(place, limit, high_watermark, wakeup);
+            let mut waiting = watched.cell.waiting.borrow_mut();
+            waiting.for_more(place, ReadLimit::HighWatermark, summary.high_watermark, wakeup);
         } else {
-            watched.has_moved = !watched.register(self.end, &self.signal);
+            let keeps_waiting = watched.register(self.end, &self.signal);
+            if !keeps_waiting {
+                watched.has_moved = true;
+                self.is_over = true;
+            }
         }
-        self.is_over |= watched.has_moved;
-        self.watched.push(watched);
+        self.partitions.push(watched);
     }
 
-    /// Waits until a partition's end has moved, it stops serving, or it has a new leader or epoch.
+    /// Waits until a partition's end has moved, or the partition stops serving, or it has a new
+    /// leader or epoch.
     pub async fn wait(&mut self) {
         while !self.is_over {
             self.signal.notified().await;
-            for watched in &mut self.watched {
-                if !watched.cell.waiting.borrow().has_reader(watched.place) {
+            for watched in &mut self.partitions {
+                // A partition removes the reader when it sends the signal.
+                let has_signalled = !watched.cell.waiting.borrow().has_reader(watched.place);
+                if has_signalled {
                     watched.has_moved = true;
-                    self.is_over |= !watched.register(self.end, &self.signal);
+                    let keeps_waiting = watched.register(self.end, &self.signal);
+                    self.is_over |= !keeps_waiting;
                 }
             }
         }
     }
 
-    /// The partitions that have moved, numbered in the order in which they were added.
+    /// Returns the partitions that have moved, numbered in the order in which they were added.
     pub fn moved(&self) -> impl Iterator<Item = usize> {
-        self.watched.iter().enumerate().filter(|(_, it)| it.has_moved).map(|(at, _)| at)
+        let numbered = self.partitions.iter().enumerate();
+        numbered.filter(|(_, watched)| watched.has_moved).map(|(index, _)| index)
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.watched.iter().for_each(|it| it.cell.waiting.borrow_mut().forget(it.place));
+        for watched in &self.partitions {
+            watched.cell.waiting.borrow_mut().forget(watched.place);
+        }
     }
 }
 
-impl Watched {
-    /// Asks for a signal at the partition's next move. Returns `false` if the wait is over.
+impl WatchedPartition {
+    /// Asks for a signal at the partition's next move. Returns `false`, and asks for nothing, if
+    /// the wait is over already.
     fn register(&self, end: ReaderEnd, signal: &Rc<Notify>) -> bool {
         let log = self.cell.log();
         let mut waiting = self.cell.waiting.borrow_mut();
-        let goes_on = end.of(&log) <= self.beyond
-            && log.check_readable().is_ok()
-            && !waiting.is_interrupted(self.place)
-            && (end != ReaderEnd::Stored || log.leadership().is_some());
-        let (limit, beyond) = match end {
-            ReaderEnd::HighWatermark => (ReadLimit::HighWatermark, self.beyond),
-            // The last stable offset moves only when the high watermark passes a marker.
-            ReaderEnd::LastStable => (ReadLimit::HighWatermark, log.cursors().high_watermark),
-            ReaderEnd::Stored => (ReadLimit::Stored, self.beyond),
-        };
-        if goes_on {
-            waiting.for_more(self.place, limit, beyond, Wakeup::Watch(signal.clone()));
+        if self.seen_end < end.of(&log) || log.check_readable().is_err() {
+            return false;
         }
-        goes_on
+        if waiting.is_interrupted(self.place) {
+            return false;
+        }
+        // Only a leader serves followers.
+        if end == ReaderEnd::Stored && log.leadership().is_none() {
+            return false;
+        }
+
+        let (limit, beyond) = match end {
+            ReaderEnd::HighWatermark => (ReadLimit::HighWatermark, self.seen_end),
+            // The last stable offset can move only when the high watermark does.
+            ReaderEnd::LastStable => (ReadLimit::HighWatermark, log.cursors().high_watermark),
+            ReaderEnd::Stored => (ReadLimit::Stored, self.seen_end),
+        };
+        waiting.for_more(self.place, limit, beyond, Wakeup::Watch(signal.clone()));
+        true
     }
 }

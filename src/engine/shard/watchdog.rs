@@ -1,4 +1,5 @@
-//! Whether a shard's thread still runs: it may hang in a system call, or be gone.
+//! Tells other threads whether a shard's thread still runs. It may hang in a system call, or may
+//! have ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,10 +9,12 @@ use std::time::{Duration, Instant};
 use crate::ring::SocketSet;
 use crate::shard::pending_writes::WriteAges;
 
-/// When a shard last gave a sign of life; cheap to clone, readable from any thread.
+/// The time of a shard's last sign of life, or *beat*. The handle is cheap to clone, and any thread
+/// can read it.
 #[derive(Clone, Debug)]
 pub struct Watchdog {
     origin: Instant,
+    /// The time of the last beat, in milliseconds since `origin`.
     beat_ms: Arc<AtomicU64>,
     writes: Arc<Mutex<WriteAges>>,
     /// The shard's connections.
@@ -19,10 +22,10 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// How often a shard that runs calls [`Watchdog::beat`].
+    /// The interval at which a running shard calls [`Watchdog::beat`].
     pub const EVERY: Duration = Duration::from_millis(250);
 
-    /// The shard runs.
+    /// Records that the shard is running now.
     pub fn beat(&self) {
         let ms = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.beat_ms.store(ms, Ordering::Relaxed);
@@ -33,10 +36,10 @@ impl Watchdog {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Time since the last beat.
+    /// Returns the time since the last beat.
     pub fn silence(&self) -> Duration {
-        let beat = Duration::from_millis(self.beat_ms.load(Ordering::Relaxed));
-        self.origin.elapsed().saturating_sub(beat)
+        let last_beat = Duration::from_millis(self.beat_ms.load(Ordering::Relaxed));
+        self.origin.elapsed().saturating_sub(last_beat)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Write-behind on a shard: where it is possible, and the timer that writes out what is cached.
+//! Write-behind on a shard: its settings, the test whether a file system supports it, and the timer
+//! that writes the cached batches to their segments.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -14,10 +15,12 @@ use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
 use crate::units::{ByteCount, Position, u64_of};
 
-/// How often the logs are asked for write-outs while any has unwritten bytes.
+/// The interval at which the logs are asked to write out their cached batches, while any log has
+/// unwritten bytes.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// ext4 and XFS. Other file systems refuse `O_DIRECT`, ignore it, or make it slow.
+/// The magic numbers of ext4 and XFS. Other file systems refuse `O_DIRECT`, ignore it, or make it
+/// slow.
 const DIRECT_FILE_SYSTEMS: [u32; 2] = [0xef53, 0x5846_5342];
 
 /// Lets the device mode acknowledge an append when the commit journal has it, and write its segment
@@ -37,7 +40,7 @@ pub struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// With a write cache of at most so many bytes.
+    /// Returns the default settings for a write cache of at most `cache_bytes_max`.
     pub fn new(cache_bytes_max: ByteCount) -> WriteBehind {
         let CacheLimits { unwritten_ms_max, .. } = CacheLimits::new(cache_bytes_max);
         WriteBehind { cache_bytes_max, is_direct_on_plain_files: false, unwritten_ms_max }
@@ -49,13 +52,14 @@ impl WriteBehind {
     }
 }
 
-/// Why a directory's segments are written through the page cache, before each acknowledgement.
+/// The reason why a directory cannot use direct writes. Its segments are then written through the
+/// page cache, before each acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NoDirectWrites {
-    /// The file system is another one.
+    /// The file system is not one of those on which direct writes work well.
     #[error("the file system is neither ext4 nor XFS")]
     FileSystem,
-    /// As on ext4 with `data=journal`.
+    /// The mount does not support direct I/O, like ext4 with `data=journal`.
     #[error("the file system is mounted without direct I/O")]
     Unsupported,
     /// The device's sectors are larger than a block of the cache.
@@ -63,26 +67,43 @@ pub enum NoDirectWrites {
     Alignment(u32),
 }
 
-/// Whether segments can be written directly on the file system of this regular file.
+/// Checks that segments can be written by direct I/O on the file system of this regular file.
 ///
 /// # Errors
-/// Why not.
+/// The reason why they cannot.
 pub fn check_direct_writes(file: &Path) -> Result<(), NoDirectWrites> {
-    if !file_system_type(file).is_some_and(|it| DIRECT_FILE_SYSTEMS.contains(&it)) {
+    let is_supported =
+        file_system_type(file).is_some_and(|magic| DIRECT_FILE_SYSTEMS.contains(&magic));
+    if !is_supported {
         return Err(NoDirectWrites::FileSystem);
     }
-    // Before Linux 6.1 the kernel does not tell, and the journal's own probe has to do.
-    let at = dirfd::resolve(file);
-    let status = statx(at.descriptor(), &at.path, AtFlags::empty(), StatxFlags::DIOALIGN).ok();
-    let status = status.filter(|it| it.stx_mask & StatxFlags::DIOALIGN.bits() != 0);
-    match status.map(|it| it.stx_dio_offset_align.max(it.stx_dio_mem_align)) {
-        Some(0) => Err(NoDirectWrites::Unsupported),
-        Some(bytes) if u64_of(BLOCK_BYTES) < bytes.into() => Err(NoDirectWrites::Alignment(bytes)),
-        _ => Ok(()),
+
+    // Before Linux 6.1 the kernel does not report the alignment. The journal's own probe is then
+    // the only test.
+    let Some(alignment) = direct_io_alignment(file) else { return Ok(()) };
+    if alignment == 0 {
+        return Err(NoDirectWrites::Unsupported);
     }
+    if u64_of(BLOCK_BYTES) < u64::from(alignment) {
+        return Err(NoDirectWrites::Alignment(alignment));
+    }
+    Ok(())
 }
 
-/// The timer; it sleeps for good while the files have everything.
+/// Returns the alignment that direct I/O on a file needs, if the kernel reports it. Zero means that
+/// the file does not support direct I/O.
+fn direct_io_alignment(file: &Path) -> Option<u32> {
+    let resolved = dirfd::resolve(file);
+    let status =
+        statx(resolved.descriptor(), &resolved.path, AtFlags::empty(), StatxFlags::DIOALIGN)
+            .ok()?;
+    if status.stx_mask & StatxFlags::DIOALIGN.bits() == 0 {
+        return None;
+    }
+    Some(status.stx_dio_offset_align.max(status.stx_dio_mem_align))
+}
+
+/// Runs the write-out timer. It does not wake up while no log has unwritten bytes.
 pub(super) async fn run(core: Rc<Core>) {
     loop {
         core.unwritten_begun.notified().await;
@@ -114,10 +135,13 @@ impl Partition {
 }
 
 impl Core {
-    /// What the write cache has of the end of a range of a file.
+    /// Returns the end of a range of a file, as far as the write cache has it.
     pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
         let logs = self.logs.borrow();
         let end = at + length;
-        logs.get(file.owner).map_or(CachedSuffix::empty(end), |log| log.cached(file, at..end))
+        match logs.get(file.owner) {
+            Some(log) => log.cached(file, at..end),
+            None => CachedSuffix::empty(end),
+        }
     }
 }

@@ -1,9 +1,9 @@
-//! Errors of the kernel's own writeback that the last process has left behind.
+//! Clears the errors of the kernel's writeback that the previous process has left behind.
 //!
-//! Linux keeps such an error with the file until somebody has seen it, and reports it to the next
-//! sync, even one of a new process long after the disk has recovered. Recovery does not need it: it
-//! reads what the device has, or writes the bytes again. So the error is collected beforehand, and
-//! does not take the partition offline.
+//! Linux keeps such an error with the file until a process has seen it. The next sync reports it,
+//! even in a new process and long after the disk has recovered. Recovery does not need the error:
+//! it reads what the device has, or writes the bytes again. So the error is collected before
+//! recovery, and does not take the partition offline.
 
 use std::path::Path;
 
@@ -17,24 +17,32 @@ use crate::logger;
 use crate::ring::{is_unwritten, stays_unwritten, take_writeback_error};
 use crate::units::Offset;
 
-/// A disk for a recovery or a replay. The blocks of a failed write read as they would after a
-/// reboot, and can be written again.
+/// Returns a disk for a recovery or a replay. On this disk, the blocks of a failed write read as
+/// they would after a reboot, and can be written again.
 pub fn recovery_disk(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
     PlainDisk::new(files_max, faults).for_recovery(Extents { is_unwritten, stays_unwritten })
 }
 
-/// Collects the errors of a folder's files that may not be synced: those of the segment before
-/// `recovery_point` and later ones. Says whether a `.log` had one. Blocks.
+/// Collects and logs the writeback errors of a partition's files that may not be synced: those of
+/// the last segment that begins before `recovery_point`, and of all later segments. Returns whether
+/// a `.log` had an error. This blocks.
 pub fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let files =
-        Vec::from_iter(entries.filter_map(|it| SegmentFile::parse(it.file_name().to_str()?)));
-    let logs = files.iter().filter(|it| it.kind == FileKind::Log).map(|it| it.base);
-    let first = logs.filter(|base| Some(*base) < recovery_point).max().unwrap_or_default();
-    let mut has_failed = false;
-    for name in files.iter().filter(|it| first <= it.base) {
+    let files = segment_files(folder);
+    let first_unsynced = match recovery_point {
+        Some(recovery_point) => files
+            .iter()
+            .filter(|file| file.kind == FileKind::Log && file.base < recovery_point)
+            .map(|file| file.base)
+            .max()
+            .unwrap_or_default(),
+        None => Offset(0),
+    };
+
+    let mut has_log_failed = false;
+    for name in files.iter().filter(|file| first_unsynced <= file.base) {
         let path = folder.join(name.to_string());
-        // Recovery names what is wrong with a file that can't be opened, or is a pipe.
+        // A file that cannot be opened is left for recovery to report. So is a pipe, whose opening
+        // would hang without `NONBLOCK`.
         if let Ok(file) = fs::open_flags(&path, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Err(error) = take_writeback_error(&file)
         {
@@ -42,8 +50,14 @@ pub fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
                 "{}: an earlier write has failed ({error}); it is checked",
                 path.display()
             );
-            has_failed |= name.kind == FileKind::Log;
+            has_log_failed |= name.kind == FileKind::Log;
         }
     }
-    has_failed
+    has_log_failed
+}
+
+/// Lists the segment files in a folder. A folder or an entry that cannot be read is skipped.
+fn segment_files(folder: &Path) -> Vec<SegmentFile> {
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    entries.flatten().filter_map(|entry| SegmentFile::parse(entry.file_name().to_str()?)).collect()
 }

@@ -1,8 +1,10 @@
-//! Batches are checked before a reader gets them, as the scrubber would check them. Large answers
-//! are spliced unread, and many consumers test no checksum; none can test an offset or a length.
+//! Checks batches for damage before a reader gets them, in the same way as the scrubber.
 //!
-//! [`super::trust`] says which bytes need it. Another thread reads them through the page cache,
-//! where the answer then finds them.
+//! Nobody else would notice the damage. A large response is spliced, so the server does not see its
+//! bytes. Many consumers verify no checksum, and none can verify an offset or a length.
+//!
+//! [`super::trust`] decides which bytes need a check. A worker thread reads those bytes through the
+//! page cache, where the response then finds them.
 
 use std::ops::Range;
 use std::path::Path;
@@ -27,10 +29,10 @@ use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
 use crate::units::{ByteCount, Offset, Position};
 
-/// Checks of one shard that run at a time. They mostly wait for the device.
+/// The number of checks that one shard runs at a time. They mostly wait for the device.
 pub(crate) const CHECKS_MAX: usize = 4;
 
-/// A shorter check would cost more for the thread and the file than for its bytes.
+/// A shorter check would spend more on waking a thread and opening the file than on its bytes.
 pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 
 /// The outcome of a check, which tells the reader how to go on.
@@ -38,86 +40,109 @@ pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 pub(super) enum CheckOutcome {
     /// The range can be read.
     Sound,
-    /// Damage was found and is hidden now, so the reader looks for its place again.
+    /// Damage was found, and reads skip it from now on. The reader must locate its offset again.
     Damaged,
     /// The segment no longer has this file, so the check says nothing.
     Replaced,
 }
 
-/// The work of the other thread.
+/// The job of a worker thread: to check a range of one segment.
 struct Check {
     directory: Arc<Path>,
     segment: Offset,
-    /// Where batches are known to begin and to end.
+    /// A range around the batches to check, whose ends are known to be batch boundaries.
     stored: Range<Boundary>,
-    /// Index entries that may save it the way from there, nearest first.
+    /// Index entries at which the check may begin instead of at the start of `stored`. The entry
+    /// nearest to the batches comes first.
     entries: Vec<(Offset, Position)>,
-    /// The batches that begin before it are wanted.
+    /// The check covers the batches that begin before this position.
     until: Position,
-    /// Whether the segment has room for only one more corrupt range.
-    is_last: bool,
+    /// Whether the segment has room for only one more corrupt range. That range must then cover
+    /// the rest of `stored`.
+    is_last_corrupt_range: bool,
 }
 
+/// The result that a worker thread returns for a [`Check`].
 enum CheckResult {
-    /// And whether a batch there belongs to a transaction.
-    Good(Range<Boundary>, bool),
+    /// All batches in `range` are valid.
+    Good {
+        range: Range<Boundary>,
+        /// Whether any of the batches belongs to a transaction.
+        has_transactions: bool,
+    },
+    /// The first damage that the check has met.
     Bad(CorruptRange),
 }
 
 impl Partition {
-    /// Damage fails reads from now on, for a log of which no record may be skipped.
+    /// Makes reads fail at damage instead of skipping it, for a log that must be read completely.
     pub(crate) fn refuse_damage(&self) {
         self.cell.trust.borrow_mut().is_strict = true;
     }
 
-    /// Runs a read. If it meets damage in bytes that were trusted, they are checked for a second.
-    /// It is also repeated if a truncation has begun meanwhile.
+    /// Runs `read`, and repeats it in two cases:
+    ///
+    /// - A truncation has begun while it ran.
+    /// - It has met damage in bytes that were trusted. The second attempt checks those bytes, and
+    ///   so skips the damage. There is no third attempt for this reason.
     pub(in crate::shard) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn() -> F,
     ) -> Result<T, ReadError> {
-        let mut is_first = true;
+        let mut has_met_damage = false;
         loop {
-            let cuts = self.cell.between_cuts().await;
-            match read().await {
-                _ if cuts != self.cell.cuts_begun() => {}
-                Err(error) if error.shows_damage() && std::mem::take(&mut is_first) => {
-                    self.distrust();
-                }
-                outcome => return self.check_undamaged().and(outcome),
+            let cuts_before = self.cell.between_cuts().await;
+            let result = read().await;
+            if cuts_before != self.cell.cuts_begun() {
+                continue;
             }
+
+            let shows_damage = result.as_ref().is_err_and(|error| error.shows_damage());
+            if shows_damage && !has_met_damage {
+                has_met_damage = true;
+                self.distrust();
+                continue;
+            }
+
+            self.check_undamaged()?;
+            return result;
         }
     }
 
-    /// What the files have now is checked before it is served again.
+    /// Makes readers check all bytes that the files have now before they serve those bytes again.
     pub(crate) fn distrust(&self) {
         self.cell.trust.borrow_mut().begin_at(self.cell.log().written_end());
     }
 
-    /// Whether a check has found no batch of a transaction in or around a slice.
+    /// Whether a check has covered a slice, and has found no batch of a transaction in or near it.
     pub(in crate::shard) fn is_known_to_lack_transactions(&self, slice: &ReadSlice) -> bool {
         let range = slice.at..slice.at + slice.length;
-        slice.pin().is_some_and(|it| self.cell.trust.borrow().lacks_transactions(it.file, range))
+        let Some(pin) = slice.pin() else { return false };
+        self.cell.trust.borrow().lacks_transactions(pin.file, range)
     }
 
-    /// Whether no batch of a slice belongs to a transaction; `false` if that can't be learnt. A
-    /// check mostly knows. If none could run, the open file has the headers that a client goes by.
+    /// Whether no batch of a slice belongs to a transaction. Returns `false` if a read fails.
+    ///
+    /// Usually an earlier check has found this out. Otherwise the batch headers in the open file
+    /// decide, on which a client relies as well.
     pub(in crate::shard) async fn lacks_transactions(&self, slice: &ReadSlice) -> bool {
         if self.is_known_to_lack_transactions(slice) {
             return true;
         }
+
         let file = slice.pin().expect("a slice of this partition").file;
         let mut walk = HeaderWalk::new(&self.core, file, slice.at, slice.at + slice.length);
         loop {
             match walk.next().await {
-                Ok(Some((header, _))) if !header.is_transactional() => {}
+                Ok(Some((header, _))) if header.is_transactional() => return false,
+                Ok(Some(_)) => {}
                 Ok(None) => return true,
-                Ok(Some(_)) | Err(_) => return false,
+                Err(_) => return false,
             }
         }
     }
 
-    /// Checks the batches that begin in a range, if they need it.
+    /// Checks the batches that begin in a range, if they need a check.
     pub(super) async fn check(
         &self,
         segment: Offset,
@@ -127,55 +152,77 @@ impl Partition {
         let Some(check) = self.needed_check(segment, file, range) else {
             return Ok(CheckOutcome::Sound);
         };
-        let (outcome, checked) = oneshot::channel();
+
+        let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
-        // In a task of its own, so that the work is not lost if the reader gives up.
+        // A separate task records the result, so the work is not lost if the reader is cancelled.
         runtime::spawn(async move {
-            let found = on(&partition.core.checkers, move || check.run()).await;
-            let _ = outcome.send(partition.conclude(segment, file, found).await);
+            let result = on(&partition.core.checkers, move || check.run()).await;
+            let outcome = partition.record_check(segment, file, result).await;
+            let _ = sender.send(outcome);
         });
-        checked.await.expect("the task lives as long as its runtime")
+        receiver.await.expect("the task lives as long as its runtime")
     }
 
+    /// Returns the check that a range needs, or `None` if the range is served without one. A check
+    /// of trusted bytes is charged to the shard's allowance.
     fn needed_check(&self, segment: Offset, file: FileId, range: Range<Position>) -> Option<Check> {
-        let at = range.start;
+        let start = range.start;
         let trust = self.cell.trust.borrow();
-        let is_own = trust.is_own((segment, at));
-        if trust.is_strict || (is_own && trust.is_tail((segment, at))) {
+        let is_freshly_written = trust.is_freshly_written((segment, start));
+        if trust.is_strict || (is_freshly_written && trust.is_tail((segment, start))) {
             return None;
         }
-        let partition = self.cell.log();
-        let checked_to = trust.checked_to(file, at);
-        let mut stored = partition.stored_around(segment, at);
-        let until = range.end.min(stored.end.at);
-        if until <= at {
+
+        let log = self.cell.log();
+        let checked_to = trust.checked_to(file, start);
+        let mut stored = log.stored_around(segment, start);
+        let end = range.end.min(stored.end.at);
+        if end <= start {
             return None;
         }
-        let is_trusted = is_own || checked_to.is_some_and(|it| until <= it.at);
+
+        let was_checked = checked_to.is_some_and(|boundary| end <= boundary.at);
+        let is_trusted = is_freshly_written || was_checked;
         let mut allowance = self.core.recheck_allowance.borrow_mut();
-        let is_in_memory = || partition.cached(file, at..until).start() <= at;
-        if is_trusted && (!allowance.is_left(Instant::now()) || is_in_memory()) {
+        if is_trusted {
+            allowance.renew_if_due(Instant::now());
+            if allowance.is_used_up() {
+                return None;
+            }
+            let is_in_write_cache = log.cached(file, start..end).start() <= start;
+            if is_in_write_cache {
+                return None;
+            }
+        } else if let Some(checked_to) = checked_to {
+            // This check continues where an earlier one has ended.
+            stored.start = checked_to;
+        }
+
+        let entries = log.entries_before(segment, file, stored.start.at, start);
+        let from = entries.first().map_or(stored.start.at, |&(_, position)| position);
+        let until = end.max(from + CHECK_BYTES_MIN).min(stored.end.at);
+        if is_trusted && !allowance.try_spend(until - from) {
             return None;
         }
-        stored.start = checked_to.filter(|_| !is_trusted).unwrap_or(stored.start);
-        let entries = partition.entries_before(segment, file, stored.start.at, at);
-        let from = entries.first().map_or(stored.start.at, |it| it.1);
-        let until = until.max(from + CHECK_BYTES_MIN).min(stored.end.at);
-        (!is_trusted || allowance.take(until - from)).then(|| Check {
+
+        let corrupt_ranges = log.corrupt_ranges_of(segment).count();
+        Some(Check {
             directory: self.cell.directory.clone(),
             segment,
             stored,
             entries,
             until,
-            is_last: CORRUPT_RANGES_MAX <= partition.corrupt_ranges_of(segment).count() + 1,
+            is_last_corrupt_range: CORRUPT_RANGES_MAX <= corrupt_ranges + 1,
         })
     }
 
-    async fn conclude(
+    /// Remembers the good range or reports the damage that a check has found.
+    async fn record_check(
         &self,
         segment: Offset,
         file: FileId,
-        found: Result<CheckResult, ReadError>,
+        result: Result<CheckResult, ReadError>,
     ) -> Result<CheckOutcome, ReadError> {
         if !self.cell.log().has_file(segment, file) {
             return Ok(CheckOutcome::Replaced);
@@ -184,78 +231,100 @@ impl Partition {
         if !self.cell.log().is_named(segment, file) {
             return Ok(CheckOutcome::Sound);
         }
-        match found {
-            Ok(CheckResult::Good(range, has_transactions)) => {
+
+        match result {
+            Ok(CheckResult::Good { range, has_transactions }) => {
                 self.cell.trust.borrow_mut().note_checked(file, range, has_transactions);
+                Ok(CheckOutcome::Sound)
             }
             Ok(CheckResult::Bad(corrupt_range)) => {
                 let segment_bytes = self.cell.log().final_size(segment);
                 let finding = Finding::new(LossKind::Damaged, corrupt_range, segment_bytes);
-                // It fails only when the shard ends.
+                // The report fails only when the shard stops.
                 let _ = self.report(finding).await;
-                return Ok(CheckOutcome::Damaged);
+                Ok(CheckOutcome::Damaged)
             }
-            // The file can't be opened a second time. Consumers don't wait for that to pass.
+            // The worker could not open the file a second time. Rather than wait until it can,
+            // consumers get the bytes unchecked.
             Err(ReadError::Disk(
                 DiskError::TooManyFiles(_) | DiskError::NotFound | DiskError::Denied(_),
-            )) => {}
-            Err(error) => return Err(error),
+            )) => Ok(CheckOutcome::Sound),
+            Err(error) => Err(error),
         }
-        Ok(CheckOutcome::Sound)
     }
 }
 
 impl ReadError {
-    /// Whether a file is not as it was written.
+    /// Whether the error shows that a file no longer holds what was written to it.
     pub(crate) fn shows_damage(self) -> bool {
         matches!(self, ReadError::Corrupt { .. } | ReadError::Disk(DiskError::UnexpectedEnd))
     }
 }
 
 impl Check {
+    /// Opens the segment's `.log` and checks it. This blocks.
     fn run(&self) -> Result<CheckResult, ReadError> {
-        let path = self.directory.join(SegmentFile::new(self.segment, FileKind::Log).to_string());
-        let (mut file, length) = Uncached::open(&path, &|_| true).map_err(ReadError::Disk)?;
+        let name = SegmentFile::new(self.segment, FileKind::Log);
+        let path = self.directory.join(name.to_string());
+        let (mut file, length) = Uncached::open(&path, &unpaced).map_err(ReadError::Disk)?;
         file.use_page_cache();
-        let found = self.scrub(&mut file, Position(length.0)).map_err(|error| match error {
-            OpenError::Disk { error, .. } => ReadError::Disk(error),
-            _ => unreachable!("a scrub only reads"),
-        })?;
-        match found {
-            // The device has the batches, so the page cache is wrong. The next try reads them anew.
-            CheckResult::Bad(range) if is_whole(&self.directory, range, &|_| true) => {
-                file.forget();
-                Err(ReadError::Corrupt { at: range.from.at })
-            }
-            found => Ok(found),
+
+        let result = match self.scrub(&mut file, Position(length.0)) {
+            Ok(result) => result,
+            Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
+            Err(_) => unreachable!("a scrub only reads"),
+        };
+
+        if let CheckResult::Bad(range) = result
+            && is_whole(&self.directory, range, &unpaced)
+        {
+            // The device has good batches there, so only the page cache is wrong. Its pages are
+            // dropped, and the next attempt reads the device.
+            file.forget();
+            return Err(ReadError::Corrupt { at: range.from.at });
         }
+        Ok(result)
     }
 
+    /// Verifies batches up to `self.until`, or up to the end of the first damage.
     fn scrub(&self, file: &mut Uncached<'_>, length: Position) -> Result<CheckResult, OpenError> {
+        let segment = self.segment;
         let Range { start, end } = self.stored;
-        let bad = |from, to| CheckResult::Bad(CorruptRange { segment: self.segment, from, to });
-        let file_end = length.min(end.at);
-        if file_end <= start.at {
-            return Ok(bad(start, end));
+        let readable_end = length.min(end.at);
+        if readable_end <= start.at {
+            return Ok(CheckResult::Bad(CorruptRange { segment, from: start, to: end }));
         }
-        let index = || read_index(&self.directory, self.segment);
-        let scrub = Scrub::new(file, start, Boundary { at: file_end, ..end });
-        let mut scrub = scrub.with_index(self.segment, &index);
+
+        let load_index = || read_index(&self.directory, segment);
+        let scrub = Scrub::new(file, start, Boundary { at: readable_end, ..end });
+        let mut scrub = scrub.with_index(segment, &load_index);
         scrub.expect_end(self.until);
-        for (last_offset, at) in self.entries.iter().filter(|it| it.1 < file_end) {
-            if scrub.skip_to(*at, *last_offset)? {
+
+        // Begin at the nearest index entry that agrees with the file.
+        for &(last_offset, at) in &self.entries {
+            if at < readable_end && scrub.skip_to(at, last_offset)? {
                 break;
             }
         }
-        let first = scrub.reached;
+
+        let good_start = scrub.reached;
         scrub.pass_good_before(self.until)?;
-        let good = scrub.reached;
-        if self.until <= good.at {
-            return Ok(CheckResult::Good(first..good, scrub.has_transactions));
+        let good_end = scrub.reached;
+        if self.until <= good_end.at {
+            let has_transactions = scrub.has_transactions;
+            return Ok(CheckResult::Good { range: good_start..good_end, has_transactions });
         }
-        scrub.expect_end(file_end);
+
+        // The scrub has stopped at damage. Find where the damage ends.
+        scrub.expect_end(readable_end);
         scrub.pass_bad()?;
-        let is_rest = self.is_last || scrub.reached.at == file_end;
-        Ok(bad(good, if is_rest { end } else { scrub.reached }))
+        let covers_rest = self.is_last_corrupt_range || scrub.reached.at == readable_end;
+        let damage_end = if covers_rest { end } else { scrub.reached };
+        Ok(CheckResult::Bad(CorruptRange { segment, from: good_end, to: damage_end }))
     }
+}
+
+/// The pacing of a check's reads: they go on at once, because a reader waits for them.
+fn unpaced(_bytes: ByteCount) -> bool {
+    true
 }

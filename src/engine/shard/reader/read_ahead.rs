@@ -4,10 +4,11 @@
 //! The kernel's own read-ahead is mostly shorter than one fetch, and the device would idle while a
 //! response is checked and sent and the next fetch comes back.
 //!
-//! Every few megabytes a read probes a byte further on. If that byte is cold, the read begins a
-//! *stream*. While further reads continue the stream, another thread loads the bytes after them.
-//! No read waits for that thread or relies on it, and [`super::checks`] treats loaded bytes like
-//! any others, so a failure here costs only speed.
+//! Every few megabytes, a read *probes*: it asks whether the page cache has a byte further on. If
+//! the byte is missing, the read begins a *stream*. While further reads continue the stream, a
+//! worker thread loads the bytes after them, one *piece* at a time. No read waits for that thread
+//! or relies on it, and [`super::checks`] treats loaded bytes like any others, so a failure here
+//! costs only speed.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -23,19 +24,21 @@ use crate::shard::partition::Partition;
 use crate::shard::runtime;
 use crate::units::{ByteCount, Offset, Position};
 
-/// A read probes if it has a byte at a multiple of this, and probes so far beyond its end.
+/// A read probes if its range includes a multiple of this distance. The probed byte lies the same
+/// distance beyond the end of the read.
 const PROBE_DISTANCE: ByteCount = ByteCount(2 << 20);
 
 /// A piece is loaded when a reader is this close to its start.
 const AHEAD_BYTES: ByteCount = ByteCount(8 << 20);
 
-/// The bytes that a thread loads before another stream has its turn.
+/// The size of a piece. After each piece, the thread may serve another stream.
 const PIECE_BYTES: u64 = 4 << 20;
 
-/// The streams of one shard. Further readers have the kernel's read-ahead: the device is busy then.
+/// The number of streams that one shard may have. With so many the device is busy, and further
+/// readers get only the kernel's read-ahead.
 const STREAMS_MAX: usize = 16;
 
-/// The threads of one shard that load. They mostly wait for the device.
+/// The number of threads that load pieces for one shard. They mostly wait for the device.
 const LOADERS_MAX: usize = 4;
 
 /// A stream ends when no read has continued it for so long.
@@ -50,7 +53,7 @@ pub(crate) struct ReadAhead {
 /// Consecutive reads of one file.
 struct Stream {
     file: FileId,
-    last_read: Cell<Read>,
+    last_read: Cell<ReadRange>,
     /// The next piece begins here, unless the reader has passed it.
     loaded_to: Cell<Position>,
     is_loading: Cell<bool>,
@@ -58,7 +61,7 @@ struct Stream {
 
 /// One read of a file.
 #[derive(Clone, Copy)]
-struct Read {
+struct ReadRange {
     start: Position,
     end: Position,
     /// The end of the batches that the file had at that time.
@@ -69,13 +72,16 @@ struct Read {
 impl Partition {
     /// Notes that a reader gets a range of a segment, and reads ahead of it if that is of use.
     pub(super) fn read_ahead(&self, segment: Offset, file: FileId, range: Range<Position>) {
-        let is_probing = range.start.0.next_multiple_of(PROBE_DISTANCE.0) < range.end.0;
+        let next_probe_point = Position(range.start.0.next_multiple_of(PROBE_DISTANCE.0));
+        let should_probe = next_probe_point < range.end;
         let stream = self.core.read_ahead.stream_at(file, range.start);
-        if stream.is_none() && !is_probing {
+        if stream.is_none() && !should_probe {
             return;
         }
+
         let stored_end = self.cell.log().stored_around(segment, range.start).end.at;
-        let read = Read { start: range.start, end: range.end, stored_end, time: Instant::now() };
+        let read =
+            ReadRange { start: range.start, end: range.end, stored_end, time: Instant::now() };
         match stream {
             Some(stream) => continue_stream(&self.core, stream, read),
             None => begin_stream_if_cold(&self.core, file, read),
@@ -88,8 +94,9 @@ impl ReadAhead {
         ReadAhead { streams: RefCell::default(), loaders: Workers::new("read-ahead", LOADERS_MAX) }
     }
 
-    /// The stream that a read from this position continues. A response may have had only a part of
-    /// the last read.
+    /// Returns the stream that a read from this position continues, and removes the streams that
+    /// have ended. The position may lie within the stream's last read, because a response may have
+    /// included only a part of that read.
     fn stream_at(&self, file: FileId, at: Position) -> Option<Rc<Stream>> {
         let mut streams = self.streams.borrow_mut();
         streams.retain(|stream| !stream.has_ended());
@@ -102,10 +109,12 @@ impl ReadAhead {
 }
 
 impl Stream {
-    /// A stream keeps its place while it loads, so that a stalled device can't pile up loads.
+    /// A stream never ends during a load. It still counts against [`STREAMS_MAX`], so that loads
+    /// cannot pile up on a stalled device.
     fn has_ended(&self) -> bool {
         let last = self.last_read.get();
-        let is_over = last.stored_end <= last.end || IDLE_MAX <= last.time.elapsed();
+        let has_read_all = last.stored_end <= last.end;
+        let is_over = has_read_all || IDLE_MAX <= last.time.elapsed();
         is_over && !self.is_loading.get()
     }
 
@@ -113,21 +122,25 @@ impl Stream {
     fn next_piece(&self) -> Option<Range<Position>> {
         let last = self.last_read.get();
         let start = self.loaded_to.get().max(last.end);
-        let end = Position((start.0 + 1).next_multiple_of(PIECE_BYTES));
-        let is_due = start < last.stored_end.min(last.end + AHEAD_BYTES);
-        is_due.then(|| start..end.min(last.stored_end))
+        if last.stored_end <= start || last.end + AHEAD_BYTES <= start {
+            return None;
+        }
+        let next_boundary = Position((start.0 + 1).next_multiple_of(PIECE_BYTES));
+        Some(start..next_boundary.min(last.stored_end))
     }
 }
 
-fn begin_stream_if_cold(core: &Core, file: FileId, read: Read) {
+/// Probes a byte beyond `read`, and begins a stream if the page cache lacks that byte.
+fn begin_stream_if_cold(core: &Core, file: FileId, read: ReadRange) {
     let probed = read.end + PROBE_DISTANCE;
     if read.stored_end <= probed || STREAMS_MAX <= core.read_ahead.streams.borrow().len() {
         return;
     }
     let Ok(descriptor) = core.lend(file) else { return };
     if page_cache::lacks(&descriptor, probed) {
-        // The first piece begins beyond the kernel's own read-ahead. Otherwise the loads would
-        // continue that, and keep its short windows and small folios.
+        // The first piece begins beyond the kernel's own read-ahead. Otherwise the kernel would
+        // treat the loads as a continuation of that read-ahead, and keep its short windows and
+        // small folios.
         let first_piece = (probed + PROBE_DISTANCE).0.next_multiple_of(PROBE_DISTANCE.0);
         let stream = Stream {
             file,
@@ -139,7 +152,8 @@ fn begin_stream_if_cold(core: &Core, file: FileId, read: Read) {
     }
 }
 
-fn continue_stream(core: &Rc<Core>, stream: Rc<Stream>, read: Read) {
+/// Records the stream's latest read, and starts to load if a piece is due.
+fn continue_stream(core: &Rc<Core>, stream: Rc<Stream>, read: ReadRange) {
     stream.last_read.set(read);
     if stream.is_loading.get() || stream.next_piece().is_none() {
         return;

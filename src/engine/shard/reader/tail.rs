@@ -1,4 +1,5 @@
-//! The read of a reader that keeps up with producers. It needs no load, header walk or check.
+//! The fast path for a reader that keeps up with producers. Such a read needs no load of an index,
+//! no header walk and no check for damage.
 
 use std::time::Instant;
 
@@ -13,8 +14,10 @@ impl Partition {
         self.check_undamaged().is_err()
     }
 
-    /// All batches from `offset` to `limit`, if they lie in the trusted tail of the active segment,
-    /// before `stable`, and within `bytes_max`. `None` says only that the general read must decide.
+    /// Locates all batches from `offset` to `limit`. They must lie in the trusted tail of the
+    /// active segment and before the last stable offset `stable`, and must fit into `bytes_max`.
+    ///
+    /// `None` does not mean that there are no batches: the caller must then take the general path.
     pub(crate) async fn locate_tail(
         &self,
         offset: Offset,
@@ -24,19 +27,27 @@ impl Partition {
     ) -> Option<ReadSlice> {
         self.cell.between_cuts().await;
         let slice = self.cell.log_mut().locate_exact_tail(offset, limit)?;
-        let log = self.cell.log();
-        let mut trust = self.cell.trust.borrow_mut();
         let start = (slice.segment, slice.at);
         let length = slice.end - slice.at;
+
+        let log = self.cell.log();
+        let mut trust = self.cell.trust.borrow_mut();
         let is_stable = stable.is_none_or(|stable| {
             log.cursors().high_watermark <= stable && log.unconfirmed_for(slice.segment).is_none()
         });
-        let is_trusted = trust.is_own(start) && trust.is_tail(start) && !self.refuses_reads();
+        let is_trusted =
+            trust.is_freshly_written(start) && trust.is_tail(start) && !self.refuses_reads();
         if !is_stable || !is_trusted || bytes_max < length {
             return None;
         }
+
         trust.note_end((slice.segment, slice.end), Instant::now());
-        let found = ReadSlice::new(FilePin::new(self, slice.segment, slice.file), slice.at, length);
-        Some(if limit == ReadLimit::Stored { found.guarded() } else { found })
+        let pin = FilePin::new(self, slice.segment, slice.file);
+        let batches = ReadSlice::new(pin, slice.at, length);
+        match limit {
+            ReadLimit::HighWatermark => Some(batches),
+            // A truncation may remove batches beyond the high watermark.
+            ReadLimit::Stored => Some(batches.guarded()),
+        }
     }
 }

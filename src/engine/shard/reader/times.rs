@@ -1,4 +1,5 @@
-//! Lookups by time: the log names a range, and its batches give the record.
+//! Searches by time. The log's indexes give a range of one segment, and a scan of the batches in
+//! that range finds the record.
 
 use std::cmp::Reverse;
 
@@ -13,8 +14,17 @@ use crate::shard::slice::FilePin;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 
+/// The relation that a record's timestamp must have to the target of a search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TimeMatch {
+    AtOrAfter,
+    /// Only the first batch whose largest timestamp equals the target is searched.
+    Exact,
+}
+
 impl Partition {
-    /// The first record at or after `target` in offset order (`UnifiedLog.fetchOffsetByTimestamp`).
+    /// Returns the first record, in the order of offsets, whose timestamp is `target` or later.
+    /// This is Kafka's `UnifiedLog.fetchOffsetByTimestamp`.
     ///
     /// # Errors
     /// [`ReadError::Disk`], [`ReadError::Corrupt`].
@@ -22,136 +32,157 @@ impl Partition {
         &self,
         target: Timestamp,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        self.past_damage(|| self.first_from(target)).await
+        self.past_damage(|| self.first_at_or_after(target)).await
     }
 
-    async fn first_from(&self, target: Timestamp) -> Result<Option<FoundRecord>, ReadError> {
+    async fn first_at_or_after(&self, target: Timestamp) -> Result<Option<FoundRecord>, ReadError> {
         let mut from = Offset(0);
         loop {
-            self.confirm_before(Some(target), from).await?;
-            let range = self.searched(|log| log.timestamp_search_from(target, from)).await?;
+            self.confirm_timestamps(Some(target), from).await?;
+            let range = self.range_to_scan(|log| log.timestamp_search_from(target, from)).await?;
             let Some(range) = range else { return Ok(None) };
-            let sealed = self.cell.log().sealed_of(&range);
-            match (self.served(range).await?.first(false).await?, sealed) {
-                // The segment's newest records are lost or deleted.
-                (None, Some(sealed)) => from = sealed.next_base,
-                (found, _) => return Ok(found),
+            let sealed_segment = self.cell.log().sealed_of(&range);
+
+            let scan = self.begin_scan(range).await?;
+            if let Some(record) = scan.first_record(TimeMatch::AtOrAfter).await? {
+                return Ok(Some(record));
             }
+
+            // The segment's newest records are lost or deleted, so the next segment is searched.
+            let Some(segment) = sealed_segment else { return Ok(None) };
+            from = segment.next_base;
         }
     }
 
-    /// The first record with the partition's largest timestamp.
+    /// Returns the first record with the partition's largest timestamp.
     ///
     /// # Errors
     /// [`ReadError::Disk`], [`ReadError::Corrupt`].
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
-        self.past_damage(|| self.first_of_largest()).await
+        self.past_damage(|| self.first_with_max_timestamp()).await
     }
 
-    async fn first_of_largest(&self) -> Result<Option<FoundRecord>, ReadError> {
-        self.confirm_before(None, Offset(0)).await?;
-        let Some(range) = self.searched(PartitionLog::max_timestamp_search).await? else {
+    async fn first_with_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
+        self.confirm_timestamps(None, Offset(0)).await?;
+        let Some(range) = self.range_to_scan(PartitionLog::max_timestamp_search).await? else {
             return Ok(None);
         };
-        if let Some(found) = self.served(range).await?.first(true).await? {
-            return Ok(Some(found));
+        let scan = self.begin_scan(range).await?;
+        if let Some(record) = scan.first_record(TimeMatch::Exact).await? {
+            return Ok(Some(record));
         }
-        match self.largest_left().await? {
+
+        // The record that the indexes point to is lost or deleted.
+        match self.largest_readable_timestamp().await? {
             Timestamp::NONE => Ok(None),
-            largest => self.first_from(largest).await,
+            largest => self.first_at_or_after(largest).await,
         }
     }
 
-    /// The largest timestamp that is still served. Indexes also know those of lost and deleted
-    /// records, so they give only an upper bound for each segment.
-    async fn largest_left(&self) -> Result<Timestamp, ReadError> {
+    /// Returns the largest timestamp of the records that can still be read. The indexes also cover
+    /// lost and deleted records, so they give only an upper bound for each segment.
+    async fn largest_readable_timestamp(&self) -> Result<Timestamp, ReadError> {
         let log_start = self.cell.log().cursors().log_start;
         let mut segments: Vec<_> =
-            self.cell.log().segments().filter(|it| log_start < it.next_base).collect();
-        segments.dyn_sort_by_key(|it| Reverse(it.largest_timestamp));
+            self.cell.log().segments().filter(|segment| log_start < segment.next_base).collect();
+        segments.dyn_sort_by_key(|segment| Reverse(segment.largest_timestamp));
+
         let mut largest = Timestamp::NONE;
-        for SegmentInfo { base, largest_timestamp: bound, .. } in segments {
-            // Only a segment that has lost the record of its bound is walked whole.
-            for target in [bound, largest] {
+        for SegmentInfo { base, largest_timestamp: upper_bound, .. } in segments {
+            // The first search goes straight to the record at the upper bound. Only if that record
+            // is gone does the second search scan all batches that could exceed `largest`.
+            for target in [upper_bound, largest] {
+                if upper_bound <= largest {
+                    break;
+                }
                 let search = |log: &mut PartitionLog| log.timestamp_search_from(target, base);
-                if largest < bound
-                    && let Some(range) = self.searched(search).await?
-                {
-                    largest = largest.max(self.served(range).await?.largest(bound).await?);
+                if let Some(range) = self.range_to_scan(search).await? {
+                    let scan = self.begin_scan(range).await?;
+                    let largest_in_range = scan.largest_timestamp(upper_bound).await?;
+                    largest = largest.max(largest_in_range);
                 }
             }
         }
         Ok(largest)
     }
 
-    /// The range that a search names, once its segment is loaded.
-    async fn searched(
+    /// Returns the range that `search` finds in the log's indexes, and loads segments as needed.
+    async fn range_to_scan(
         &self,
         search: impl Fn(&mut PartitionLog) -> Result<TimestampSearch, crate::log::ReadError>,
     ) -> Result<Option<TimestampScan>, ReadError> {
         loop {
-            let found = search(&mut self.cell.log_mut())?;
-            match found {
+            let next_step = search(&mut self.cell.log_mut())?;
+            match next_step {
                 TimestampSearch::Nothing => return Ok(None),
                 TimestampSearch::Scan(range) => return Ok(Some(range)),
-                TimestampSearch::Load(plan) => self.load(plan).await?,
+                TimestampSearch::Load(plan) => self.load_segment(plan).await?,
                 TimestampSearch::Loading => self.cell.loaded.notified().await,
             }
         }
     }
 
-    async fn served(&self, range: TimestampScan) -> Result<Served<'_>, ReadError> {
+    async fn begin_scan(&self, range: TimestampScan) -> Result<BatchScan<'_>, ReadError> {
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
-        let _pin = FilePin::new(self, range.segment, range.file);
+        let pin = FilePin::new(self, range.segment, range.file);
+
         let from = self.search_start(&range).await?;
         let from = self.cell.log().position_past_corruption(range.segment, from);
-        let known = self.cell.log().sound_from(range.segment, from).at;
-        let walk = self.walk(range.segment, range.file, from..range.to, known).await?;
-        Ok(Served { partition: self, range, checked_to: walk.at, walk, _pin })
+        let known_start = self.cell.log().sound_from(range.segment, from).at;
+        let walk = self.begin_walk(range.segment, range.file, from..range.to, known_start).await?;
+        Ok(BatchScan { partition: self, range, checked_to: walk.at, walk, _pin: pin })
     }
 }
 
-/// The batches of a range that are neither damaged nor deleted as a whole.
-struct Served<'a> {
+/// Iterates over the batches of a range. It skips damaged batches, and those whose records all lie
+/// before the log start.
+struct BatchScan<'a> {
     partition: &'a Partition,
     range: TimestampScan,
     walk: HeaderWalk<'a>,
-    /// Batches that begin before it need no further check.
+    /// The batches that begin before this position need no further check.
     checked_to: Position,
     _pin: FilePin,
 }
 
-impl Served<'_> {
-    /// The record that the range is searched for.
-    async fn first(mut self, only_equal: bool) -> Result<Option<FoundRecord>, ReadError> {
+impl BatchScan<'_> {
+    /// Returns the first record that matches the range's target timestamp.
+    async fn first_record(mut self, rule: TimeMatch) -> Result<Option<FoundRecord>, ReadError> {
         let target = self.range.timestamp;
         while let Some((header, at)) = self.next().await? {
-            if header.max_timestamp < target || (only_equal && header.max_timestamp != target) {
+            let may_have_record = match rule {
+                TimeMatch::AtOrAfter => target <= header.max_timestamp,
+                TimeMatch::Exact => target == header.max_timestamp,
+            };
+            if !may_have_record {
                 continue;
             }
-            let found = self.find(&header, at, |time| target <= time).await?;
-            if found.is_some() || only_equal {
-                return Ok(found);
+
+            let record = self.find_in_batch(&header, at, |timestamp| target <= timestamp).await?;
+            if record.is_some() || rule == TimeMatch::Exact {
+                return Ok(record);
             }
         }
         Ok(None)
     }
 
-    /// The largest timestamp, which is known to be `bound` at most.
-    async fn largest(mut self, bound: Timestamp) -> Result<Timestamp, ReadError> {
+    /// Returns the largest timestamp in the range, which is known to be at most `upper_bound`.
+    async fn largest_timestamp(mut self, upper_bound: Timestamp) -> Result<Timestamp, ReadError> {
         let mut largest = Timestamp::NONE;
-        // The log may start within the first batch.
+
+        // The log may start within the first batch, so that batch's records are visited one by one.
         if let Some((header, at)) = self.next().await? {
-            let reaches_bound = |time| {
-                largest = largest.max(time);
-                bound <= largest
+            let visit_until_bound = |timestamp| {
+                largest = largest.max(timestamp);
+                upper_bound <= largest
             };
-            self.find(&header, at, reaches_bound).await?;
+            self.find_in_batch(&header, at, visit_until_bound).await?;
         }
-        while largest < bound
+
+        while largest < upper_bound
             && let Some((header, _)) = self.next().await?
         {
-            // Compaction leaves batches that have a time but no record.
+            // Compaction leaves batches that have a timestamp but no record.
             if header.record_count != 0 {
                 largest = largest.max(header.max_timestamp);
             }
@@ -159,65 +190,79 @@ impl Served<'_> {
         Ok(largest)
     }
 
+    /// Returns the header and the position of the next batch.
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
-        let Served { partition, range, walk, checked_to, .. } = self;
+        let BatchScan { partition, range, walk, checked_to, .. } = self;
         loop {
-            let past = partition.cell.log().position_past_corruption(range.segment, walk.at);
-            // A check ends at a corrupt range.
-            let has_skipped = std::mem::replace(&mut walk.at, past) < past;
-            if has_skipped || *checked_to <= past {
-                let until = range.to.min(past + CHECK_BYTES_MIN);
-                let outcome = partition.check(range.segment, range.file, past..until).await?;
+            let start = partition.cell.log().position_past_corruption(range.segment, walk.at);
+            let has_skipped_damage = walk.at < start;
+            walk.at = start;
+
+            // A check stops at a corrupt range, so the batches after that range need a new one.
+            if has_skipped_damage || *checked_to <= start {
+                let until = range.to.min(start + CHECK_BYTES_MIN);
+                let outcome = partition.check(range.segment, range.file, start..until).await?;
                 if outcome == CheckOutcome::Damaged {
-                    *checked_to = past;
+                    *checked_to = start;
                     continue;
                 }
                 *checked_to = until;
             }
+
             let Some((header, at)) = walk.next().await? else { return Ok(None) };
-            if range.offset_min <= header.last_offset().ok_or(ReadError::Corrupt { at })? {
+            let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
+            if range.offset_min <= last_offset {
                 return Ok(Some((header, at)));
             }
         }
     }
 
-    /// The first record of a batch that is not deleted and has a wanted time.
-    async fn find(
+    /// Reads a batch, and returns its first record that is not deleted and has a wanted timestamp.
+    async fn find_in_batch(
         &self,
         header: &BatchHeader,
         at: Position,
         mut is_wanted: impl FnMut(Timestamp) -> bool,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        let bytes = self.partition.core.bytes_of(self.range.file, at, header.size).await?;
+        let bytes = self.partition.core.read_range(self.range.file, at, header.size).await?;
         let limit = self.partition.cell.log().config().decompressed_bytes_max;
-        let found = find_record(header, &bytes, self.range.offset_min, limit, &mut is_wanted);
-        found.ok_or(ReadError::Corrupt { at })
+        find_record(header, &bytes, self.range.offset_min, limit, &mut is_wanted)
+            .ok_or(ReadError::Corrupt { at })
     }
 }
 
-/// Looks for a batch's first record from `offset_min` on that has a wanted time. Returns `None` if
-/// the batch cannot be read. `limit` is for its decompressed records.
+/// Looks for a batch's first record from `offset_min` on that has a wanted timestamp.
+///
+/// Returns `None` if the batch cannot be decoded, and `Some(None)` if it has no such record.
 pub fn find_record(
     header: &BatchHeader,
     bytes: &[u8],
     offset_min: Offset,
-    limit: ByteCount,
+    decompressed_bytes_max: ByteCount,
     is_wanted: &mut dyn FnMut(Timestamp) -> bool,
 ) -> Option<Option<FoundRecord>> {
-    let (header, payload) = match stored::unpack(header, bytes, limit) {
+    let (header, payload) = match stored::unpack(header, bytes, decompressed_bytes_max) {
         Ok(unpacked) => unpacked,
-        // A run with more memory took this batch. From its start a reader misses no record.
+        // An earlier run with more memory has accepted this batch. Its first offset stands in for
+        // the record, because a reader that begins there misses nothing.
         Err(error) if error.exceeded_limit().is_some() => {
-            let found = (header.max_timestamp, header.base()?.max(offset_min), header.leader_epoch);
-            return Some(is_wanted(header.max_timestamp).then_some(found));
+            let first_offset = header.base()?.max(offset_min);
+            if !is_wanted(header.max_timestamp) {
+                return Some(None);
+            }
+            return Some(Some((header.max_timestamp, first_offset, header.leader_epoch)));
         }
         Err(_) => return None,
     };
-    let base = header.base()?;
+
+    let base_offset = header.base()?;
     for record in RecordsIter::new(&header, &payload) {
         let record = record.ok()?;
         let delta = u64::try_from(record.offset_delta).ok()?;
-        let offset = Some(base + delta).filter(|it| *it <= Offset::MAX)?;
+        let offset = base_offset + delta;
+        if Offset::MAX < offset {
+            return None;
+        }
         if offset_min <= offset && is_wanted(record.timestamp) {
             return Some(Some((record.timestamp, offset, header.leader_epoch)));
         }

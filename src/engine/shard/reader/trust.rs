@@ -1,9 +1,10 @@
-//! Which bytes of a partition are served without a check.
+//! Tracks which bytes of a partition are *trusted*, which means that they may be served without a
+//! check for damage.
 //!
 //! | bytes | are checked |
 //! |---|---|
-//! | from before the log was opened | before they are first served |
-//! | written or checked since | again, within the shard's [`Allowance`] |
+//! | written before the log was opened | before they are first served |
+//! | written or checked since then | again, as far as the shard's [`Allowance`] lasts |
 //! | at the tail, where consumers keep up with producers | never |
 
 use std::ops::Range;
@@ -13,69 +14,75 @@ use crate::disk::FileId;
 use crate::log::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Offset, Position};
 
-/// A partition remembers so many checked ranges, those that grew last.
+/// The number of checked ranges that a partition remembers. It keeps those that grew most recently.
 const CHECKED_RANGES_MAX: usize = 64;
 
-/// What a shard checks in a second of bytes that it could trust. That covers every read of a quiet
-/// server, and costs a busy one less than a hundredth of a core.
+/// The trusted bytes that a shard checks anyway in each [`PERIOD`]. That covers every read of a
+/// quiet server, and costs a busy one less than a hundredth of a core.
 const RECHECK_BYTES_MAX: u64 = 16 << 20;
 
-/// A check counts as at least this much, so that their number is bounded as well.
+/// A check is charged at least this many bytes, so that the number of checks is bounded as well.
 const RECHECK_BYTES_MIN: u64 = 32 << 10;
 
+/// The interval at which an [`Allowance`] is renewed and the start of a [`Tail`] advances.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// A segment and a position in it; later places compare as greater.
-pub(super) type Place = (Offset, Position);
+/// A segment's base offset and a position in that segment. A later byte compares as greater.
+pub(super) type LogPosition = (Offset, Position);
 
-/// What one partition's readers know.
+/// The trusted bytes of one partition.
 #[derive(Default)]
 pub(crate) struct Trust {
     /// This process has written the bytes from here on.
-    own_from: Place,
-    checked: Vec<Checked>,
+    written_from: LogPosition,
+    /// The range that grew most recently is the last one.
+    checked: Vec<CheckedRange>,
     tail: Option<Tail>,
-    /// Whether readers check nothing, and fail at damage that they notice.
+    /// If set, readers check nothing, and fail at any damage that they notice.
     pub(super) is_strict: bool,
 }
 
-/// Good batches of one file. A segment that is cleaned or opened again has another.
-struct Checked {
+/// Batches of one file that a check has found valid. A segment gets another [`FileId`] when it is
+/// cleaned or opened again, so its old ranges no longer match.
+struct CheckedRange {
     file: FileId,
     from: Position,
     to: Boundary,
     has_transactions: bool,
 }
 
-/// Two places at which readers have reached the end of the log, a [`PERIOD`] or more apart.
+/// The newest part of a log. It starts where the log ended when a reader reached that end, at least
+/// a [`PERIOD`] before the tail last advanced.
 struct Tail {
-    older: Place,
-    newer: Place,
-    since: Instant,
+    start: LogPosition,
+    /// The end that a reader reached at `advanced_at`. The next advance makes it the start.
+    next_start: LogPosition,
+    advanced_at: Instant,
 }
 
-/// What is left of a shard's [`RECHECK_BYTES_MAX`].
+/// A shard's budget of [`RECHECK_BYTES_MAX`] for checks of trusted bytes.
 #[derive(Default)]
 pub(crate) struct Allowance {
-    since: Option<Instant>,
-    spent: u64,
+    period_start: Option<Instant>,
+    spent_bytes: u64,
 }
 
 impl Trust {
-    /// Nothing before `end` is trusted any more.
-    pub(crate) fn begin_at(&mut self, end: Place) {
-        self.own_from = end;
+    /// Stops trusting the bytes before `end`.
+    pub(crate) fn begin_at(&mut self, end: LogPosition) {
+        self.written_from = end;
         self.checked.clear();
     }
 
-    pub(super) fn is_own(&self, place: Place) -> bool {
-        self.own_from <= place
+    /// Whether this process has written the byte at `position` since [`Trust::begin_at`].
+    pub(super) fn is_freshly_written(&self, position: LogPosition) -> bool {
+        self.written_from <= position
     }
 
-    /// Where the checked batches end that reach a position.
+    /// Returns the end of the checked range that contains `at` or ends there.
     pub(super) fn checked_to(&self, file: FileId, at: Position) -> Option<Boundary> {
-        let has_it = |it: &&Checked| it.file == file && (it.from..=it.to.at).contains(&at);
-        self.checked.iter().find(has_it).map(|it| it.to)
+        let checked = self.checked.iter().find(|checked| checked.covers(file, at, at))?;
+        Some(checked.to)
     }
 
     /// Whether a range was checked, and no batch in it belongs to a transaction.
@@ -84,62 +91,77 @@ impl Trust {
         file: FileId,
         range: Range<Position>,
     ) -> bool {
-        let has_it =
-            |it: &Checked| it.file == file && it.from <= range.start && range.end <= it.to.at;
-        self.checked.iter().any(|it| has_it(it) && !it.has_transactions)
+        self.checked.iter().any(|checked| {
+            checked.covers(file, range.start, range.end) && !checked.has_transactions
+        })
     }
 
+    /// Remembers a range of valid batches, and merges it with the ranges that it touches.
     pub(super) fn note_checked(
         &mut self,
         file: FileId,
         range: Range<Boundary>,
         has_transactions: bool,
     ) {
-        let mut joined = Checked { file, from: range.start.at, to: range.end, has_transactions };
-        self.checked.retain(|it| {
-            let touches = it.file == file && it.from <= range.end.at && range.start.at <= it.to.at;
-            if touches {
-                joined.has_transactions |= it.has_transactions;
-                joined.from = joined.from.min(it.from);
-                joined.to = std::cmp::max_by_key(joined.to, it.to, |it| it.at);
+        let mut merged =
+            CheckedRange { file, from: range.start.at, to: range.end, has_transactions };
+        let touches = |checked: &mut CheckedRange| {
+            checked.file == file && checked.from <= range.end.at && range.start.at <= checked.to.at
+        };
+        for neighbour in self.checked.extract_if(.., touches) {
+            merged.has_transactions |= neighbour.has_transactions;
+            merged.from = merged.from.min(neighbour.from);
+            if merged.to.at <= neighbour.to.at {
+                merged.to = neighbour.to;
             }
-            !touches
-        });
+        }
+
         if self.checked.len() == CHECKED_RANGES_MAX {
             self.checked.remove(0);
         }
-        self.checked.push(joined);
+        self.checked.push(merged);
     }
 
-    pub(super) fn is_tail(&self, place: Place) -> bool {
-        self.tail.as_ref().is_some_and(|it| it.older <= place)
+    pub(super) fn is_tail(&self, position: LogPosition) -> bool {
+        self.tail.as_ref().is_some_and(|tail| tail.start <= position)
     }
 
-    /// A reader has come to the end of the log.
-    pub(super) fn note_end(&mut self, end: Place, now: Instant) {
-        let tail = self.tail.get_or_insert(Tail { older: end, newer: end, since: now });
-        if PERIOD <= now - tail.since {
-            *tail = Tail { older: tail.newer, newer: end, since: now };
+    /// Notes that a reader has reached the end of the log, which is at `end`.
+    pub(super) fn note_end(&mut self, end: LogPosition, now: Instant) {
+        let tail = self.tail.get_or_insert(Tail { start: end, next_start: end, advanced_at: now });
+        if PERIOD <= now - tail.advanced_at {
+            *tail = Tail { start: tail.next_start, next_start: end, advanced_at: now };
         }
     }
 }
 
+impl CheckedRange {
+    fn covers(&self, file: FileId, from: Position, to: Position) -> bool {
+        self.file == file && self.from <= from && to <= self.to.at
+    }
+}
+
 impl Allowance {
-    /// Whether anything is left.
-    pub(super) fn is_left(&mut self, now: Instant) -> bool {
-        if self.since.is_none_or(|it| PERIOD <= now - it) {
-            *self = Allowance { since: Some(now), spent: 0 };
+    /// Begins a new period with a full budget, if the current period is over.
+    pub(super) fn renew_if_due(&mut self, now: Instant) {
+        if self.period_start.is_none_or(|start| PERIOD <= now - start) {
+            *self = Allowance { period_start: Some(now), spent_bytes: 0 };
         }
-        self.spent + RECHECK_BYTES_MIN <= RECHECK_BYTES_MAX
     }
 
-    /// Takes so many bytes, if it has them.
-    pub(super) fn take(&mut self, bytes: ByteCount) -> bool {
-        let spent = self.spent + bytes.0.max(RECHECK_BYTES_MIN);
-        let has_them = spent <= RECHECK_BYTES_MAX;
-        if has_them {
-            self.spent = spent;
+    /// Whether the rest of the budget is too small even for the shortest check.
+    pub(super) fn is_used_up(&self) -> bool {
+        RECHECK_BYTES_MAX < self.spent_bytes + RECHECK_BYTES_MIN
+    }
+
+    /// Charges a check of this many bytes. Returns `false`, and charges nothing, if the rest of the
+    /// budget is too small.
+    pub(super) fn try_spend(&mut self, bytes: ByteCount) -> bool {
+        let spent_bytes = self.spent_bytes + bytes.0.max(RECHECK_BYTES_MIN);
+        if RECHECK_BYTES_MAX < spent_bytes {
+            return false;
         }
-        has_them
+        self.spent_bytes = spent_bytes;
+        true
     }
 }

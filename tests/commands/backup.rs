@@ -118,11 +118,13 @@ impl Place {
             for entry in fs::read_dir(folder).expect("readable") {
                 let path = entry.expect("an entry").path();
                 match path.metadata().expect("it is there") {
-                    it if it.is_dir() => folders.push(path),
-                    it if 8 << 20 < it.len() => drop(found.insert(path, (it.len(), Vec::new()))),
-                    it => {
-                        drop(found.insert(path.clone(), (it.len(), fs::read(path).expect("read"))))
+                    metadata if metadata.is_dir() => folders.push(path),
+                    metadata if 8 << 20 < metadata.len() => {
+                        drop(found.insert(path, (metadata.len(), Vec::new())))
                     }
+                    metadata => drop(
+                        found.insert(path.clone(), (metadata.len(), fs::read(path).expect("read"))),
+                    ),
                 }
             }
         }
@@ -132,7 +134,7 @@ impl Place {
     /// As the disk would: the file keeps its time.
     fn flip(&self, name: &str, at: u64) {
         let file = fs::File::options().read(true).write(true).open(self.path(name)).expect(name);
-        let time = file.metadata().and_then(|it| it.modified()).expect(name);
+        let time = file.metadata().and_then(|metadata| metadata.modified()).expect(name);
         let mut byte = [0];
         file.read_exact_at(&mut byte, at).expect(name);
         file.write_all_at(&[byte[0] ^ 1], at).expect(name);
@@ -234,14 +236,19 @@ fn a_topic_that_is_deleted_during_the_copy_is_whole() {
     let server = place.serve("data");
     // More than are copied at a time, so that some wait.
     server.fine("topic create t --partitions 8");
-    (0..8).for_each(|it| produce(&server, &format!("t -p {it}"), &lines(&it.to_string(), 20)));
+    (0..8).for_each(|partition| {
+        produce(&server, &format!("t -p {partition}"), &lines(&partition.to_string(), 20))
+    });
     let mut running = place.begin_backup("150kB");
     produce(&server, "t", "later\n");
     server.fine("topic delete t");
     assert!(running.0.wait().expect("it ends").success());
     let restored = place.serve("copy");
-    for it in 0..8 {
-        assert_eq!(restored.fine(&format!("consume t -p {it}")), lines(&it.to_string(), 20));
+    for partition in 0..8 {
+        assert_eq!(
+            restored.fine(&format!("consume t -p {partition}")),
+            lines(&partition.to_string(), 20)
+        );
     }
 }
 
@@ -301,7 +308,7 @@ fn damage_in_the_source_is_named_and_replaces_no_backup_unasked() {
     let restored = place.restored();
     let all = lines("a", 10) + &lines("b", 50);
     assert!((50..60).contains(&restored.lines().count()));
-    assert!(restored.lines().all(|it| all.contains(it)));
+    assert!(restored.lines().all(|line| all.contains(line)));
     assert_eq!(restored.lines().last(), all.lines().last());
 }
 
@@ -317,7 +324,7 @@ fn damage_in_the_backup_is_copied_again() {
     place.flip(&format!("copy/{FIRST_SEGMENT}"), 30_000);
     assert!(place.back_up("--recheck")["warnings"].to_string().contains("was damaged"));
     let segment = fs::File::options().write(true).open(place.path("copy").join(FIRST_SEGMENT));
-    segment.and_then(|it| it.set_len(500)).expect("ours");
+    segment.and_then(|file| file.set_len(500)).expect("ours");
     place.back_up("");
     assert_eq!(place.restored(), lines("a", 100));
 }
@@ -361,10 +368,10 @@ fn a_users_files_are_told_from_the_servers_by_more_than_their_look() {
     let place = Place::new();
     let _server = place.filled(1);
     place.back_up("");
-    let kept = ["copy/meta.properties.bak", "copy/shard-notes.txt"].map(|it| place.path(it));
-    kept.iter().for_each(|it| fs::write(it, "keep").expect("ours"));
+    let kept = ["copy/meta.properties.bak", "copy/shard-notes.txt"].map(|name| place.path(name));
+    kept.iter().for_each(|path| fs::write(path, "keep").expect("ours"));
     place.say("backup data copy").fine();
-    assert!(kept.iter().all(|it| it.exists()));
+    assert!(kept.iter().all(|path| path.exists()));
     fs::create_dir(place.path("copy/certs-2025")).expect("ours");
     fs::write(place.path("copy/certs-2025/ca.pem"), "keep").expect("ours");
     assert!(place.say("backup data copy").failed().contains("certs-2025 is no part"));

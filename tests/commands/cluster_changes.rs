@@ -21,7 +21,7 @@ const SAMPLE: &str = r#"{"version":1,"crc":2690761693,"survey":{"answered":[1],
     "has_reference":true,"kept":{"log.retention.ms":"2592000000"},"unanswered":[2]}}"#;
 
 fn map(text: &str) -> BTreeMap<String, String> {
-    let pairs = text.split(' ').filter_map(|it| it.split_once('='));
+    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
@@ -34,7 +34,7 @@ fn accepts(before: &str, after: &str) -> bool {
     let server = &with_defaults(before);
     let before = map(before);
     let after = &map(after);
-    let written = after.keys().filter(|it| before.get(*it) != after.get(*it));
+    let written = after.keys().filter(|key| before.get(*key) != after.get(*key));
     let written = &Vec::from_iter(written.cloned());
     let directory = Path::new("/data");
     let change = ClusterChange { server, directory, is_for_all: true, after, written };

@@ -35,7 +35,9 @@ fn copy(version: &str) -> (TempDir, PathBuf) {
         let from = entry.expect("listed").path();
         let to = folder.path().join(from.file_name().expect("a name"));
         fs::write(&to, fs::read(&from).expect("read")).expect("written");
-        snapshots.extend(to.extension().is_some_and(|it| it == "checkpoint").then(|| to.clone()));
+        snapshots.extend(
+            to.extension().is_some_and(|extension| extension == "checkpoint").then(|| to.clone()),
+        );
     }
     (folder, snapshots.into_iter().max().expect("it has snapshots"))
 }
@@ -45,8 +47,9 @@ fn compare_topics(image: &Value, described: &str) -> usize {
     let topics = image["topics"].as_array().expect("a list");
     let mut partitions = 0;
     for line in described.lines() {
-        let fields = BTreeMap::from_iter(line.split('\t').filter_map(|it| it.split_once(": ")));
-        let topic = topics.iter().find(|it| it["name"] == fields["Topic"]).expect(line);
+        let fields =
+            BTreeMap::from_iter(line.split('\t').filter_map(|field| field.split_once(": ")));
+        let topic = topics.iter().find(|topic| topic["name"] == fields["Topic"]).expect(line);
         let Some(number) = fields.get("Partition") else {
             assert_eq!(topic["id"], fields["TopicId"]);
             continue;
@@ -61,8 +64,8 @@ fn compare_topics(image: &Value, described: &str) -> usize {
             ("adding", "Adding Replicas"),
             ("removing", "Removing Replicas"),
         ] {
-            let ids = fields.get(name).into_iter().flat_map(|it| it.split(','));
-            let ids: Value = ids.filter_map(|it| it.parse::<i32>().ok()).collect();
+            let ids = fields.get(name).into_iter().flat_map(|list| list.split(','));
+            let ids: Value = ids.filter_map(|id| id.parse::<i32>().ok()).collect();
             assert_eq!(found[key], ids, "{key} of {line}");
         }
         partitions += 1;
@@ -76,7 +79,8 @@ fn it_says_what_kafkas_tools_say() {
         let text = |name: &str| fs::read_to_string(sample(version).join(name)).expect("text");
         let image = image(&sample(version).join("data"));
         let topics = image["topics"].as_array().expect("a list").iter();
-        let count: usize = topics.filter_map(|it| it["partitions"].as_array()).map(Vec::len).sum();
+        let count: usize =
+            topics.filter_map(|topic| topic["partitions"].as_array()).map(Vec::len).sum();
         assert_eq!(compare_topics(&image, &text("topics.txt")), count);
         for line in text("features.txt").lines() {
             let words = Vec::from_iter(line.split_whitespace());
@@ -96,7 +100,7 @@ fn it_says_what_kafkas_tools_say() {
 #[test]
 fn the_table_has_a_row_for_each_partition() {
     let text = run(&sample("4.4.0").join("data"), "").fine();
-    let row = text.lines().find(|it| it.starts_with("offline")).expect(&text);
+    let row = text.lines().find(|line| line.starts_with("offline")).expect(&text);
     let words = Vec::from_iter(row.split_whitespace());
     assert_eq!((&words[1..3], &words[5..8]), (&["0", "none"][..], &["2", "-", "2"][..]), "{text}");
 }

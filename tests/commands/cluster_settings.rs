@@ -34,7 +34,7 @@ fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 fn value<'a>(all: &'a [Described], name: &str) -> Option<&'a str> {
-    let found = Vec::from_iter(all.iter().filter(|it| it.name == name));
+    let found = Vec::from_iter(all.iter().filter(|setting| setting.name == name));
     assert_eq!(found.len(), 1, "{name}");
     found[0].value.as_deref()
 }
@@ -57,7 +57,7 @@ fn a_brokers_file_joins_and_a_combined_one_does_not() {
     let combined = BROKER.replace("=broker", "=broker,controller");
     let alone = load(&format!("{combined}replica.fetch.max.bytes=x"), &[]).expect("ignored");
     assert_eq!(alone.cluster, None);
-    assert!(describe_server(&alone).iter().all(|it| it.name != "broker.rack"));
+    assert!(describe_server(&alone).iter().all(|setting| setting.name != "broker.rack"));
     assert!(load(&format!("{combined}{lines}"), &[]).expect_err("refused").contains("standalone"));
 }
 
@@ -122,7 +122,10 @@ fn plain_text_is_never_assumed_beside_a_word_of_security() {
     let config = member(&lines).expect("valid");
     let cluster = config.cluster.as_ref().expect("it joins");
     let both = [&cluster.to_controllers, &cluster.to_leaders];
-    assert_eq!(format!("{:?}", both.map(|it| it.security())), "[Ok(SASL_PLAINTEXT), Ok(SSL)]");
+    assert_eq!(
+        format!("{:?}", both.map(|client| client.security())),
+        "[Ok(SASL_PLAINTEXT), Ok(SSL)]"
+    );
     assert!(!format!("{cluster:?} {:?}", describe_server(&config)).contains("hunter2"));
     assert!(config.given().all(|(.., value)| !value.contains("hunter2")));
 }
@@ -177,11 +180,11 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     let stored = describe_common(&config, &all);
     let obeyed = describe_server(&config);
     for (name, set) in &all {
-        assert_eq!(value(&stored, name), Some(&**set).filter(|it| *it != "hunter2"));
+        assert_eq!(value(&stored, name), Some(&**set).filter(|text| *text != "hunter2"));
     }
     assert_eq!(value(&obeyed, "log.retention.ms"), Some("7"));
     assert_eq!(value(&obeyed, "log.segment.bytes"), Some("1073741824"));
-    assert!(obeyed.iter().all(|it| it.name != "remote.log.reader.threads"));
+    assert!(obeyed.iter().all(|setting| setting.name != "remote.log.reader.threads"));
     let own = map(&[
         ("cleanup.policy", "compact,compact"),
         ("segment.index.bytes", "4"),
@@ -194,7 +197,10 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     assert_eq!((log.cleanup_policy.compact, log.cleanup_policy.delete), (true, false));
     assert_eq!((log.retention_ms, log.segment_bytes.0), (Some(7), 1 << 30));
     assert_eq!(log.segment_index_bytes.0, 24);
-    assert_eq!([0, 1].map(|it| topics.is_follower_throttled(&own, PartitionId(it))), [false, true]);
+    assert_eq!(
+        [0, 1].map(|index| topics.is_follower_throttled(&own, PartitionId(index))),
+        [false, true]
+    );
     assert!(!topics.is_leader_throttled(&own, PartitionId(1)));
     let strict = map(&[("min.insync.replicas", "3")]);
     assert_eq!([topics.min_isr(&own), topics.min_isr(&strict)], [2, 3]);

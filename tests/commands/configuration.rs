@@ -14,7 +14,7 @@ use crate::serving::{command, said};
 /// The report on a file, with these options and variables (`NAME=VALUE`, apart by blanks).
 fn report(file: &[u8], options: &str, variables: &str) -> Value {
     let mut command = command(&format!("config check /dev/stdin --json {options}"), "");
-    command.env_clear().envs(variables.split_whitespace().filter_map(|it| it.split_once('=')));
+    command.env_clear().envs(variables.split_whitespace().filter_map(|pair| pair.split_once('=')));
     let told = said(command, file);
     let report: Value = serde_json::from_str(&told.out).expect(&told.err);
     assert_eq!(told.code, Some(i32::from(report["ok"] == false)));
@@ -188,8 +188,10 @@ fn the_file_to_copy_shows_real_settings_and_their_defaults() {
     for line in lines {
         let found = report(line.as_bytes(), "", "");
         let (name, value) =
-            found["settings"].as_object().and_then(|it| it.iter().next()).expect(line);
-        let default = defaults.iter().find(|it| it.name == name).expect(line).value.as_deref();
-        assert_eq!(default, value.as_str().filter(|_| !line.ends_with("# example")), "{line}");
+            found["settings"].as_object().and_then(|settings| settings.iter().next()).expect(line);
+        let default =
+            defaults.iter().find(|setting| setting.name == name).expect(line).value.as_deref();
+        let shown = if line.ends_with("# example") { None } else { value.as_str() };
+        assert_eq!(default, shown, "{line}");
     }
 }

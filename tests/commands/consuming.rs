@@ -17,7 +17,7 @@ fn now_ms() -> i64 {
 fn five_records(server: &Serving) -> i64 {
     server.feed("produce t -K :", b"a:0\nb:1\nc:2\n");
     let early = server.json_lines("consume t").into_iter();
-    let last = early.map(|it| it["timestamp"].as_i64().expect("a number")).max();
+    let last = early.map(|record| record["timestamp"].as_i64().expect("a number")).max();
     let midway = last.expect("three records") + 1;
     while now_ms() <= midway {
         std::thread::yield_now();
@@ -74,8 +74,8 @@ fn json_has_all_of_a_record() {
     five_records(&server);
     server.feed("produce t", b"\xff\x00\n");
     let mut records = server.json_lines("consume t --from 3");
-    let times: Vec<Value> = records.iter_mut().map(|it| it["timestamp"].take()).collect();
-    assert!(times.iter().all(|it| it.as_i64().is_some_and(|it| it <= now_ms())), "{times:?}");
+    let times: Vec<Value> = records.iter_mut().map(|record| record["timestamp"].take()).collect();
+    assert!(times.iter().all(|time| time.as_i64().is_some_and(|ms| ms <= now_ms())), "{times:?}");
     let headers = json!([{"name": "x", "value": "1"}, {"name": "y", "value": "2"}]);
     let record = |offset: i64, key: Value, value: Value, headers: &Value| {
         json!({

@@ -15,7 +15,7 @@ const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 /// `variables` are `NAME=VALUE`, apart by `|`.
 fn with_variables(line: &str, variables: &str) -> Command {
     let mut command = Command::new(PROGRAM);
-    let pairs = variables.split('|').filter_map(|it| it.trim_start().split_once('='));
+    let pairs = variables.split('|').filter_map(|pair| pair.trim_start().split_once('='));
     command.args(line.split(' ')).arg("--kafka-env").env_clear().envs(pairs);
     command
 }

@@ -43,7 +43,7 @@ impl Expected {
     /// Kafka's tool opens a time index's offset index, too, makes an empty one where there is none
     /// (the archive has it for that reason), and fails at it. Ours only reads.
     fn tripped_over_itself(&self) -> bool {
-        self.complaints.iter().any(|it| it.contains("Invalid max index size: -1"))
+        self.complaints.iter().any(|complaint| complaint.contains("Invalid max index size: -1"))
     }
 }
 
@@ -76,7 +76,7 @@ fn dumped(root: &Path, arguments: &[String]) -> (String, Vec<String>, bool) {
         words.push(word.clone());
         if word == "--files" {
             let files = arguments.next().expect("files").split(',');
-            let files: Vec<String> = files.map(|it| format!("{prefix}{it}")).collect();
+            let files: Vec<String> = files.map(|file| format!("{prefix}{file}")).collect();
             words.push(files.join(","));
         }
     }
@@ -101,7 +101,7 @@ fn texts(root: &Path, folder: &str) -> BTreeMap<String, String> {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 folders.push(path);
-            } else if path.extension().is_some_and(|it| it == "txt") {
+            } else if path.extension().is_some_and(|extension| extension == "txt") {
                 let text = fs::read_to_string(&path).expect("text");
                 let name = path.strip_prefix(root).expect("below it");
                 texts.insert(name.display().to_string(), text);
@@ -131,8 +131,11 @@ fn check(archive: &Archive, number: usize) -> usize {
         assert_eq!(out.trim_end(), expected.out.trim_end(), "{place}");
         assert_eq!(has_failed, expected.has_failed, "{place}");
         if !has_failed {
-            let kafkas: Vec<String> =
-                expected.complaints.iter().map(|it| it.replace("/golden/", "")).collect();
+            let kafkas: Vec<String> = expected
+                .complaints
+                .iter()
+                .map(|complaint| complaint.replace("/golden/", ""))
+                .collect();
             assert_eq!(complaints, kafkas, "{place}");
         }
         compared += 1;
@@ -162,7 +165,7 @@ fn dump_file(kind: &str, bytes: &[u8], flags: &[&str]) -> (String, String, Optio
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join(format!("00000000000000000000.{kind}"));
     fs::write(&path, bytes).expect("written");
-    let words = ["dump"].iter().chain(flags).map(|it| (*it).to_owned());
+    let words = ["dump"].iter().chain(flags).map(|word| (*word).to_owned());
     let words = words.chain([path.display().to_string()]);
     let options = Line::try_parse_from(words).expect("Kafka's flags").dump.options();
     let mut out = Vec::new();
@@ -170,26 +173,28 @@ fn dump_file(kind: &str, bytes: &[u8], flags: &[&str]) -> (String, String, Optio
     let outcome = dump::run(&options, &mut out, &mut complaints);
     let prefix = format!("{}/", folder.path().display());
     let text = |bytes| String::from_utf8(bytes).expect("text").replace(&prefix, "");
-    let error = outcome.err().map(|it| it.to_string().replace(&prefix, ""));
+    let error = outcome.err().map(|error| error.to_string().replace(&prefix, ""));
     (text(out), text(complaints), error)
 }
 
 /// The first log of a case.
 fn log_of(case: &str) -> Vec<u8> {
-    let archive = Archive::all().into_iter().find(|it| it.name == case);
+    let archive = Archive::all().into_iter().find(|archive| archive.name == case);
     let root = archive.expect("an archive of that name").unpack();
     let mut folders = vec![root.path()];
     while let Some(folder) = folders.pop() {
         let mut paths: Vec<_> = fs::read_dir(folder)
             .expect("readable")
-            .map(|it| it.expect("an entry").path())
+            .map(|entry| entry.expect("an entry").path())
             .collect();
         paths.sort();
-        let is_log = |it: &&std::path::PathBuf| it.extension().is_some_and(|it| it == "log");
+        let is_log = |path: &&std::path::PathBuf| {
+            path.extension().is_some_and(|extension| extension == "log")
+        };
         if let Some(log) = paths.iter().find(is_log) {
             return fs::read(log).expect("readable");
         }
-        folders.extend(paths.into_iter().filter(|it| it.is_dir()));
+        folders.extend(paths.into_iter().filter(|path| path.is_dir()));
     }
     panic!("{case} has a log")
 }
@@ -230,7 +235,7 @@ fn a_long_log_is_the_same_with_and_without_its_records() {
         let (shallow, shallow_end) = dump_bytes(&bytes, &[]);
         let (deep, deep_end) = dump_bytes(&bytes, &["--deep-iteration"]);
         let batches: String =
-            deep.split_inclusive('\n').filter(|it| !it.starts_with('|')).collect();
+            deep.split_inclusive('\n').filter(|line| !line.starts_with('|')).collect();
         assert!(shallow == batches, "{what}: the lines of batches differ");
         assert_eq!(shallow_end, deep_end, "{what}");
         assert_eq!(shallow.contains("isvalid: false"), what.contains("CRC"), "{what}");
@@ -324,7 +329,11 @@ fn of_a_wrong_count_the_records_are_shown_that_kafka_shows() {
     ];
     for (what, head, records, shown, has_failed) in cases {
         let (out, error) = dump_bytes(&batch(head, &records), &["--print-data-log"]);
-        assert_eq!(out.lines().filter(|it| it.starts_with("| ")).count(), shown, "{what}: {out}");
+        assert_eq!(
+            out.lines().filter(|line| line.starts_with("| ")).count(),
+            shown,
+            "{what}: {out}"
+        );
         assert_eq!(error.is_some(), has_failed, "{what}: {error:?}");
     }
 }
@@ -420,7 +429,7 @@ fn of_a_damaged_transaction_index_what_kafka_reads_is_shown() {
     };
     let dump = |bytes: &[u8]| dump_file("txnindex", bytes, &[]);
     let (out, _, error) = dump(&[entry(0, 3), entry(11, 5), entry(-256, 7), vec![0; 20]].concat());
-    let versions: Vec<&str> = out.lines().skip(1).map(|it| &it[..12]).collect();
+    let versions: Vec<&str> = out.lines().skip(1).map(|line| &line[..12]).collect();
     assert_eq!((versions, error), (vec!["version: 0 p", "version: 0 p", "version: -1 "], None));
     let (out, _, error) = dump(&[entry(0, 3), entry(256, 5)].concat());
     assert_eq!(out.lines().count(), 1, "all or none: {out}");

@@ -68,7 +68,7 @@ fn the_security_page_prints_what_it_shows() {
     fs::write(here.join("ada.properties"), admin.replace("admin", "ada")).expect("a file");
 
     let all = examples(&text);
-    let at = all.iter().position(|it| it.commands.starts_with("uringlog serve "));
+    let at = all.iter().position(|example| example.commands.starts_with("uringlog serve "));
     let (before, rest) = all.split_at(at.expect("the page starts a server"));
     let (start, after) = rest.split_first().expect("it was found");
     compare(page, before, &run(shell(&here), &script(before, &here)));
@@ -100,8 +100,8 @@ fn check(page: &str, compared_min: usize) {
     let server = Serving::start();
     let text = read(page);
     let mut examples = examples(&text);
-    examples.retain(|it| can_run(it.commands));
-    let compared = examples.iter().filter(|it| it.shown.is_some()).count();
+    examples.retain(|example| can_run(example.commands));
+    let compared = examples.iter().filter(|example| example.shown.is_some()).count();
     assert!(compared_min <= compared, "{page}: only {compared} outputs are compared");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut shell = shell(directory.path());
@@ -137,16 +137,17 @@ fn examples(text: &str) -> Vec<Example<'_>> {
     let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```\n"));
     let examples = blocks.map(|(commands, rest)| Example {
         commands,
-        shown: rest.strip_prefix("\n```text\n").and_then(|it| it.split("```").next()),
+        shown: rest.strip_prefix("\n```text\n").and_then(|block| block.split("```").next()),
     });
     examples.collect()
 }
 
 fn can_run(commands: &str) -> bool {
     let joined = commands.replace("\\\n", " ");
-    let mut programs = joined.split(['\n', '|']).filter_map(|it| it.split_whitespace().next());
-    programs.all(|it| PROGRAMS.contains(&it))
-        && !joined.split([' ', '=', '\n']).any(|it| WORDS_NOT_RUN.contains(&it))
+    let mut programs =
+        joined.split(['\n', '|']).filter_map(|command| command.split_whitespace().next());
+    programs.all(|program| PROGRAMS.contains(&program))
+        && !joined.split([' ', '=', '\n']).any(|word| WORDS_NOT_RUN.contains(&word))
 }
 
 /// The examples as one script, which marks the end of each one's output.
@@ -175,7 +176,7 @@ fn run(mut shell: Command, script: &str) -> String {
 /// Puts the archives that the commands name into their directory, decompressed: `tar --zstd` calls
 /// a program that may be absent.
 fn without_zstd(commands: &str, directory: &Path) -> String {
-    for name in commands.split_whitespace().filter(|it| it.ends_with(".tar.zst")) {
+    for name in commands.split_whitespace().filter(|word| word.ends_with(".tar.zst")) {
         let packed = fs::File::open(Path::new(TOP).join(name)).expect("the archive is there");
         let copy = directory.join(name.trim_end_matches(".zst"));
         fs::create_dir_all(copy.parent().expect("it was joined")).expect("a directory");
@@ -189,7 +190,7 @@ fn agree(shown: &str, printed: &str) -> bool {
     for line in shown.lines().filter(|line| *line != ANYTHING) {
         let parts: Vec<_> = line.split(ANYTHING).map(regex::escape).collect();
         let pattern = Regex::new(&format!("^{}$", parts.join(".*"))).expect("parts are escaped");
-        let Some(at) = left.iter().position(|it| pattern.is_match(it)) else { return false };
+        let Some(at) = left.iter().position(|line| pattern.is_match(line)) else { return false };
         left.remove(at);
     }
     left.is_empty() || shown.lines().any(|line| line == ANYTHING)

@@ -87,7 +87,7 @@ impl Place {
 
     fn records(&self, file: &str) -> Vec<MetadataRecord> {
         let snapshot = Snapshot::decode(&fs::read(self.path(file)).expect("there")).expect("whole");
-        snapshot.values.iter().map(|it| MetadataRecord::decode(it).expect("known")).collect()
+        snapshot.values.iter().map(|value| MetadataRecord::decode(value).expect("known")).collect()
     }
 
     fn write_records(&self, file: &str, records: &[MetadataRecord]) {
@@ -117,7 +117,9 @@ impl Place {
     fn strays_of(&self, prefix: &str) -> Vec<PathBuf> {
         let all = fs::read_dir(self.path("data")).expect("there").flatten();
         let is_it = |name: &str| name.starts_with(prefix) && name.ends_with("-stray");
-        all.filter(|it| is_it(&it.file_name().to_string_lossy())).map(|it| it.path()).collect()
+        all.filter(|entry| is_it(&entry.file_name().to_string_lossy()))
+            .map(|entry| entry.path())
+            .collect()
     }
 }
 
@@ -128,7 +130,7 @@ fn samples() -> PathBuf {
 /// Lock files come and stay.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
-    for path in fs::read_dir(folder).expect("there").flatten().map(|it| it.path()) {
+    for path in fs::read_dir(folder).expect("there").flatten().map(|entry| entry.path()) {
         if path.is_dir() {
             all.extend(files(&path));
         } else if !path.ends_with(".lock") {
@@ -247,7 +249,7 @@ fn only_logs_without_holes_are_founded_on() {
     place.refuses("cluster found data", "keep-1 has no folder with its topic's id");
     fs::rename(place.path("away"), place.path("data/keep-1")).expect("there");
 
-    let is_log = |it: &PathBuf| it.extension().is_some_and(|it| it == "log");
+    let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     let first = files(&place.path("data/keep-0")).into_keys().find(is_log).expect("a segment");
     let segment = fs::File::options().write(true).open(first).expect("there");
     segment.write_all_at(&[0xa5; 40], 70).expect("room");
@@ -256,7 +258,11 @@ fn only_logs_without_holes_are_founded_on() {
     assert_eq!(place.say("repair data --in-place").code, Some(1), "records are lost");
     place.say("recover data").fine();
     let error = place.say("cluster found data").failed();
-    let remedy = error.split('`').nth(1).and_then(|it| it.strip_prefix("uringlog ")).expect(&error);
+    let remedy = error
+        .split('`')
+        .nth(1)
+        .and_then(|command| command.strip_prefix("uringlog "))
+        .expect(&error);
     place.serve("").fine(remedy);
     place.say("recover data").fine();
     place.say("cluster found data").fine();
@@ -326,7 +332,7 @@ fn placed(
     factor: usize,
     racks: &[(i32, &str)],
 ) -> Vec<Vec<i32>> {
-    let rack = |name: &str| Some(name.to_owned()).filter(|it| !it.is_empty());
+    let rack = |name: &str| Some(name.to_owned()).filter(|rack| !rack.is_empty());
     let racks = Racks::from_iter(racks.iter().map(|(id, name)| (*id, rack(name))));
     let run = |all: Vec<Vec<i32>>| {
         let mut layouts = Vec::from_iter((0..).zip(all).map(|(index, current)| {
@@ -335,31 +341,36 @@ fn placed(
             Layout { topic, index, current, in_sync, factor, target: Vec::new() }
         }));
         place(&mut layouts, &racks);
-        Vec::from_iter(layouts.into_iter().map(|it| it.target))
+        Vec::from_iter(layouts.into_iter().map(|layout| layout.target))
     };
     let targets = run((0..12).map(current).collect());
     assert_eq!(run(targets.clone()), targets);
-    assert!(targets.iter().all(|it| BTreeSet::from_iter(it).len() == factor), "{targets:?}");
+    assert!(
+        targets.iter().all(|replicas| BTreeSet::from_iter(replicas).len() == factor),
+        "{targets:?}"
+    );
     targets
 }
 
 #[test]
 fn replicas_and_leaders_are_spread_evenly_with_few_moves() {
-    let held = |all: &[Vec<i32>], id: i32| all.iter().filter(|it| it.contains(&id)).count();
-    let led = |all: &[Vec<i32>], id: i32| all.iter().filter(|it| it[0] == id).count();
+    let held =
+        |all: &[Vec<i32>], id: i32| all.iter().filter(|replicas| replicas.contains(&id)).count();
+    let led = |all: &[Vec<i32>], id: i32| all.iter().filter(|replicas| replicas[0] == id).count();
     let grown = placed(|_| vec![1], 3, &[(1, ""), (2, ""), (3, "")]);
-    assert_eq!([1, 2, 3].map(|it| led(&grown, it)), [4; 3]);
+    assert_eq!([1, 2, 3].map(|broker| led(&grown, broker)), [4; 3]);
 
     let pairs = |index: i32| vec![1 + index % 3, 1 + (index + 1) % 3];
     let replaced = placed(pairs, 2, &[(1, ""), (3, ""), (4, "")]);
-    assert_eq!([1, 2, 3, 4].map(|it| held(&replaced, it)), [8, 0, 8, 8]);
-    let stays =
-        |(index, it): (i32, &Vec<i32>)| pairs(index).iter().all(|id| *id == 2 || it.contains(id));
+    assert_eq!([1, 2, 3, 4].map(|broker| held(&replaced, broker)), [8, 0, 8, 8]);
+    let stays = |(index, replicas): (i32, &Vec<i32>)| {
+        pairs(index).iter().all(|id| *id == 2 || replicas.contains(id))
+    };
     assert!((0..).zip(&replaced).all(stays), "{replaced:?}");
 
     let widened = placed(|_| vec![1, 2, 3], 3, &[(1, ""), (2, ""), (3, ""), (4, "")]);
-    assert_eq!([1, 2, 3, 4].map(|it| held(&widened, it)), [9; 4]);
+    assert_eq!([1, 2, 3, 4].map(|broker| held(&widened, broker)), [9; 4]);
 
     let racked = placed(|_| vec![1, 2], 2, &[(1, "a"), (2, "a"), (3, "b")]);
-    assert_eq!([1, 2, 3].map(|it| held(&racked, it)), [6, 6, 12]);
+    assert_eq!([1, 2, 3].map(|broker| held(&racked, broker)), [6, 6, 12]);
 }

@@ -23,7 +23,8 @@ fn list_and_describe_agree_on_lag_and_coordinator() {
     assert!(server.fine("group list").ends_with("  2\n"));
     for line in ["group list", "group describe workers"] {
         let group = &server.json(line)[0];
-        let found = ["lag", "coordinator_id", "coordinator_address"].map(|it| group[it].clone());
+        let found =
+            ["lag", "coordinator_id", "coordinator_address"].map(|field| group[field].clone());
         assert_eq!(found, [json!(2), json!(1), json!(server.address)], "{line}");
     }
     for action in ["describe", "members", "delete", "reset --to-earliest"] {

@@ -21,7 +21,7 @@ fn make_certificate(home: &Path) {
     let mut openssl = Command::new("openssl");
     openssl.args(line.split_whitespace()).current_dir(home);
     said(openssl, b"").fine();
-    let both = ["key.pem", "cert.pem"].map(|it| fs::read(home.join(it)).expect("it was made"));
+    let both = ["key.pem", "cert.pem"].map(|name| fs::read(home.join(name)).expect("it was made"));
     fs::write(home.join("both.pem"), both.concat()).expect("written");
 }
 

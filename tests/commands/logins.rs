@@ -63,7 +63,7 @@ fn key() -> Ed25519KeyPair {
 
 fn token() -> String {
     let parts = [r#"{"alg":"EdDSA"}"#, r#"{"sub":"ada","iat":1,"exp":9000000000}"#];
-    let signed = parts.map(|it| BASE64_URL.encode(it)).join(".");
+    let signed = parts.map(|part| BASE64_URL.encode(part)).join(".");
     format!("{signed}.{}", BASE64_URL.encode(key().sign(signed.as_bytes())))
 }
 
@@ -142,7 +142,8 @@ fn extensions_reach_the_broker() {
     let mut broker = TcpStream::connect(&locked.server.address).expect("it listens");
     let heard = std::thread::spawn(move || {
         let (mut client, _) = relay.accept().expect("a client");
-        let [mut from, mut to] = [&broker, &client].map(|it| it.try_clone().expect("a socket"));
+        let [mut from, mut to] =
+            [&broker, &client].map(|socket| socket.try_clone().expect("a socket"));
         std::thread::spawn(move || io::copy(&mut from, &mut to));
         let mut heard = Vec::new();
         let mut piece = [0; 1024];
@@ -187,7 +188,8 @@ fn a_check_warns_of_a_missing_issuer_and_of_a_blank_in_the_password() {
         check.args(["config", "check", "settings", "--set"]).current_dir(directory.path());
         check.arg(format!("sasl.oauthbearer.expected.issuer={issuer}"));
         let out = said(check, b"").fine();
-        let told = ["expected.issuer is not set", "with a blank"].map(|it| out.contains(it));
+        let told =
+            ["expected.issuer is not set", "with a blank"].map(|phrase| out.contains(phrase));
         assert_eq!(told, [warns; 2], "{out}");
     }
 }
@@ -199,7 +201,7 @@ fn an_https_provider_needs_no_authorities_of_the_system() {
         command.arg("-rm").env_remove("SSL_CERT_FILE");
         command
     };
-    if !unshare().arg("true").output().is_ok_and(|it| it.status.success()) {
+    if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
         return crate::skip::skip("there are no user namespaces");
     }
     let script = r#"for it in /etc/ssl /etc/pki; do [ ! -d $it ] || mount -t tmpfs none $it; done

@@ -26,7 +26,7 @@ fn bash_completes_commands_options_and_values() {
     assert_eq!(completed("uringlog group res"), ["reset"]);
     assert_eq!(completed("uringlog group reset --to-e"), ["--to-earliest"]);
     assert_eq!(completed("uringlog produce --codec z"), ["zstd"]);
-    assert!(completed("uringlog consume --").iter().any(|it| it == "--follow"));
+    assert!(completed("uringlog consume --").iter().any(|option| option == "--follow"));
 }
 
 #[test]

@@ -44,17 +44,18 @@ fn every_codec_is_taken_and_read_back() {
 fn records_with_one_key_are_in_one_partition() {
     let server = Serving::start();
     server.fine("topic create t --partitions 3");
-    let lines: String = (0..60).map(|it| format!("{}={it}\n", it % 6)).collect();
+    let lines: String = (0..60).map(|number| format!("{}={number}\n", number % 6)).collect();
     server.feed("produce t -K =", lines.as_bytes());
     let records = server.json_lines("consume t");
     assert_eq!(records.len(), 60);
     let mut used = std::collections::BTreeSet::new();
     for key in 0..6 {
         let name = key.to_string();
-        let own = records.iter().filter(|it| it["key"] == name);
-        let own: Vec<_> = own.map(|it| (&it["partition"], it["value"].as_str())).collect();
-        assert!(own.iter().all(|it| it.0 == own[0].0), "{own:?}");
-        let values: Vec<_> = own.iter().map(|it| it.1.expect("text")).collect();
+        let own = records.iter().filter(|record| record["key"] == name);
+        let own: Vec<_> =
+            own.map(|record| (&record["partition"], record["value"].as_str())).collect();
+        assert!(own.iter().all(|record| record.0 == own[0].0), "{own:?}");
+        let values: Vec<_> = own.iter().map(|record| record.1.expect("text")).collect();
         let expected: Vec<_> = (0..10).map(|round| (key + 6 * round).to_string()).collect();
         assert_eq!(values, expected);
         used.insert(own[0].0.as_i64());

@@ -13,10 +13,10 @@ const FILE: &str = "uringlog/profiles/p.toml";
 /// Runs a line without HOME. Words that begin with `URINGLOG_` are variables.
 fn run(home: &Path, line: &str) -> Said {
     let (variables, words): (Vec<_>, Vec<_>) =
-        line.split(' ').partition(|it| it.starts_with("URINGLOG_"));
+        line.split(' ').partition(|word| word.starts_with("URINGLOG_"));
     let mut command = Command::new(PROGRAM);
     command.args(words).current_dir(home).env_clear().env("XDG_CONFIG_HOME", home);
-    command.envs(variables.iter().filter_map(|it| it.split_once('=')));
+    command.envs(variables.iter().filter_map(|pair| pair.split_once('=')));
     said(command, b"")
 }
 

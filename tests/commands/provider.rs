@@ -49,7 +49,7 @@ pub fn response(head: &str, body: impl AsRef<[u8]>) -> Vec<u8> {
 fn request(mut stream: impl BufRead) -> String {
     let mut text = String::new();
     while stream.read_line(&mut text).expect("a request") > "\r\n".len() {}
-    let length = text.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+    let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     stream.take(length.unwrap_or(0)).read_to_string(&mut text).expect("a body");
     text
 }
@@ -111,5 +111,5 @@ fn credentials_follow_a_redirect_only_within_their_server() {
         assert!(why.contains("another server"), "{why}");
         assert_eq!(provider.fetch(None).expect("a body"), "abc");
     }
-    assert!(other.requests().iter().all(|it| it.starts_with("GET ")));
+    assert!(other.requests().iter().all(|request| request.starts_with("GET ")));
 }

@@ -17,14 +17,17 @@ struct Cluster {
 impl Cluster {
     /// Has a broker for each letter, which names its rack; a dash is no rack. Ids begin with 0.
     fn of(racks: &str) -> Cluster {
-        let broker = |it: char| Broker { rack: (it != '-').then(|| it.into()), role: Role::Open };
+        let broker = |letter: char| Broker {
+            rack: (letter != '-').then(|| letter.into()),
+            role: Role::Open,
+        };
         Cluster { brokers: (0..).zip(racks.chars().map(broker)).collect(), partitions: Vec::new() }
     }
 
     /// Adds partitions of these sizes round robin on the first `brokers`.
     fn with(mut self, brokers: i32, factor: i32, sizes: impl IntoIterator<Item = i64>) -> Cluster {
         for (at, bytes) in (0..).zip(sizes) {
-            let replicas = (0..factor).map(|it| (at + it) % brokers).collect();
+            let replicas = (0..factor).map(|step| (at + step) % brokers).collect();
             self.partitions.push(Partition { bytes, replicas, is_pinned: false });
         }
         self
@@ -34,32 +37,43 @@ impl Cluster {
     fn rebalanced(&self) -> Cluster {
         let mut after = self.clone();
         let targets = plan(&self.brokers, &self.partitions, 10);
-        after.partitions.iter_mut().zip(&targets).for_each(|(it, to)| it.replicas.clone_from(to));
+        after
+            .partitions
+            .iter_mut()
+            .zip(&targets)
+            .for_each(|(partition, to)| partition.replicas.clone_from(to));
         assert!(plan(&after.brokers, &after.partitions, 10) == targets, "unstable: {self:?}");
         after
     }
 
     fn held(&self, weight: fn(&Partition) -> i64) -> Vec<i64> {
-        let of =
-            |id| self.partitions.iter().filter(|it| it.replicas.contains(id)).map(weight).sum();
+        let of = |id| {
+            self.partitions
+                .iter()
+                .filter(|partition| partition.replicas.contains(id))
+                .map(weight)
+                .sum()
+        };
         self.brokers.keys().map(of).collect()
     }
 
     fn led(&self, weight: fn(&Partition) -> i64) -> Vec<i64> {
-        let of = |id| self.partitions.iter().filter(|it| it.replicas[0] == id).map(weight).sum();
+        let of = |id| {
+            self.partitions.iter().filter(|partition| partition.replicas[0] == id).map(weight).sum()
+        };
         self.brokers.keys().copied().map(of).collect()
     }
 
     fn copied_since(&self, before: &Cluster, weight: fn(&Partition) -> i64) -> i64 {
         let pairs = self.partitions.iter().zip(&before.partitions);
         let copies = pairs.flat_map(|(new, old)| {
-            new.replicas.iter().filter(|it| !old.replicas.contains(it)).map(move |_| weight(new))
+            new.replicas.iter().filter(|id| !old.replicas.contains(id)).map(move |_| weight(new))
         });
         copies.sum()
     }
 
     fn racks(&self, ids: &[i32]) -> usize {
-        BTreeSet::from_iter(ids.iter().map(|it| self.brokers[it].rack.as_ref().ok_or(it))).len()
+        BTreeSet::from_iter(ids.iter().map(|id| self.brokers[id].rack.as_ref().ok_or(id))).len()
     }
 }
 
@@ -80,7 +94,9 @@ impl Random {
         let count = 1 + self.below(9);
         let racks = 1 + self.below(5);
         for id in 0..count {
-            let rack = Some(self.below(racks)).filter(|it| 0 < *it).map(|it| it.to_string());
+            let rack = Some(self.below(racks))
+                .filter(|number| 0 < *number)
+                .map(|number| number.to_string());
             let role = match self.below(10) {
                 0 => Role::Cordoned,
                 1 => Role::Excluded,
@@ -93,7 +109,7 @@ impl Random {
         for _ in 0..self.below(60) {
             let mut replicas = Vec::from_iter((0..=self.below(5)).map(|_| self.below(used) * 7));
             let mut seen = BTreeSet::new();
-            replicas.retain(|it| seen.insert(*it));
+            replicas.retain(|id| seen.insert(*id));
             let bytes = i64::from(self.below(1000)) << self.below(bits);
             cluster.partitions.push(Partition { bytes, replicas, is_pinned: self.below(15) == 0 });
         }
@@ -111,14 +127,14 @@ fn any_cluster_keeps_its_factors_racks_cordons_and_pins() {
         let before = Random(seed).cluster();
         let role = |id: &i32| before.brokers[id].role;
         let open =
-            Vec::from_iter(before.brokers.keys().copied().filter(|it| role(it) == Role::Open));
-        for (it, after) in before.partitions.iter().zip(before.rebalanced().partitions) {
-            let old = &it.replicas;
+            Vec::from_iter(before.brokers.keys().copied().filter(|id| role(id) == Role::Open));
+        for (partition, after) in before.partitions.iter().zip(before.rebalanced().partitions) {
+            let old = &partition.replicas;
             let new = &after.replicas;
             assert_eq!([new.len(), BTreeSet::from_iter(new).len()], [old.len(); 2], "seed {seed}");
             assert!(new.iter().all(|id| old.contains(id) || open.contains(id)), "seed {seed}");
             let must_move = old.iter().any(|id| role(id) == Role::Excluded);
-            if it.is_pinned {
+            if partition.is_pinned {
                 assert_eq!(new, old, "seed {seed}");
             } else if new.iter().all(|id| open.contains(id)) {
                 assert_eq!(before.racks(new), before.racks(&open).min(new.len()), "seed {seed}");
@@ -138,14 +154,21 @@ fn new_brokers_get_their_share_and_little_else_moves() {
         let factor = 1 + random.below(3);
         let before = Cluster::of("-------").with(old, factor, random.sizes(300));
         let mut after = before.rebalanced();
-        let bytes = after.held(|it| it.bytes);
+        let bytes = after.held(|partition| partition.bytes);
         let mean = bytes.iter().sum::<i64>() / 7;
         assert!(spread(&bytes) <= mean / 10, "seed {seed}: {bytes:?}");
         assert!(factor == 1 || spread(&after.led(|_| 1)) <= 1, "seed {seed}");
-        let needed: i64 = before.held(|it| it.bytes).iter().map(|it| (mean - it).max(0)).sum();
-        assert!(after.copied_since(&before, |it| it.bytes) <= needed * 11 / 10, "seed {seed}");
-        for it in &mut after.partitions {
-            it.bytes += it.bytes * i64::from(random.below(20)) / 1000;
+        let needed: i64 = before
+            .held(|partition| partition.bytes)
+            .iter()
+            .map(|bytes| (mean - bytes).max(0))
+            .sum();
+        assert!(
+            after.copied_since(&before, |partition| partition.bytes) <= needed * 11 / 10,
+            "seed {seed}"
+        );
+        for partition in &mut after.partitions {
+            partition.bytes += partition.bytes * i64::from(random.below(20)) / 1000;
         }
         assert!(after.rebalanced() == after, "seed {seed}: growth of 2% has started a rebalance");
     }
@@ -154,8 +177,8 @@ fn new_brokers_get_their_share_and_little_else_moves() {
 #[test]
 fn bytes_count_and_not_partitions() {
     let after =
-        Cluster::of("--").with(2, 1, [60, 10, 30, 10, 20, 10].map(|it| it * MB)).rebalanced();
-    assert!(spread(&after.held(|it| it.bytes)) <= 20 * MB, "{after:?}");
+        Cluster::of("--").with(2, 1, [60, 10, 30, 10, 20, 10].map(|size| size * MB)).rebalanced();
+    assert!(spread(&after.held(|partition| partition.bytes)) <= 20 * MB, "{after:?}");
     let lone = Cluster::of("--").with(1, 1, [1000 * MB]);
     assert_eq!(lone.rebalanced(), lone);
 }
@@ -173,7 +196,9 @@ fn empty_partitions_are_spread_by_count_even_beside_a_large_one() {
 fn a_new_broker_gets_a_part_of_each_topic() {
     let after = Cluster::of("--").with(1, 1, [0; 100]).rebalanced();
     for topic in after.partitions.chunks(10) {
-        assert!((4..=6).contains(&topic.iter().filter(|it| it.replicas == [1]).count()));
+        assert!(
+            (4..=6).contains(&topic.iter().filter(|partition| partition.replicas == [1]).count())
+        );
     }
 }
 
@@ -186,14 +211,14 @@ fn a_new_broker_shares_only_with_its_rack() {
 #[test]
 fn the_large_partitions_get_different_leaders() {
     let after = Cluster::of("---").with(3, 3, [90 * MB, MB, MB].repeat(3)).rebalanced();
-    assert_eq!(after.led(|it| it.bytes), [92 * MB; 3]);
+    assert_eq!(after.led(|partition| partition.bytes), [92 * MB; 3]);
 }
 
 #[test]
 fn a_hundred_thousand_partitions_are_planned() {
     let before = Cluster::of(&"abc".repeat(10)).with(24, 3, Random(1).sizes(sized(5000, 100_000)));
     let after = before.rebalanced();
-    let bytes = after.held(|it| it.bytes);
+    let bytes = after.held(|partition| partition.bytes);
     assert!(spread(&bytes) <= bytes[0] / 10);
     assert!(spread(&after.led(|_| 1)) <= 1);
 }

@@ -17,7 +17,7 @@ const NOW: i64 = 1_795_991_000_000;
 
 fn unpack(name: &str) -> Unpacked {
     let mut archives = Archive::all();
-    archives.retain(|it| it.name == name);
+    archives.retain(|archive| archive.name == name);
     archives.pop().expect("an archive of that name").unpack()
 }
 

@@ -137,7 +137,7 @@ fn spans_and_sizes_are_stored_as_numbers() {
         ("retention.bytes", "10737418240"),
         ("segment.bytes", "50000000"),
     ] {
-        let found = all.as_array().expect("a list").iter().find(|it| it["name"] == name);
+        let found = all.as_array().expect("a list").iter().find(|topic| topic["name"] == name);
         assert_eq!(found.expect(name)["value"], value);
     }
 }

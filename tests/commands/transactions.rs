@@ -41,7 +41,7 @@ impl<'a> Producer<'a> {
         let name = TransactionalId(StrBytes::from_string(name.to_owned()));
         let mut producer = Producer { server, name, id: -1, epoch: -1 };
         let find = FindCoordinatorRequest::default().with_key_type(1);
-        producer.call(&find.with_key(producer.name.0.clone()), 3, |it| it.error_code);
+        producer.call(&find.with_key(producer.name.0.clone()), 3, |response| response.error_code);
         assert_eq!(producer.init(), 0);
         producer
     }
@@ -52,7 +52,7 @@ impl<'a> Producer<'a> {
             .with_transaction_timeout_ms(600_000)
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch);
-        let (code, response) = self.call(&request, 5, |it| it.error_code);
+        let (code, response) = self.call(&request, 5, |response| response.error_code);
         self.id = response.producer_id.0;
         self.epoch = response.producer_epoch;
         code
@@ -73,7 +73,10 @@ impl<'a> Producer<'a> {
             .with_acks(-1)
             .with_timeout_ms(60_000)
             .with_topic_data(vec![topic.with_partition_data(vec![data])]);
-        self.call(&request, version, |it| it.responses[0].partition_responses[0].error_code).0
+        self.call(&request, version, |response| {
+            response.responses[0].partition_responses[0].error_code
+        })
+        .0
     }
 
     fn commit(&self) -> i16 {
@@ -82,7 +85,7 @@ impl<'a> Producer<'a> {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(true);
-        self.call(&request, 5, |it| it.error_code).0
+        self.call(&request, 5, |response| response.error_code).0
     }
 
     fn call<R: Request>(

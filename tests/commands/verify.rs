@@ -18,16 +18,16 @@ fn verify(directory: &Path) -> (VerifyOutcome, String) {
 }
 
 fn archives(choose: impl Fn(&str) -> bool) -> Vec<Archive> {
-    Archive::all().into_iter().filter(|it| choose(&it.name)).collect()
+    Archive::all().into_iter().filter(|archive| choose(&archive.name)).collect()
 }
 
 /// The log directories of a case: `dir`, `dir-...`.
 fn directories(root: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(root).expect("the case's folder");
-    let mut found: Vec<PathBuf> = entries.map(|it| it.expect("an entry").path()).collect();
-    found.retain(|it| {
-        let name = it.file_name().expect("a name").to_string_lossy();
-        it.is_dir() && name.starts_with("dir")
+    let mut found: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    found.retain(|path| {
+        let name = path.file_name().expect("a name").to_string_lossy();
+        path.is_dir() && name.starts_with("dir")
     });
     found.sort();
     found
@@ -36,7 +36,7 @@ fn directories(root: &Path) -> Vec<PathBuf> {
 #[test]
 fn nothing_is_found_where_kafka_left_it() {
     let mut seen = 0;
-    for archive in archives(|it| !it.starts_with("unclean-")) {
+    for archive in archives(|candidate| !candidate.starts_with("unclean-")) {
         let root = archive.unpack();
         for directory in directories(&root.path()) {
             let (verdict, said) = verify(&directory);
@@ -77,7 +77,8 @@ fn damage_is_found() {
         ("unclean-o-orphans", "there is no .log of this segment"),
         ("unclean-j2-bad-recovery-point-no-start", "recovery-point-offset-checkpoint"),
     ] {
-        let archive = archives(|it| it == name).pop().expect("an archive of that name");
+        let archive =
+            archives(|candidate| candidate == name).pop().expect("an archive of that name");
         let root = archive.unpack();
         let first = directories(&root.path()).into_iter().next().expect("the damaged one");
         remove_what_the_tool_made(&first);
@@ -91,7 +92,8 @@ fn damage_is_found() {
 /// epoch is called wrong for it.
 #[test]
 fn what_could_not_be_looked_at_is_no_damage() {
-    let archive = archives(|it| it == "transactions").pop().expect("an archive of that name");
+    let archive =
+        archives(|candidate| candidate == "transactions").pop().expect("an archive of that name");
     let root = archive.unpack();
     let directory = directories(&root.path()).into_iter().next().expect("one");
     remove_what_the_tool_made(&directory);
@@ -103,7 +105,7 @@ fn what_could_not_be_looked_at_is_no_damage() {
     let (verdict, said) = verify(&directory);
     assert_eq!(verdict, VerifyOutcome::Unseen, "{said}");
     assert!(said.contains("it is no regular file"), "{said}");
-    let damage = |said: &str| said.lines().filter(|it| it.starts_with("finding")).count();
+    let damage = |said: &str| said.lines().filter(|line| line.starts_with("finding")).count();
     assert_eq!(damage(&said), damage(&before), "{said}");
 }
 
@@ -111,12 +113,13 @@ fn what_could_not_be_looked_at_is_no_damage() {
 /// that lie before what is still there.
 #[test]
 fn a_log_start_that_retention_has_overtaken_is_no_finding() {
-    let archive = archives(|it| it == "delete-records").pop().expect("an archive of that name");
+    let archive =
+        archives(|candidate| candidate == "delete-records").pop().expect("an archive of that name");
     let root = archive.unpack();
     let directory = directories(&root.path()).pop().expect("the last one");
     let base = |path: &Path| path.file_stem()?.to_str()?.parse::<u64>().ok();
     let logs = files(&directory, &["log"], |_| true);
-    let later = logs.iter().find(|it| base(it) != Some(0)).expect("segments were deleted");
+    let later = logs.iter().find(|path| base(path) != Some(0)).expect("segments were deleted");
     let folder = later.parent().expect("a folder");
     for first in files(&directory, &["log", "index", "timeindex", "snapshot"], |_| true) {
         if first.parent() == Some(folder) && base(&first) < base(later) {
@@ -170,7 +173,8 @@ fn every_flipped_bit_is_found() {
     for name in
         ["size-roll-exact", "time-roll", "timestamps", "leader-epoch", "idempotent", "transactions"]
     {
-        let archive = archives(|it| it == name).pop().expect("an archive of that name");
+        let archive =
+            archives(|candidate| candidate == name).pop().expect("an archive of that name");
         let root = archive.unpack();
         let directory = directories(&root.path()).pop().expect("the last one");
         let kinds = ["log", "index", "timeindex", "snapshot", "txnindex"];

@@ -204,7 +204,7 @@ fn a_reported_loss_refuses_until_it_is_overridden_once() {
         assert_eq!(server.fine("consume t").lines().count(), 40 - 19 * round);
         wait_until("the report", || {
             let report = fs::read_to_string(place.path("data/t-0/lost.jsonl"));
-            report.is_ok_and(|it| it.lines().count() == round + 1)
+            report.is_ok_and(|text| text.lines().count() == round + 1)
         });
         produce(&server, "t", "more\n");
         place.refuses("data", "t-0 has reported a loss: damaged");
@@ -313,7 +313,9 @@ fn the_gaps_of_a_topic_that_was_compacted_earlier_are_no_reason_to_refuse() {
     server.fine("config set topic/t cleanup.policy=compact min.cleanable.dirty.ratio=0");
     wait_until("compaction", || server.fine("consume t").lines().count() == 6);
     let checkpoint = place.path("data/cleaner-offset-checkpoint");
-    wait_until("its end", || fs::read_to_string(&checkpoint).is_ok_and(|it| it.contains("t 0 6")));
+    wait_until("its end", || {
+        fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("t 0 6"))
+    });
     server.fine("config set topic/t cleanup.policy=delete");
     place.stop(server, "data");
     place.stop(place.serve("data"), "data");

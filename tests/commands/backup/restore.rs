@@ -17,7 +17,7 @@ fn the_backup_stays_as_it_is_and_the_copy_shares_no_file_with_it() {
     let summary = place.say("restore copy new/data").fine();
     assert!(summary.starts_with("new/data: restored 2 partitions"), "{summary}");
     let [original, copy] = ["copy", "new/data"]
-        .map(|it| place.path(it).join(FIRST_SEGMENT).metadata().expect("it is there"));
+        .map(|name| place.path(name).join(FIRST_SEGMENT).metadata().expect("it is there"));
     assert!(original.ino() != copy.ino() && original.mtime_nsec() == copy.mtime_nsec());
     assert!(place.path("new/data/server.properties").exists());
     let restored = place.serve("new/data");
@@ -34,7 +34,7 @@ fn a_read_only_mount_is_restored_into_an_empty_mount_point() {
         command.args(["--map-root-user", "--mount"]);
         command
     };
-    if !unshare().arg("true").output().is_ok_and(|it| it.status.success()) {
+    if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
         crate::skip::skip("this user may not make a mount namespace");
         return;
     }
@@ -107,7 +107,8 @@ fn a_damaged_backup_is_restored_only_when_that_is_asked_for() {
     let records = place.serve("new").fine("consume t");
     let all = lines("a", 30);
     assert!(
-        (15..30).contains(&records.lines().count()) && records.lines().all(|it| all.contains(it))
+        (15..30).contains(&records.lines().count())
+            && records.lines().all(|line| all.contains(line))
     );
 }
 

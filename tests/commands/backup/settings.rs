@@ -35,7 +35,7 @@ impl Place {
         serve.stdin(Stdio::null()).stdout(log.try_clone().expect("a descriptor")).stderr(log);
         let mut server = Running(serve.spawn().expect("it is built"));
         let read = || fs::read_to_string(&path).expect("text");
-        let is_ready = || read().lines().any(|it| it.starts_with("ready: "));
+        let is_ready = || read().lines().any(|line| line.starts_with("ready: "));
         wait_until("the start", || is_ready() || server.0.try_wait().expect("ours").is_some());
         if is_ready() { Ok(read()) } else { Err(read()) }
     }
@@ -142,7 +142,7 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
         "log.cleaner.delete.retention.ms=999999999",
         "log.cleaner.min.compaction.lag.ms=5000",
     ];
-    let options = kept.map(|it| format!("--set {it}")).join(" ");
+    let options = kept.map(|setting| format!("--set {setting}")).join(" ");
     let server = place.serve(&format!("data {options} --set log.retention.ms=3600000"));
     server.feed("produce t --time-field t --key-field t", b"{\"t\":\"2020-03-01\"}\n");
     place.back_up("");
@@ -150,7 +150,10 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
     assert_eq!(left_after_retention(&restored), 1);
     drop(restored);
     let log = place.start("copy").expect("it starts");
-    assert!(kept.iter().all(|it| log.contains(it)) && !log.contains("log.retention.ms"), "{log}");
+    assert!(
+        kept.iter().all(|setting| log.contains(setting)) && !log.contains("log.retention.ms"),
+        "{log}"
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{TIME, check, in_pieces, shown, with_fields};
 /// Options for CSV from a text such as `quoting=none&key=id`.
 fn csv(query: &str) -> Options {
     let mut options = Options::new(Format::Csv);
-    for (name, value) in query.split('&').filter_map(|it| it.split_once('=')) {
+    for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
         match name {
             "key" => options.key_field = Some(value.to_owned()),
             "time" => options.time_field = Some(value.to_owned()),
@@ -22,8 +22,11 @@ fn csv(query: &str) -> Options {
 fn read(query: &str, body: &str) -> String {
     let found = in_pieces(body.as_bytes(), &csv(query), usize::MAX);
     assert_eq!(found, in_pieces(body.as_bytes(), &csv(query), 1), "{body:?}");
-    let bare = |it: &String| {
-        it[it.find('{').unwrap_or(0)..].replace(r"\\", "/").replace("\\\"", "`").replace('"', "")
+    let bare = |line: &String| {
+        line[line.find('{').unwrap_or(0)..]
+            .replace(r"\\", "/")
+            .replace("\\\"", "`")
+            .replace('"', "")
     };
     found.iter().map(bare).collect()
 }
@@ -31,7 +34,7 @@ fn read(query: &str, body: &str) -> String {
 #[track_caller]
 fn check_all(cases: &[(&str, &str)]) {
     let found = cases.iter().map(|(body, expected)| (body, read("", body), expected));
-    let wrong = Vec::from_iter(found.filter(|it| it.1 != *it.2));
+    let wrong = Vec::from_iter(found.filter(|case| case.1 != *case.2));
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
@@ -317,20 +320,23 @@ fn a_slow_input_is_settled_once_it_has_a_record() {
 fn one_odd_record_spoils_no_other() {
     let long = format!("x,1796047200,\"{}\"", "y\n".repeat(60));
     let odd = ["x", "x,y,z,w", "x,soon,bad", "x,500000000000,1", "x,\"a\"b,1", "x;y;z;w", &long];
-    for (odd, place) in odd.into_iter().flat_map(|it| [(it, 1), (it, 2), (it, 3)]) {
+    for (odd, place) in odd.into_iter().flat_map(|row| [(row, 1), (row, 2), (row, 3)]) {
         let mut rows = vec!["id,t,n", "a,1796047200,1", "b,1796047201,2"];
         rows.insert(place, odd);
         let options = Options { record_bytes_max: 64, ..csv("time=t") };
         let mut times = Vec::new();
         let mut bad = Vec::new();
-        let reading =
-            ingest::parse_each::<ParseError>(rows.join("\n").as_bytes(), &options, |it| {
-                match it {
+        let reading = ingest::parse_each::<ParseError>(
+            rows.join("\n").as_bytes(),
+            &options,
+            |parsed_record| {
+                match parsed_record {
                     Ok(record) => times.extend(record.timestamp.map(|time| time.0)),
                     Err(rejected) => bad.extend_from_slice(rejected.bytes),
                 }
                 Ok(())
-            });
+            },
+        );
         assert!(reading.expect(odd).to_string().ends_with("times in seconds since 1970"));
         assert_eq!(times, [TIME, TIME + 1_000], "{odd}");
         assert_eq!(bad, odd.as_bytes()[..odd.len().min(64)]);
@@ -348,8 +354,8 @@ fn a_bad_json_value_is_not_skipped_with_the_good_ones_after_it() {
     ] {
         let options = Options::new(Format::Json);
         let mut good = 0;
-        let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |it| {
-            good += usize::from(it.is_ok());
+        let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |record| {
+            good += usize::from(record.is_ok());
             Ok(())
         });
         assert_eq!(parsed.ok().map(|_| good), expected, "{body}");
@@ -359,11 +365,11 @@ fn a_bad_json_value_is_not_skipped_with_the_good_ones_after_it() {
 #[test]
 fn the_other_records_show_the_unit_of_a_time() {
     let last = |times: &str| {
-        let body: String = times.split(' ').map(|it| format!("{{\"t\":{it}}}\n")).collect();
+        let body: String = times.split(' ').map(|time| format!("{{\"t\":{time}}}\n")).collect();
         let options = with_fields(Format::Ndjson, "", "t");
         let mut last = None;
-        let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |it| {
-            last = it.ok().and_then(|record| record.timestamp).map(|time| time.0);
+        let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |parsed_record| {
+            last = parsed_record.ok().and_then(|record| record.timestamp).map(|time| time.0);
             Ok(())
         });
         parsed.map(|_| last).expect(times)
@@ -394,7 +400,7 @@ fn a_doubtful_time_names_the_format_that_reads_it() {
         let error = ingest::event_time(text).expect_err(text).to_string();
         let option = format!("(time_format={})", format.replace('%', "%25").replace(' ', "+"));
         assert!(error.contains(&option), "{error}");
-        assert_eq!(ingest::event_time_as(text, format).map(|it| it.0), Ok(1_710_338_700_000));
+        assert_eq!(ingest::event_time_as(text, format).map(|time| time.0), Ok(1_710_338_700_000));
     }
     for (format, cause) in [
         ("%d/%m/%Y %H:%m", "month twice"),

@@ -24,7 +24,9 @@ fn with_fields(format: Format, key: &str, time: &str) -> Options {
 fn shown(record: Outcome<'_, '_>) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match record {
-        Ok(it) => format!("{} {} {}", it.line, text(it.key.unwrap_or(b"-")), text(it.value)),
+        Ok(record) => {
+            format!("{} {} {}", record.line, text(record.key.unwrap_or(b"-")), text(record.value))
+        }
         Err(error) => ParseError::from(error).to_string(),
     }
 }
@@ -267,11 +269,11 @@ fn what_a_csv_writer_writes_is_read_back() {
         cells.iter().try_for_each(|cell| writer.write_record(["x", cell.as_str()]))?;
         let body = writer.into_inner().expect("a vector takes it");
         let object = |shown: &String| {
-            let value = shown.split_once(" - ").map_or("", |it| it.1);
+            let value = shown.split_once(" - ").map_or("", |halves| halves.1);
             serde_json::from_str::<Value>(value).unwrap_or_else(|_| json!(shown))
         };
         let found = in_pieces(&body, &Options::new(Format::Csv), piece_bytes);
-        let expected: Vec<_> = cells.iter().map(|it| json!({"id": "x", "text": it})).collect();
+        let expected: Vec<_> = cells.iter().map(|cell| json!({"id": "x", "text": cell})).collect();
         prop_assert_eq!(found.iter().map(object).collect::<Vec<_>>(), expected);
         Ok(())
     });
@@ -284,9 +286,9 @@ fn an_array_is_taken_only_if_it_is_json() {
     let checked = runner().run(&prop::collection::vec(token, 0..6), |tokens| {
         let body = format!("[[{}]]", tokens.concat());
         let found = in_pieces(body.as_bytes(), &Options::new(Format::Json), 3);
-        let is_taken = found.iter().all(|it| !it.contains("invalid JSON"));
+        let is_taken = found.iter().all(|line| !line.contains("invalid JSON"));
         let mut values = serde_json::Deserializer::from_str(&body).into_iter::<Value>();
-        prop_assert_eq!(is_taken, values.all(|it| it.is_ok()), "{:?}", found);
+        prop_assert_eq!(is_taken, values.all(|value| value.is_ok()), "{:?}", found);
         Ok(())
     });
     checked.expect("it holds");

@@ -175,7 +175,8 @@ fn an_authorizer_costs_no_allocation() {
         format!("authorizer.class.name={}", AuthorizerConfig::CLASS),
         "allow.everyone.if.no.acl.found=true".to_owned(),
     ];
-    let [without, with] = [Vec::new(), settings].map(|it| per_request(EngineChoice::Uring, it).0);
+    let [without, with] =
+        [Vec::new(), settings].map(|case| per_request(EngineChoice::Uring, case).0);
     assert!(with <= without, "{with} allocations per request, {without} without an authorizer");
 }
 

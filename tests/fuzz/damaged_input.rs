@@ -154,10 +154,10 @@ fn repair_copy(root: &Path, to: PathBuf) {
 /// The last directory of a case that Kafka left in order.
 fn last_directory(case: &Path) -> PathBuf {
     let entries = fs::read_dir(case).expect("the case's folder");
-    let mut found: Vec<PathBuf> = entries.map(|it| it.expect("an entry").path()).collect();
-    found.retain(|it| {
-        let name = it.file_name().expect("a name").to_string_lossy();
-        it.is_dir() && name.starts_with("dir")
+    let mut found: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    found.retain(|path| {
+        let name = path.file_name().expect("a name").to_string_lossy();
+        path.is_dir() && name.starts_with("dir")
     });
     found.into_iter().max().expect("one directory at least")
 }
@@ -166,7 +166,7 @@ fn last_directory(case: &Path) -> PathBuf {
 fn damaged_files_end_no_tool() {
     let _alone = counting::alone();
     for name in ["size-roll-exact", "timestamps", "leader-epoch", "whole-dir", "delete-records"] {
-        let archive = Archive::all().into_iter().find(|it| it.name == name);
+        let archive = Archive::all().into_iter().find(|archive| archive.name == name);
         let case = archive.expect("an archive of that name").unpack();
         let root = last_directory(&case.path());
         let files = files(&root);
@@ -180,7 +180,7 @@ fn damaged_files_end_no_tool() {
             let path = &files[file.index(files.len())];
             let good = fs::read(path).expect("readable");
             apply(&damage, path).expect("writable");
-            let largest = files.iter().map(|it| fs::metadata(it).expect("there").len()).max();
+            let largest = files.iter().map(|path| fs::metadata(path).expect("there").len()).max();
             counting::take_largest();
             run_all(&root, path);
             repair_copy(&root, case.path().join("repaired"));
@@ -199,7 +199,7 @@ fn damaged_files_end_no_tool() {
 #[test]
 fn huge_sparse_files_are_passed_over() {
     let _alone = counting::alone();
-    let archive = Archive::all().into_iter().find(|it| it.name == "size-roll-exact");
+    let archive = Archive::all().into_iter().find(|archive| archive.name == "size-roll-exact");
     let case = archive.expect("an archive of that name").unpack();
     let root = last_directory(&case.path());
     for file in files(&root) {

@@ -62,14 +62,15 @@ fn an_lz4_block_beyond_the_limit_is_not_unpacked() {
 fn old_messages() {
     let _alone = counting::alone();
     Target { name: "old_messages", slice: 10_000, long: 3_000_000, heap: CODEC_HEAP }.run(|case| {
-        let (magic, codec) = (case.dice.pick(&[0, 1]), case.dice.pick(&CODECS[..4]));
+        let magic = case.dice.pick(&[0, 1]);
+        let codec = case.dice.pick(&CODECS[..4]);
         let inner = (0..4).flat_map(|at| records::message(magic, Codec::None, at, b"value"));
         let inner = Vec::from_iter(inner);
         let valid =
             records::message(magic, codec, 3, &records::pack(&mut case.dice, codec, &inner));
         let read = |bytes: &[u8]| {
             let taken = stored::take(&mut BytesMut::from(bytes), UNPACKED_MAX);
-            taken.inspect(|it| assert!(bytes[16] == 2 || is_readable(it))).is_ok()
+            taken.inspect(|batch| assert!(bytes[16] == 2 || is_readable(batch))).is_ok()
         };
         case.mutants(&valid, records::spoil, read);
         for _ in 0..10 {
@@ -90,7 +91,8 @@ fn fetched_batches() {
     let target =
         Target { name: "fetched_batches", slice: 10_000, long: 5_000_000, heap: PARSER_HEAP };
     target.run(|case| {
-        let (mut valid, mut next) = (Vec::new(), Offset(0));
+        let mut valid = Vec::new();
+        let mut next = Offset(0);
         for epoch in 0..3 {
             let mut batch = records::filled(&mut case.dice, BatchBuilder::new(Codec::None));
             batch.assign(next, LeaderEpoch(epoch));
@@ -132,7 +134,9 @@ fn produce(case: &mut Case, codec: Codec, compression: Option<Codec>) {
     };
     let read = |bytes: &[u8]| {
         let Ok(batch) = RecordBatch::decode(BytesMut::from(bytes)) else { return false };
-        validate(batch, &config, THEN).inspect(|it| assert!(is_readable(&it.batch))).is_ok()
+        validate(batch, &config, THEN)
+            .inspect(|validated| assert!(is_readable(&validated.batch)))
+            .is_ok()
     };
     let plain = records::filled(dice, BatchBuilder::new(Codec::None));
     let header = BatchHeader { attributes: codec.attribute(), ..*plain.header() };

@@ -67,13 +67,14 @@ fn frames() {
 /// Several frames with their sizes. The connection ends when its client has.
 #[test]
 fn streams() {
-    let (_alone, directory) = (counting::alone(), scratch());
+    let _alone = counting::alone();
+    let directory = scratch();
     let session = Session::start(&mut Dice(1), directory.path(), &[]).expect("it starts");
     let one = [&[0, 0, 0, 11][..], &requests::header(api::API_VERSIONS, 0)].concat();
     Target { name: "streams", slice: 400, long: 10_000, heap: BROKER_HEAP }.run(|case| {
         let cut = case.dice.below(20);
-        case.mutants(&one.repeat(3), mutate::bytes, |it| {
-            let (first, second) = it.split_at(cut.min(it.len()));
+        case.mutants(&one.repeat(3), mutate::bytes, |mutant| {
+            let (first, second) = mutant.split_at(cut.min(mutant.len()));
             session.pour(first, second)
         });
     });
@@ -84,7 +85,8 @@ fn streams() {
 fn apis() {
     let _alone = counting::alone();
     Target { name: "apis", slice: 4_500, long: 200_000, heap: BROKER_HEAP }.run(|case| {
-        let (scratch, theme) = (scratch(), case.dice.pick(THEMES));
+        let scratch = scratch();
+        let theme = case.dice.pick(THEMES);
         let class = if case.dice.one_in(4) { AuthorizerConfig::CLASS } else { "" };
         let more = [
             format!("authorizer.class.name={class}"),
@@ -116,11 +118,14 @@ fn apis() {
 fn directories() {
     let _alone = counting::alone();
     Target { name: "directories", slice: 20, long: 600, heap: 2 * BROKER_HEAP }.run(|case| {
-        let (first, mut valid) = (scratch(), Tree::new());
+        let first = scratch();
+        let mut valid = Tree::new();
         assert!(serve(Dice(case.dice.roll()), first.path(), 400));
         read(first.path(), Path::new(""), &mut valid);
         for _ in 0..20 {
-            let (mut dice, mut tree, copy) = (Dice(case.dice.roll()), valid.clone(), scratch());
+            let mut dice = Dice(case.dice.roll());
+            let mut tree = valid.clone();
+            let copy = scratch();
             if dice.one_in(2) {
                 tree.remove(Path::new(uringlog::format::clean_shutdown::FILE_NAME));
             }

@@ -151,7 +151,8 @@ fn cluster_answers() {
 /// Gives the responses to an observer that knows the leader; whether the last one is applied.
 fn observes(responses: Vec<ObserverResponse>) -> bool {
     let mut observer = Observer::new(Settings { backoff_ms: 1, fetch_timeout_ms: 1 });
-    let (mut applier, mut is_applied) = (Applier::default(), false);
+    let mut applier = Applier::default();
+    let mut is_applied = false;
     let named =
         ObserverResponse::NotLeader { epoch: LeaderEpoch(100), leader: Some(String::new()) };
     for response in [named].into_iter().chain(responses) {
@@ -189,9 +190,10 @@ fn observed_metadata() {
     let folder = top.join("tests/data/samples/metadata-4.4.0/data/__cluster_metadata-0");
     let read = |name: String| std::fs::read(folder.join(name)).expect("the sample is there");
     let names = std::fs::read_dir(&folder).expect("the sample is there").flatten();
-    let id = names.filter_map(|it| SnapshotId::parse(it.file_name().to_str()?)).max();
+    let id = names.filter_map(|entry| SnapshotId::parse(entry.file_name().to_str()?)).max();
     let id = id.expect("the sample has a snapshot");
-    let (log, snapshot) = (read(format!("{:020}.log", 0)), read(id.to_string()));
+    let log = read(format!("{:020}.log", 0));
+    let snapshot = read(id.to_string());
     let of_log = |bytes: &[u8]| {
         let high_watermark = Some(Offset::MAX);
         observes(vec![ObserverResponse::Records { records: bytes.into(), high_watermark }])

@@ -16,10 +16,12 @@ const TOML: &str = "node.id = 1\n\"log.dirs\" = ['data']\n[log]\nretention = { h
 
 #[test]
 fn configuration_files() {
-    let (_alone, directory) = (counting::alone(), scratch());
+    let _alone = counting::alone();
+    let directory = scratch();
     let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/properties"));
-    let read = |it: std::io::Result<fs::DirEntry>| fs::read(it?.path());
-    let mut samples = Vec::from_iter(folder.expect("there").map(|it| read(it).expect("readable")));
+    let read = |entry: std::io::Result<fs::DirEntry>| fs::read(entry?.path());
+    let mut samples =
+        Vec::from_iter(folder.expect("there").map(|entry| read(entry).expect("readable")));
     samples.sort();
     Target { name: "configuration_files", slice: 400, long: 20_000, heap: 4 << 20 }.run(|case| {
         let dice = &mut case.dice;
@@ -39,10 +41,11 @@ fn configuration_files() {
 #[test]
 fn settings() {
     let _alone = counting::alone();
-    let (server, none) = (ServerConfig::defaults(), BTreeMap::new());
+    let server = ServerConfig::defaults();
+    let none = BTreeMap::new();
     let own = config::describe_server(&server);
-    let (topic, group) =
-        (config::describe_topic(&server, &none), config::describe_group(&server, &none));
+    let topic = config::describe_topic(&server, &none);
+    let group = config::describe_group(&server, &none);
     Target { name: "settings", slice: 2_000, long: 100_000, heap: 4 << 20 }.run(|case| {
         let way = case.dice.below(5);
         let known = [&topic, &group, &own][way.min(2)];
@@ -68,8 +71,9 @@ fn settings() {
             _ => {
                 let prefix = dice.word("KAFKA_|KAFKA_CFG_|URINGLOG_");
                 let variable =
-                    |it: &str| format!("{prefix}{}", it.to_uppercase().replace('.', "_"));
-                let environment = given.iter().map(|it| (variable(it.0), it.1.into())).collect();
+                    |name: &str| format!("{prefix}{}", name.to_uppercase().replace('.', "_"));
+                let environment =
+                    given.iter().map(|pair| (variable(pair.0), pair.1.into())).collect();
                 loads(&Sources { environment, reads_kafka_variables: true, ..Sources::default() })
             }
         });
@@ -82,27 +86,28 @@ fn addresses() {
     Target { name: "addresses", slice: 4_000, long: 1_000_000, heap: super::runner::PARSER_HEAP }
         .run(|case| {
             let valid = case.dice.word("127.0.0.1:9092|[::1]:9092|broker.invalid:1|:9092");
-            let parse = |it: &[u8]| String::from_utf8_lossy(it).parse::<HostPort>().is_ok();
+            let parse = |text: &[u8]| String::from_utf8_lossy(text).parse::<HostPort>().is_ok();
             case.mutants(valid.as_bytes(), mutate::text, parse);
         });
 }
 
 fn setting(dice: &mut Dice, known: &[config::Described]) -> (String, String) {
-    let it = dice.among(known);
+    let setting = dice.among(known);
     let name = match dice.below(30) {
-        0 => mutate::string(dice, it.name),
-        1 => format!("listener.name.{}.{}", mutate::string(dice, "plaintext"), it.name),
-        _ => it.name.to_owned(),
+        0 => mutate::string(dice, setting.name),
+        1 => format!("listener.name.{}.{}", mutate::string(dice, "plaintext"), setting.name),
+        _ => setting.name.to_owned(),
     };
     match dice.one_in(3) {
-        true => {
-            (name, mutate::string(dice, it.value.as_deref().unwrap_or("A://a.invalid:1,B:SSL")))
-        }
+        true => (
+            name,
+            mutate::string(dice, setting.value.as_deref().unwrap_or("A://a.invalid:1,B:SSL")),
+        ),
         false => (name, mutate::decimal(dice)),
     }
 }
 
 fn loads(sources: &Sources) -> bool {
-    let loaded = ServerConfig::load(sources).map_err(|it| it.to_string());
-    loaded.map(|it| TopicConfigs::new(&it).resolve(&BTreeMap::new())).is_ok()
+    let loaded = ServerConfig::load(sources).map_err(|error| error.to_string());
+    loaded.map(|config| TopicConfigs::new(&config).resolve(&BTreeMap::new())).is_ok()
 }

@@ -19,8 +19,8 @@ pub fn tree(dice: &mut Dice, tree: &mut Tree) -> Vec<u8> {
     for _ in 0..dice.pick(&[1, 1, 2, 3, 6]) {
         let wants_log = dice.one_in(3);
         let fitting =
-            tree.iter().filter(|it| !wants_log || (kind(it.0) == "log" && !it.1.is_empty()));
-        let paths = Vec::from_iter(fitting.map(|it| it.0.clone()));
+            tree.iter().filter(|file| !wants_log || (kind(file.0) == "log" && !file.1.is_empty()));
+        let paths = Vec::from_iter(fitting.map(|file| file.0.clone()));
         let Some(mut path) = paths.get(dice.below(paths.len())).cloned() else { continue };
         let mut bytes = tree[&path].clone();
         let choice = dice.below(14);
@@ -31,7 +31,10 @@ pub fn tree(dice: &mut Dice, tree: &mut Tree) -> Vec<u8> {
         match choice {
             0 => continue,
             1 | 2 => path = other_name(dice, &path),
-            3 => (path, bytes) = (other_name(dice, &path), Vec::new()),
+            3 => {
+                path = other_name(dice, &path);
+                bytes = Vec::new();
+            }
             4 => bytes.clone_from(&tree[dice.among(&paths)]),
             5 => bytes.resize(dice.below(2 * bytes.len() + 50), 0),
             6 => mutate::bytes(dice, &mut bytes),
@@ -66,7 +69,7 @@ pub fn file(dice: &mut Dice, kind: &str, bytes: &mut Vec<u8>) {
 
 /// The extension, or the name without one.
 pub fn kind(path: &Path) -> &str {
-    path.extension().or(path.file_name()).and_then(|it| it.to_str()).expect("a name of ours")
+    path.extension().or(path.file_name()).and_then(|name| name.to_str()).expect("a name of ours")
 }
 
 fn other_name(dice: &mut Dice, path: &Path) -> PathBuf {
@@ -80,7 +83,8 @@ fn other_name(dice: &mut Dice, path: &Path) -> PathBuf {
 
 /// A table of entries with fields of these widths.
 fn entries(dice: &mut Dice, bytes: &mut Vec<u8>, from: usize, widths: &[usize]) {
-    let (size, field) = (widths.iter().sum::<usize>(), dice.below(widths.len()));
+    let size = widths.iter().sum::<usize>();
+    let field = dice.below(widths.len());
     let entry = dice.below(bytes.len().saturating_sub(from) / size);
     let at = from + entry * size + widths[..field].iter().sum::<usize>();
     match (dice.below(3), bytes.get_mut(at + widths[field] - 1)) {
@@ -120,7 +124,7 @@ fn points(dice: &mut Dice, bytes: &mut Vec<u8>) {
 }
 
 fn length_at(bytes: &[u8], at: usize) -> usize {
-    bytes.get(at..at + 4).map_or(0, |mut it| it.get_u32() as usize)
+    bytes.get(at..at + 4).map_or(0, |mut field| field.get_u32() as usize)
 }
 
 /// Writes at `at` the CRC-32C of what follows it up to `end`.

@@ -31,7 +31,8 @@ const TIME_FORMATS: &str =
 
 /// The lines and values of the records, and whether all of the input was taken.
 fn read(body: &[u8], options: &Options, piece_bytes: usize) -> (Vec<(u64, Vec<u8>)>, bool) {
-    let (mut parser, mut found) = (Parser::new(options.clone()), Vec::new());
+    let mut parser = Parser::new(options.clone());
+    let mut found = Vec::new();
     let mut each = |record: Result<Parsed<'_>, Rejected<'_>>| -> Result<(), ParseError> {
         let record = record?;
         assert!(record.value.len() <= options.record_bytes_max);
@@ -55,7 +56,8 @@ fn bodies() {
         let mut options = Options::new(format);
         options.record_bytes_max = dice.pick(&[24, 1 << 16, 1 << 16]);
         if dice.one_in(2) {
-            (options.key_field, options.time_field) = (Some("k".into()), Some("t".into()));
+            options.key_field = Some("k".into());
+            options.time_field = Some("t".into());
         }
         if dice.one_in(3) {
             let (name, value) = dice.word(OPTIONS).split_once('=').expect("it has a value");
@@ -82,8 +84,10 @@ fn event_times() {
     let _alone = counting::alone();
     Target { name: "event_times", slice: 4_000, long: 2_000_000, heap: 1 << 20 }.run(|case| {
         let dice = &mut case.dice;
-        let (time, format) = (dice.word(TIMES), dice.word(TIME_FORMATS));
-        let (time, format) = (mutate::string(dice, time), mutate::string(dice, format));
+        let time = dice.word(TIMES);
+        let format = dice.word(TIME_FORMATS);
+        let time = mutate::string(dice, time);
+        let format = mutate::string(dice, format);
         case.execute(format!("{time}\n{format}").as_bytes(), |_| {
             let found = [ingest::event_time(&time), ingest::event_time_as(&time, &format)];
             assert!(found.iter().flatten().all(|time| time.0 >= 0));

@@ -37,15 +37,16 @@ type Sample = (Vec<u8>, fn(&[u8]) -> bool);
 /// A valid value, and a parser that writes again what it has read, as a coordinator may.
 macro_rules! sample {
     ($kind:ty, $valid:expr) => {
-        ($valid, |bytes| <$kind>::decode(bytes).map(|it| it.encode()).is_ok())
+        ($valid, |bytes| <$kind>::decode(bytes).map(|record| record.encode()).is_ok())
     };
 }
 
 #[test]
 fn kraft_records() {
     let _alone = counting::alone();
-    let kafkas = written("whole-dir", "dir/__cluster_metadata-0").into_iter().map(|it| it.1);
-    let (mut image, mut by_kind) = (Image::default(), BTreeMap::new());
+    let kafkas = written("whole-dir", "dir/__cluster_metadata-0").into_iter().map(|pair| pair.1);
+    let mut image = Image::default();
+    let mut by_kind = BTreeMap::new();
     for value in kafkas.chain(users_records().iter().map(MetadataRecord::encode)) {
         by_kind.insert((value[1], value.len() / 16), (value.clone(), image.clone()));
         image.apply(&MetadataRecord::decode(&value).expect("valid")).expect("in its order");
@@ -54,14 +55,16 @@ fn kraft_records() {
     Target { name: "kraft_records", slice: 20_000, long: 12_000_000, heap: PARSER_HEAP }.run(
         |case| {
             let (valid, before) = case.dice.among(&samples);
-            let (mut image, dumps) = (before.clone(), case.dice.one_in(10));
+            let mut image = before.clone();
+            let dumps = case.dice.one_in(10);
             case.mutants(valid, mutate::bytes, |bytes| {
                 if let (true, [_, kind, version, fields @ ..]) = (dumps, bytes) {
                     let schema = schema::METADATA.values.get(&i16::from(*kind));
-                    let value = schema.and_then(|it| it.decode(i16::from(*version), fields).ok());
-                    return value.map(|it| it.to_json()).is_some();
+                    let value =
+                        schema.and_then(|schema| schema.decode(i16::from(*version), fields).ok());
+                    return value.map(|decoded| decoded.to_json()).is_some();
                 }
-                MetadataRecord::decode(bytes).is_ok_and(|it| image.apply(&it).is_ok())
+                MetadataRecord::decode(bytes).is_ok_and(|record| image.apply(&record).is_ok())
             });
         },
     );
@@ -76,9 +79,9 @@ fn cluster_records() {
     let log = fs::read(path).expect("readable");
     let kafkas = records::split(&log).flat_map(|(header, bytes)| {
         let all = RecordsIter::new(&header, &bytes[HEADER_BYTES..]).flatten();
-        Vec::from_iter(
-            all.map(|it| (it.key.map(<[u8]>::to_vec), it.value.unwrap_or_default().to_vec())),
-        )
+        Vec::from_iter(all.map(|record| {
+            (record.key.map(<[u8]>::to_vec), record.value.unwrap_or_default().to_vec())
+        }))
     });
     // A token, its removal, a config of an unknown type, ClearElr and UnregisterBroker.
     let others = [
@@ -88,8 +91,9 @@ fn cluster_records() {
         b"\x01\x1c\x00\x01\x00".to_vec(),
         [&[1, 1, 0, 0, 0, 0, 2][..], &[0; 9]].concat(),
     ];
-    let (mut state, mut by_kind) = (Replay::of_cluster().state, BTreeMap::new());
-    for (key, value) in kafkas.chain(others.map(|it| (None, it))) {
+    let mut state = Replay::of_cluster().state;
+    let mut by_kind = BTreeMap::new();
+    for (key, value) in kafkas.chain(others.map(|value| (None, value))) {
         let sample = (key.clone(), value.clone(), state.clone());
         by_kind.insert((key.clone(), value[1], value.len() / 16), sample);
         // The end of a transaction is refused, since each record gets a replay of its own.
@@ -101,7 +105,7 @@ fn cluster_records() {
         |case| {
             let (key, valid, before) = case.dice.among(&samples);
             case.mutants(valid, mutate::bytes, |bytes| {
-                after(before.clone(), key.as_deref(), bytes).map(|it| it.snapshot()).is_some()
+                after(before.clone(), key.as_deref(), bytes).map(|image| image.snapshot()).is_some()
             });
         },
     );
@@ -133,8 +137,8 @@ fn coordinator_records() {
         samples.push(sample!(Key, key));
     }
     for (_, value) in written("transactions", "dir-2-stopped/__transaction_state-0") {
-        samples.push((value, |it| {
-            Record::decode(Some(b"\0\0\0\x01t"), Some(it)).map(|it| it.encode()).is_ok()
+        samples.push((value, |bytes| {
+            Record::decode(Some(b"\0\0\0\x01t"), Some(bytes)).map(|record| record.encode()).is_ok()
         }));
     }
     samples.push(share_update());
@@ -148,7 +152,8 @@ fn coordinator_records() {
 }
 
 fn share_update() -> Sample {
-    let batches = [5..=9, 7..=20].into_iter().filter_map(|it| StateBatch::from_wire(it, 2, 1));
+    let batches =
+        [5..=9, 7..=20].into_iter().filter_map(|offsets| StateBatch::from_wire(offsets, 2, 1));
     let change = StoredState { done_count: 3, batches: batches.collect(), ..StoredState::UNKNOWN };
     let valid = ShareRecord::Update { epoch: 1, change }.encode_value().expect("it has a value");
     (valid, |value| {
@@ -164,11 +169,14 @@ fn share_update() -> Sample {
 
 /// Keys and values in a partition of one of Kafka's directories.
 fn written(archive: &str, folder: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let case = Archive::all().into_iter().find(|it| it.name == archive).expect("there").unpack();
+    let case =
+        Archive::all().into_iter().find(|known| known.name == archive).expect("there").unpack();
     let log = fs::read(case.path().join(format!("{folder}/{:020}.log", 0))).expect("readable");
-    let batches = records::split(&log).filter(|it| !it.0.is_control());
-    let all = batches.flat_map(|it| RecordsIter::new(&it.0, &it.1[HEADER_BYTES..])).flatten();
-    all.filter_map(|it| Some((it.key.unwrap_or_default().to_vec(), it.value?.to_vec()))).collect()
+    let batches = records::split(&log).filter(|batch| !batch.0.is_control());
+    let all =
+        batches.flat_map(|batch| RecordsIter::new(&batch.0, &batch.1[HEADER_BYTES..])).flatten();
+    all.filter_map(|record| Some((record.key.unwrap_or_default().to_vec(), record.value?.to_vec())))
+        .collect()
 }
 
 fn users_records() -> [MetadataRecord; 5] {
@@ -194,7 +202,8 @@ fn users_records() -> [MetadataRecord; 5] {
 }
 
 fn consumer_records() -> Vec<Sample> {
-    let (topics, owned) = (vec!["a".to_owned()], [("a".to_owned(), vec![0, 1])]);
+    let topics = vec!["a".to_owned()];
+    let owned = [("a".to_owned(), vec![0, 1])];
     let protocols = vec![("range".into(), Bytes::from_static(b"metadata"))];
     let member = ModernMember {
         instance: Some("i".into()),
@@ -218,10 +227,12 @@ fn consumer_records() -> Vec<Sample> {
         revoking: some(),
     };
     vec![
-        (consumer_protocol::encode_subscription(&topics, &owned, 1), |it| {
-            Subscription::decode(it).is_ok()
+        (consumer_protocol::encode_subscription(&topics, &owned, 1), |bytes| {
+            Subscription::decode(bytes).is_ok()
         }),
-        (consumer_protocol::encode_assignment(1, &owned), |it| Assignment::decode(it).is_ok()),
+        (consumer_protocol::encode_assignment(1, &owned), |bytes| {
+            Assignment::decode(bytes).is_ok()
+        }),
         sample!(Key, Key::Member("g".into(), "m".into()).encode()),
         sample!(ModernMember, member.encode()),
         sample!(CurrentAssignment, current.encode()),

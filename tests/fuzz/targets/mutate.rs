@@ -28,7 +28,8 @@ pub fn bytes(dice: &mut Dice, bytes: &mut Vec<u8>) {
                 number(dice, bytes, at, width);
             }
             8 => {
-                let (mut number, width) = (Vec::new(), dice.pick(&[4, 8]));
+                let mut number = Vec::new();
+                let width = dice.pick(&[4, 8]);
                 varint::put_i64(&mut number, dice.edge(width));
                 replace(bytes, at..at + 1, &number);
             }
@@ -53,8 +54,9 @@ pub fn text(dice: &mut Dice, text: &mut Vec<u8>) {
         let at = span.start;
         match dice.below(10) {
             0..=2 => {
-                let from = at + text[at..].iter().take_while(|it| !it.is_ascii_digit()).count();
-                let to = from + text[from..].iter().take_while(|it| it.is_ascii_digit()).count();
+                let from = at + text[at..].iter().take_while(|byte| !byte.is_ascii_digit()).count();
+                let to =
+                    from + text[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
                 replace(text, from..to, decimal(dice).as_bytes());
             }
             3 | 4 => replace(text, at..at, dice.pick(MARKS).as_bytes()),
@@ -82,7 +84,8 @@ pub fn decimal(dice: &mut Dice) -> String {
 
 /// Drops, repeats or moves one item.
 pub fn order<T: Clone>(dice: &mut Dice, items: &mut Vec<T>) {
-    let (one, other) = (dice.below(items.len()), dice.below(items.len()));
+    let one = dice.below(items.len());
+    let other = dice.below(items.len());
     match dice.below(3) {
         _ if items.is_empty() => {}
         0 => drop(items.remove(one)),
@@ -92,7 +95,8 @@ pub fn order<T: Clone>(dice: &mut Dice, items: &mut Vec<T>) {
 }
 
 fn span(dice: &mut Dice, length: usize) -> Range<usize> {
-    let (at, most) = (dice.below(length), dice.pick(&[1, 4, 16, 128]));
+    let at = dice.below(length);
+    let most = dice.pick(&[1, 4, 16, 128]);
     at..length.min(at + 1 + dice.below(most))
 }
 
@@ -103,7 +107,8 @@ fn repeat(dice: &mut Dice, bytes: &mut Vec<u8>, span: Range<usize>) {
 }
 
 fn replace(bytes: &mut Vec<u8>, span: Range<usize>, with: &[u8]) {
-    let (length, end) = (bytes.len(), span.start + with.len());
+    let length = bytes.len();
+    let end = span.start + with.len();
     bytes.resize(length + with.len(), 0);
     bytes.copy_within(span.end..length, end);
     bytes[span.start..end].copy_from_slice(with);

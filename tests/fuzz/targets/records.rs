@@ -29,7 +29,8 @@ const FIELDS: [(usize, usize); 11] = [
 
 pub fn filled(dice: &mut Dice, mut builder: BatchBuilder) -> RecordBatch {
     for _ in 0..1 + dice.below(4) {
-        let (key, value) = ([dice.pick(b"abcd")], dice.bytes(12).repeat(1 + dice.below(5)));
+        let key = [dice.pick(b"abcd")];
+        let value = dice.bytes(12).repeat(1 + dice.below(5));
         let time = if dice.one_in(30) { dice.edge(8) } else { THEN.0 + dice.below(5_000) as i64 };
         builder.push(&NewRecord {
             timestamp: Timestamp(time),
@@ -43,7 +44,8 @@ pub fn filled(dice: &mut Dice, mut builder: BatchBuilder) -> RecordBatch {
 
 /// Records in a codec, in each of the framings that clients use.
 pub fn pack(dice: &mut Dice, codec: Codec, plain: &[u8]) -> Vec<u8> {
-    let pack = |it| codec::compress(codec, Levels { gzip: 1, zstd: 1 }, it).expect("it packs");
+    let pack =
+        |bytes| codec::compress(codec, Levels { gzip: 1, zstd: 1 }, bytes).expect("it packs");
     match (codec, dice.below(3)) {
         (Codec::Snappy, 0) => snap::raw::Encoder::new().compress_vec(plain).expect("it packs"),
         (Codec::Lz4, 0 | 1) => {
@@ -96,7 +98,7 @@ pub fn spoil(dice: &mut Dice, bytes: &mut Vec<u8>) {
 
 /// Changes one batch of a log, one of its records, or their order.
 pub fn spoil_log(dice: &mut Dice, log: &mut Vec<u8>) {
-    let mut all = Vec::from_iter(split(log).map(|it| it.1.to_vec()));
+    let mut all = Vec::from_iter(split(log).map(|batch| batch.1.to_vec()));
     let one = if dice.one_in(4) { all.len().saturating_sub(1) } else { dice.below(all.len()) };
     match dice.below(6) {
         _ if all.is_empty() => all.push(dice.bytes(100)),
@@ -119,10 +121,12 @@ fn spoil_record(dice: &mut Dice, bytes: &mut Vec<u8>) {
     let Ok(header) = BatchHeader::decode(bytes) else { return spoil(dice, bytes) };
     let all =
         Vec::from_iter(RecordsIter::new(&header, &bytes[HEADER_BYTES..]).map_while(Result::ok));
-    let (one, mut payload) = (dice.below(all.len()), Vec::new());
+    let one = dice.below(all.len());
+    let mut payload = Vec::new();
     for (number, old) in all.iter().enumerate() {
-        let mut parts = [old.key, old.value].map(|it| it.map(<[u8]>::to_vec));
-        let (mut offset, mut time) = (old.offset_delta, old.timestamp_delta);
+        let mut parts = [old.key, old.value].map(|part| part.map(<[u8]>::to_vec));
+        let mut offset = old.offset_delta;
+        let mut time = old.timestamp_delta;
         match dice.below(12) {
             _ if number != one => {}
             0 => offset = dice.edge(4) as i32,

@@ -52,7 +52,9 @@ fn partitions() {
             let told = damage::tree(&mut case.dice, &mut tree);
             case.execute(&told, |dice| {
                 let has_points = tree.contains_key(Path::new(durable_points::FILE_NAME));
-                recover(dice, &spec, &tree).map(|it| it.go_on(dice, &spec, has_points)).is_some()
+                recover(dice, &spec, &tree)
+                    .map(|running| running.go_on(dice, &spec, has_points))
+                    .is_some()
             });
         }
     });
@@ -60,7 +62,8 @@ fn partitions() {
 
 /// What a log leaves that was stopped once and then went on for a while, or not.
 pub fn history(dice: &mut Dice) -> (LogSpec, Tree) {
-    let (spec, mut old) = (spec(dice), Tree::new());
+    let spec = spec(dice);
+    let mut old = Tree::new();
     if dice.one_in(4) {
         let messages =
             (0..6).flat_map(|at| records::message(u8::from(2 < at), Codec::None, at, b"v"));
@@ -73,14 +76,14 @@ pub fn history(dice: &mut Dice) -> (LogSpec, Tree) {
     durable_points::put(
         &mut points,
         NAME,
-        running.log.closing_checkpoint().and_then(|it| it.1).as_deref(),
+        running.log.closing_checkpoint().and_then(|closing| closing.1).as_deref(),
     );
     if dice.one_in(2) {
         running = Running::open(running.disk, &spec, true);
         running.append(dice, 5);
     }
     let files = running.disk.tree(&spec.directory).expect("it is there").into_iter();
-    let mut tree = Tree::from_iter(files.map(|it| (Path::new(FOLDER).join(it.0), it.1)));
+    let mut tree = Tree::from_iter(files.map(|file| (Path::new(FOLDER).join(file.0), file.1)));
     if dice.one_in(2) {
         tree.insert(durable_points::FILE_NAME.into(), points);
     }
@@ -103,21 +106,25 @@ fn spec(dice: &mut Dice) -> LogSpec {
         decompressed_bytes_max: ByteCount(64 << 10),
         ..LogConfig::defaults(dice.pick(&[Durability::Device, Durability::PageCache]))
     };
-    let (directory, leader_epoch) = (Path::new("/").join(FOLDER).into(), LeaderEpoch(3));
+    let directory = Path::new("/").join(FOLDER).into();
+    let leader_epoch = LeaderEpoch(3);
     LogSpec { number: 1, directory, topic_id: NAME.topic, config, leader_epoch, jitter_seed: 1 }
 }
 
 /// A journal with the first batches of the last segment.
 fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
-    let (path, log) = tree.iter().rfind(|it| damage::kind(it.0) == "log").expect("a segment");
+    let (path, log) = tree.iter().rfind(|file| damage::kind(file.0) == "log").expect("a segment");
     let segment = SegmentFile::parse(&place(path).name).expect("its name").base;
-    let (generation, mut file) = (GENERATION, vec![0; 4 * BLOCK_BYTES]);
+    let generation = GENERATION;
+    let mut file = vec![0; 4 * BLOCK_BYTES];
     let length = ByteCount(file.len() as u64);
     let superblock = Superblock { generation, directory: DIRECTORY, length, shard: 0, shards: 1 };
     file[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
-    let (mut at, blocks) = (Position(0), file.chunks_mut(BLOCK_BYTES).skip(2));
+    let mut at = Position(0);
+    let blocks = file.chunks_mut(BLOCK_BYTES).skip(2);
     for ((sequence, block), (header, bytes)) in (0..).zip(blocks).zip(records::split(log)) {
-        let (mut record, first) = (RecordBuilder::default(), header.base().expect("stored"));
+        let mut record = RecordBuilder::default();
+        let first = header.base().expect("stored");
         let data = Data { name: NAME, epoch: header.leader_epoch, first, segment, at, bytes };
         record.data(block, data, [bytes].into_iter());
         if dice.one_in(4) {
@@ -136,7 +143,8 @@ fn place(path: &Path) -> Place {
 }
 
 fn disk_with(tree: &Tree) -> SimDisk {
-    let (mut disk, file) = (SimDisk::new(SimOptions::default()), FileId { owner: 9, number: 0 });
+    let mut disk = SimDisk::new(SimOptions::default());
+    let file = FileId { owner: 9, number: 0 };
     disk.set_now(THEN);
     let files = tree.iter().flat_map(|(path, bytes)| {
         let parts = smallvec::smallvec![Bytes::copy_from_slice(bytes)];
@@ -151,11 +159,13 @@ fn disk_with(tree: &Tree) -> SimDisk {
 }
 
 fn recover(dice: &mut Dice, spec: &LogSpec, tree: &Tree) -> Option<Running> {
-    let (mut disk, root) = (disk_with(tree), Arc::from(Path::new("/")));
+    let mut disk = disk_with(tree);
+    let root = Arc::from(Path::new("/"));
     uringlog::log::journal::replay(&mut disk, 8, &root, DIRECTORY, 1, 6).ok()?;
-    let frames =
-        tree.get(Path::new(durable_points::FILE_NAME)).and_then(|it| durable_points::frames(it));
-    let points = Vec::from_iter(frames.into_iter().flatten().filter_map(|it| it.1));
+    let frames = tree
+        .get(Path::new(durable_points::FILE_NAME))
+        .and_then(|bytes| durable_points::frames(bytes));
+    let points = Vec::from_iter(frames.into_iter().flatten().filter_map(|frame| frame.1));
     let [recovery_point, log_start] = [6, 20].map(|rarity| match dice.below(rarity) {
         0 => Offset::from_wire(dice.edge(8)),
         1..=3 => Some(Offset(dice.below(70) as u64)),
@@ -180,7 +190,9 @@ impl Running {
         self.read(dice);
         self.append(dice, 4);
         self.now.0 += dice.pick(&[10_000, 1 << 30]);
-        if let Some(cleanable) = self.log.cleanable(self.now).filter(|it| 0 < it.dirty.0) {
+        if let Some(cleanable) =
+            self.log.cleanable(self.now).filter(|cleanable| 0 < cleanable.dirty.0)
+        {
             let map = OffsetMap::new(ByteCount(dice.pick(&[96, 2_400])), 900, (1, 2));
             let options =
                 RoundOptions { map, slice_bytes: ByteCount(1_000), bytes_per_second: None };
@@ -195,7 +207,8 @@ impl Running {
         self.close();
         // What a point has left unread may be forged with a right checksum: only the next point
         // leaves it unread again.
-        let point = self.log.closing_checkpoint().and_then(|it| it.1).filter(|_| has_points);
+        let point = self.log.closing_checkpoint().and_then(|closing| closing.1);
+        let point = if has_points { point } else { None };
         let how = Opening {
             clean: true,
             recovery_point: None,
@@ -208,7 +221,8 @@ impl Running {
             OpenOptions::at(how, point.as_slice()),
             THEN,
         );
-        let (end, end_again) = (self.log.cursors().log_end, again.expect("it opens").0.cursors());
+        let end = self.log.cursors().log_end;
+        let end_again = again.expect("it opens").0.cursors();
         // The empty segment behind the very last offset is not kept.
         assert!(end_again.log_end == end || end == Offset::MAX, "{end_again:?}, not {end}");
     }
@@ -245,7 +259,7 @@ impl Running {
         let cursors = self.log.cursors();
         self.log.aborted(cursors.log_start, self.log.last_stable()).count();
         self.log.end_offset_for_epoch(LeaderEpoch(dice.below(5) as i32));
-        for base in Vec::from_iter(self.log.segments().map(|it| it.base)) {
+        for base in Vec::from_iter(self.log.segments().map(|segment| segment.base)) {
             let offset = base + dice.below(12) as u64;
             while let Ok(Located::Load(plan)) = self.log.locate(offset) {
                 self.carry_out(plan);

@@ -51,14 +51,16 @@ struct Writer<'a> {
 /// A frame without its size.
 pub fn request(dice: &mut Dice, known: &Known, range: &ApiRange) -> Vec<u8> {
     let versions = (range.max - range.served_min + 1) as usize;
-    let (key, version) = (range.key, range.served_min + dice.below(versions) as i16);
+    let key = range.key;
+    let version = range.served_min + dice.below(versions) as i16;
     let fields = match key {
         api::PRODUCE | api::FETCH | api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
             &BY_HAND[&key].fields[..]
         }
         _ => guard::request_fields(key).expect("every served API has a schema"),
     };
-    let (is_flexible, tameness) = (range.is_flexible(version), dice.pick(&[1_000, 20, 6]));
+    let is_flexible = range.is_flexible(version);
+    let tameness = dice.pick(&[1_000, 20, 6]);
     let out = header(key, version);
     let mut writer = Writer { dice, known, key, version, is_flexible, tameness, out };
     writer.tags();
@@ -77,7 +79,8 @@ impl Writer<'_> {
         match kind {
             Kind::Uuid => {
                 let ids = &self.known.topic_ids;
-                let id = ids.get(self.dice.below(ids.len())).filter(|_| !is_wild);
+                let id = ids.get(self.dice.below(ids.len()));
+                let id = if is_wild { None } else { id };
                 self.out.put_u128(id.copied().unwrap_or(self.dice.below(3) as u128));
             }
             Kind::String | Kind::Bytes | Kind::Array(_) if self.is_null(name, is_wild) => {
@@ -114,7 +117,7 @@ impl Writer<'_> {
 
     fn fields(&mut self, fields: &[Field]) {
         let version = self.version;
-        for field in fields.iter().filter(|it| it.is_inline(version)) {
+        for field in fields.iter().filter(|field| field.is_inline(version)) {
             if matches!(field.kind, Kind::Struct(_)) && field.nullable.contains(version) {
                 let is_null = self.dice.one_in(2);
                 self.out.put_i8(if is_null { -1 } else { 1 });
@@ -173,7 +176,7 @@ impl Writer<'_> {
             "timeout" | "maxBytes" | "iterations" | "partitionLimit" => &[4_096],
             "timestamp" => &[-6, -5, -4, -3, -2, -1, 0, records::THEN.0 + 4_000],
             "offset" => &[0, 0, 0, 1, 3, 8, -1],
-            "value" => &[1.0, 1e9, 1e300, f64::NAN].map(|it| it.to_bits() as i64),
+            "value" => &[1.0, 1e9, 1e300, f64::NAN].map(|number| number.to_bits() as i64),
             "acknowledgeTypes" => &[0, 1, 1, 2, 3, 4],
             "patternType" => &[1, 2, 3, 3, 4],
             "permissionType" => &[2, 3],
@@ -237,7 +240,8 @@ impl Writer<'_> {
     }
 
     fn batch(&mut self, is_wild: bool) -> Vec<u8> {
-        let (dice, (id, epoch)) = (&mut *self.dice, self.known.producer);
+        let dice = &mut *self.dice;
+        let (id, epoch) = self.known.producer;
         let codec = if dice.one_in(6) { dice.pick(&records::CODECS) } else { Codec::None };
         let mut builder = BatchBuilder::new(codec);
         if dice.one_in(2) {

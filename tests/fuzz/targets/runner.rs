@@ -56,13 +56,15 @@ struct Current {
 impl Target {
     /// The caller is [`counting::alone`].
     pub fn run(&self, play: impl FnMut(&mut Case)) {
-        let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect(name));
+        let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
         let slice = self.slice.div_ceil(sized(3, 1));
-        let goal = number("FUZZ_PERCENT").map_or(slice, |it| self.long * it / 100);
+        let goal = number("FUZZ_PERCENT").map_or(slice, |percent| self.long * percent / 100);
         let began = cpu_seconds();
         let (accepted, findings) = self.search(number("FUZZ_SEED").unwrap_or(1), goal, play);
-        let (name, count) = (self.name, EXECUTIONS.load(Ordering::Relaxed));
-        let (share, seconds) = (100 * accepted / count.max(1), cpu_seconds() - began);
+        let name = self.name;
+        let count = EXECUTIONS.load(Ordering::Relaxed);
+        let share = 100 * accepted / count.max(1);
+        let seconds = cpu_seconds() - began;
         println!("\n{name:<20} {count:>10} executions {share:>3} % accepted {seconds:>7.1} s");
         assert!(findings.is_empty(), "{} findings, printed above", findings.len());
         let is_short = goal < self.slice && goal != slice;
@@ -72,7 +74,8 @@ impl Target {
     /// How many inputs were accepted, and one finding for each place that failed.
     fn search(&self, seed: u64, goal: u64, mut play: impl FnMut(&mut Case)) -> (u64, Vec<String>) {
         let mut case = Case { dice: Dice(0), heap: self.heap, accepted: 0 };
-        let (mut findings, mut failures) = (BTreeMap::new(), 0);
+        let mut findings = BTreeMap::new();
+        let mut failures = 0;
         let (running, ended) = mpsc::channel();
         let watchdog = std::thread::spawn(move || watch(&ended));
         let hook = panic::take_hook();
@@ -137,10 +140,12 @@ pub fn has_panicked() -> bool {
 }
 
 fn watch(ended: &mpsc::Receiver<()>) {
-    let (mut seen, mut seconds) = (0, 0);
+    let mut seen = 0;
+    let mut seconds = 0;
     while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
         let count = EXECUTIONS.load(Ordering::Relaxed);
-        (seen, seconds) = (count, if count == seen { seconds + 1 } else { 0 });
+        seconds = if count == seen { seconds + 1 } else { 0 };
+        seen = count;
         if seconds == HANG_SECONDS {
             give_up(&format!("no end after {seconds} s; panics: {:?}", lock(&PANICS)));
         }
@@ -162,7 +167,7 @@ fn finding(why: &str) -> String {
 /// The innermost lines of this repository on the stack.
 fn callers() -> String {
     let trace = Backtrace::force_capture().to_string();
-    let ours = trace.lines().filter(|it| it.contains("at ./") && !it.contains(file!()));
+    let ours = trace.lines().filter(|line| line.contains("at ./") && !line.contains(file!()));
     Vec::from_iter(ours.take(4)).join("\n")
 }
 

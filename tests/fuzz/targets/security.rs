@@ -44,14 +44,19 @@ fn certificates() {
     let valid = Certificate::parse(CERTIFICATE).expect("a certificate");
     let now =
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(valid.not_before as u64 + 9));
-    let is_trusted = |it: &[u8]| trust.verify_client_cert(&it.into(), &[], now).is_ok();
+    let is_trusted = |bytes: &[u8]| trust.verify_client_cert(&bytes.into(), &[], now).is_ok();
     assert!(is_trusted(CERTIFICATE));
     Target { name: "certificates", slice: 4_000, long: 400_000, heap: PARSER_HEAP }.run(|case| {
-        let (sample, verifies) = (case.dice.pick(&[AUTHORITY, CERTIFICATE]), case.dice.one_in(20));
+        let sample = case.dice.pick(&[AUTHORITY, CERTIFICATE]);
+        let verifies = case.dice.one_in(20);
         case.mutants(sample, spoil_der, |bytes| {
-            let Some(it) = Certificate::parse(bytes) else { return false };
-            if !it.is_authority() && verifies && is_trusted(bytes) {
-                assert_eq!((&it.subject, it.key), (&valid.subject, valid.key), "it is forged");
+            let Some(certificate) = Certificate::parse(bytes) else { return false };
+            if !certificate.is_authority() && verifies && is_trusted(bytes) {
+                assert_eq!(
+                    (&certificate.subject, certificate.key),
+                    (&valid.subject, valid.key),
+                    "it is forged"
+                );
             }
             true
         });
@@ -60,7 +65,8 @@ fn certificates() {
 
 #[test]
 fn key_stores() {
-    let (_alone, directory) = (counting::alone(), scratch());
+    let _alone = counting::alone();
+    let directory = scratch();
     let path = directory.path().join("store");
     let store =
         Store { files: vec![path.clone()], inline: Vec::new(), password: Some("fuzz".to_owned()) };
@@ -107,14 +113,18 @@ fn login_texts() {
         scram::client_final(Scram::Sha256, "secret", &first, &challenge.message).expect("valid");
     type Parser<'a> = &'a dyn Fn(&str) -> bool;
     let parsers: [(&str, Parser<'_>); 3] = [
-        (&first, &|it| begin(it).is_ok()),
-        (&last, &|it| challenge.verify(it).map(|_| assert_eq!(it, last, "it is forged")).is_ok()),
-        (JAAS, &|it| it.parse::<Jaas>().is_ok()),
+        (&first, &|text| begin(text).is_ok()),
+        (&last, &|text| {
+            challenge.verify(text).map(|_| assert_eq!(text, last, "it is forged")).is_ok()
+        }),
+        (JAAS, &|text| text.parse::<Jaas>().is_ok()),
     ];
     assert!(parsers.iter().all(|(valid, parse)| parse(valid)));
     Target { name: "login_texts", slice: 10_000, long: 5_000_000, heap: 1 << 20 }.run(|case| {
         let (valid, parse) = case.dice.pick(&parsers);
-        case.mutants(valid.as_bytes(), mutate::text, |it| parse(&String::from_utf8_lossy(it)));
+        case.mutants(valid.as_bytes(), mutate::text, |bytes| {
+            parse(&String::from_utf8_lossy(bytes))
+        });
     });
 }
 
@@ -125,7 +135,7 @@ fn mapping_rules() {
     Target { name: "mapping_rules", slice: 200, long: 2_000, heap: 64 << 20 }.run(|case| {
         case.mutants(br"RULE:^CN=(.*?),OU=(\/|b)$/$1\@$20/L, DEFAULT", mutate::text, |text| {
             let rules = String::from_utf8_lossy(text).parse::<MappingRules>();
-            rules.is_ok_and(|it| it.user("CN=İé,OU=b").is_some())
+            rules.is_ok_and(|rules| rules.user("CN=İé,OU=b").is_some())
         });
     });
 }
@@ -133,7 +143,8 @@ fn mapping_rules() {
 /// Header and claims are changed before they are signed.
 #[test]
 fn tokens() {
-    let (_alone, (pair, jwks)) = (counting::alone(), issuer());
+    let _alone = counting::alone();
+    let (pair, jwks) = issuer();
     let expected = Expected {
         issuer: Some("i".to_owned()),
         audiences: vec!["k".to_owned()],
@@ -143,12 +154,13 @@ fn tokens() {
     Target { name: "tokens", slice: 1_000, long: 60_000, heap: PARSER_HEAP }.run(|case| {
         let dice = &mut case.dice;
         let header = HEADER.replace("EdDSA", dice.word("EdDSA|EdDSA|EdDSA|ES256|RS256|none"));
-        let (mut parts, one) = ([jwks.clone(), header, CLAIMS.to_owned()], dice.below(3));
+        let mut parts = [jwks.clone(), header, CLAIMS.to_owned()];
+        let one = dice.below(3);
         parts[one] = mutate::string(dice, &parts[one]);
         let token = token(&pair, &parts[1], &parts[2]);
         let token = if dice.one_in(8) { mutate::string(dice, &token) } else { token };
         case.execute(format!("{} {token}", parts[0]).as_bytes(), |_| {
-            KeySet::parse(&parts[0]).is_ok_and(|it| it.verify(&token, &expected, 1_000).is_ok())
+            KeySet::parse(&parts[0]).is_ok_and(|keys| keys.verify(&token, &expected, 1_000).is_ok())
         });
     });
 }
@@ -156,7 +168,9 @@ fn tokens() {
 /// At a broker's SASL listener, which shows no metadata to a client whose login has failed.
 #[test]
 fn logins() {
-    let (_alone, directory, (pair, jwks)) = (counting::alone(), scratch(), issuer());
+    let _alone = counting::alone();
+    let directory = scratch();
+    let (pair, jwks) = issuer();
     fs::write(directory.path().join("jwks"), jwks).expect("it is ours");
     let settings = [
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
@@ -192,7 +206,7 @@ fn logins() {
         }
         case.execute(&frames.concat(), |_| {
             session.hang_up();
-            frames.iter().for_each(|it| drop(session.ask(it)));
+            frames.iter().for_each(|frame| drop(session.ask(frame)));
             // In the middle of a login the response is an empty one.
             let response = session.ask(&frame(api::METADATA, 1, 4, "")).unwrap_or_default();
             let is_in = String::from_utf8_lossy(&response).contains("127.0.0.1");
@@ -218,15 +232,16 @@ fn issuer() -> (Ed25519KeyPair, String) {
 }
 
 fn token(pair: &Ed25519KeyPair, header: &str, claims: &str) -> String {
-    let signed = [header, claims].map(|it| BASE64_URL.encode(it)).join(".");
+    let signed = [header, claims].map(|part| BASE64_URL.encode(part)).join(".");
     format!("{signed}.{}", BASE64_URL.encode(pair.sign(signed.as_bytes())))
 }
 
 /// Changes one element at any depth, and puts the lengths around it right.
 fn spoil_der(dice: &mut Dice, bytes: &mut Vec<u8>) {
     let mut der = Der(bytes);
-    let mut all =
-        Vec::from_iter(std::iter::from_fn(|| der.any()).map(|it| (it.tag, it.content.to_vec())));
+    let mut all = Vec::from_iter(
+        std::iter::from_fn(|| der.any()).map(|element| (element.tag, element.content.to_vec())),
+    );
     if all.is_empty() || !der.0.is_empty() || dice.one_in(30) {
         return mutate::bytes(dice, bytes);
     }

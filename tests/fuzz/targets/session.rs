@@ -135,35 +135,38 @@ impl Session {
                 return decoded!(kafka_protocol::messages::ProduceResponse).throttle_time_ms;
             }
             api::FETCH => {
-                let it = decoded!(FetchResponse);
-                known.session = if it.session_id == 0 { known.session } else { it.session_id };
-                return it.throttle_time_ms;
+                let response = decoded!(FetchResponse);
+                known.session =
+                    if response.session_id == 0 { known.session } else { response.session_id };
+                return response.throttle_time_ms;
             }
             api::METADATA => {
-                let ids = decoded!(MetadataResponse).topics.into_iter().map(|it| it.topic_id);
-                known.topic_ids.splice(..0, ids.map(|it| it.as_u128()).filter(|it| 2 < *it));
+                let ids = decoded!(MetadataResponse).topics.into_iter().map(|topic| topic.topic_id);
+                known.topic_ids.splice(..0, ids.map(|id| id.as_u128()).filter(|id| 2 < *id));
                 known.topic_ids.truncate(3);
             }
             api::JOIN_GROUP => match decoded!(JoinGroupResponse) {
-                it if it.member_id.is_empty() => {}
-                it => {
-                    (known.member, known.generation) = (it.member_id.to_string(), it.generation_id)
+                response if response.member_id.is_empty() => {}
+                response => {
+                    known.member = response.member_id.to_string();
+                    known.generation = response.generation_id;
                 }
             },
             api::CONSUMER_GROUP_HEARTBEAT => {
-                let it = decoded!(ConsumerGroupHeartbeatResponse);
-                if let Some(member) = it.member_id {
+                let response = decoded!(ConsumerGroupHeartbeatResponse);
+                if let Some(member) = response.member_id {
                     known.member = member.to_string();
-                    (known.member_epoch, known.generation) = (it.member_epoch, it.member_epoch);
+                    known.member_epoch = response.member_epoch;
+                    known.generation = response.member_epoch;
                 }
             }
             api::INIT_PRODUCER_ID => match decoded!(InitProducerIdResponse) {
-                it if it.producer_id.0 < 0 => {}
-                it => known.producer = (it.producer_id.0, it.producer_epoch),
+                response if response.producer_id.0 < 0 => {}
+                response => known.producer = (response.producer_id.0, response.producer_epoch),
             },
             api::END_TXN => match decoded!(EndTxnResponse) {
-                it if it.producer_id.0 < 0 => {}
-                it => known.producer = (it.producer_id.0, it.producer_epoch),
+                response if response.producer_id.0 < 0 => {}
+                response => known.producer = (response.producer_id.0, response.producer_epoch),
             },
             _ => {}
         }
@@ -182,20 +185,21 @@ fn may_stay_silent(request: &[u8]) -> bool {
     let Ok((header, body)) = frame::split(request.into()) else { return false };
     match header.api_key {
         api::PRODUCE => ProduceFrame::walk(body, header.version, InvalidIds::Replace)
-            .is_ok_and(|it| it.acks == 0),
+            .is_ok_and(|request| request.acks == 0),
         api::FETCH => uringlog::wire::fetch::FetchRequest::decode(body, header.version)
-            .is_ok_and(|it| 10 < it.wait_max_ms),
+            .is_ok_and(|request| 10 < request.wait_max_ms),
         api::SHARE_FETCH => ShareRequest::decode(&header, body, u64::MAX, InvalidIds::Replace)
-            .is_ok_and(|it| it.limits.is_some_and(|it| 10 < it.wait_max_ms)),
+            .is_ok_and(|request| request.limits.is_some_and(|limits| 10 < limits.wait_max_ms)),
         key => [api::JOIN_GROUP, api::SYNC_GROUP].contains(&key),
     }
 }
 
 /// Waits without an end of its own: that is the runner's.
 fn receive(stream: &mut TcpStream, count: usize, gives_up: bool) -> Option<Bytes> {
-    let (mut bytes, mut filled) = (vec![0; count], 0);
+    let mut bytes = vec![0; count];
+    let mut filled = 0;
     while filled < count {
-        match stream.read(&mut bytes[filled..]).map_err(|it| it.kind()) {
+        match stream.read(&mut bytes[filled..]).map_err(|error| error.kind()) {
             Ok(more @ 1..) => filled += more,
             Err(ErrorKind::WouldBlock | ErrorKind::Interrupted)
                 if !gives_up && !runner::has_panicked() => {}

@@ -42,7 +42,7 @@ impl Settings {
         self.cache = Some(Cache { limits, unwritten_max });
         let factor = random.of(&[1, 3]);
         self.config.segment_bytes.0 *= factor;
-        self.config.retention_bytes.iter_mut().for_each(|it| it.0 *= factor);
+        self.config.retention_bytes.iter_mut().for_each(|bytes| bytes.0 *= factor);
         self
     }
 }
@@ -71,7 +71,7 @@ impl World {
             let slot = self.random.size_below(self.slots.len());
             self.reader = self.locate_newest(slot);
             let checked =
-                waited.iter().chain(&self.reader).filter(|it| self.check_read(it)).count();
+                waited.iter().chain(&self.reader).filter(|reader| self.check_read(reader)).count();
             self.counts.cached_reads += u64_of(checked);
         }
     }
@@ -83,7 +83,7 @@ impl World {
         self.shards.iter_mut().for_each(|logs| logs.write_out(self.now));
         self.run_dry();
         let logs = (0..self.slots.len()).filter_map(|slot| self.log(slot));
-        for log in logs.filter(|it| it.state() == LogState::Serving && !self.disk.is_crashed()) {
+        for log in logs.filter(|log| log.state() == LogState::Serving && !self.disk.is_crashed()) {
             assert!(!log.has_unwritten(), "{log:#?}");
         }
     }
@@ -92,7 +92,7 @@ impl World {
     fn locate_newest(&mut self, slot: usize) -> Option<WaitingReader> {
         let log = self.log(slot)?;
         let newest = Offset(log.cursors().high_watermark.0.checked_sub(1)?);
-        let base = log.segments().filter(|it| it.base <= newest).last()?.base;
+        let base = log.segments().filter(|segment| segment.base <= newest).last()?.base;
         if log.segments().last()?.base != base && log.loaded_bytes(base).is_none() {
             return None;
         }
@@ -104,13 +104,13 @@ impl World {
 
     /// Reads a segment from its file and the cache; returns whether the file alone was too short.
     fn check_read(&self, WaitingReader { slot, number, slice, cached }: &WaitingReader) -> bool {
-        let it = &self.slots[*slot];
+        let current = &self.slots[*slot];
         let is_offline =
-            |slot| matches!(self.log(slot).map(|it| it.state()), Some(LogState::Offline(_)));
-        if it.phase != Phase::Live || it.number != *number || is_offline(*slot) {
+            |slot| matches!(self.log(slot).map(|log| log.state()), Some(LogState::Offline(_)));
+        if current.phase != Phase::Live || current.number != *number || is_offline(*slot) {
             return false;
         }
-        let tree = self.disk.tree(&it.directory).expect("it is live");
+        let tree = self.disk.tree(&current.directory).expect("it is live");
         let file = |kind| tree.get(Path::new(&SegmentFile::new(slice.segment, kind).to_string()));
         // Retention may have renamed it.
         let Some(log) = file(FileKind::Log) else { return false };
@@ -122,21 +122,23 @@ impl World {
         while !rest.is_empty() {
             let header = BatchHeader::decode(rest).expect("nothing but batches");
             let (batch, after) = rest.split_at(usize_of(header.size.0));
-            let known = &it.known.staged[&header.base().expect("stored").0];
+            let known = &current.known.staged[&header.base().expect("stored").0];
             assert!(
-                known.iter().any(|it| it.fate != Fate::Dead && it.bytes == batch),
+                known.iter().any(|staged| staged.fate != Fate::Dead && staged.bytes == batch),
                 "{header:?}"
             );
             rest = after;
         }
-        let entries =
-            file(FileKind::Index).map_or(&[][..], |it| &it[..index::offset_index_used(it)]);
+        let entries = file(FileKind::Index)
+            .map_or(&[][..], |content| &content[..index::offset_index_used(content)]);
         // A resume that fails may have cut the log and not yet the index.
-        let serves = self.log(*slot).is_some_and(|it| it.state() == LogState::Serving);
-        if let Some(entry) = index::offset_entries(entries).next_back().filter(|_| serves) {
+        let serves = self.log(*slot).is_some_and(|log| log.state() == LogState::Serving);
+        if let Some(entry) = index::offset_entries(entries).next_back()
+            && serves
+        {
             let at = usize_of(entry.position.into());
-            let batch = log.get(at..).and_then(|it| BatchHeader::decode(it).ok());
-            let is_whole = batch.is_some_and(|it| at + usize_of(it.size.0) <= log.len());
+            let batch = log.get(at..).and_then(|rest| BatchHeader::decode(rest).ok());
+            let is_whole = batch.is_some_and(|header| at + usize_of(header.size.0) <= log.len());
             assert!(is_whole, "the index names a batch at {at} that the file lacks");
         }
         log.len() < bytes.len()

@@ -130,7 +130,8 @@ impl View<'_> {
 
     fn assert_acked(&self, found: &[(u64, usize)]) {
         let found: BTreeSet<u64> = found.iter().map(|(base, _)| *base).collect();
-        for (base, staged) in self.known.acked().filter(|(_, it)| self.known.log_start.0 <= it.last)
+        for (base, staged) in
+            self.known.acked().filter(|(_, staged)| self.known.log_start.0 <= staged.last)
         {
             assert!(found.contains(&base), "offset {base} was acknowledged: {}", staged.last);
         }

@@ -39,7 +39,7 @@ fn writes_of_an_append(world: &mut World) -> usize {
     let now = world.now;
     world.append(0, batch);
     let plan = world.log_mut(0).plan(now).expect("a batch is staged");
-    let writes = plan.steps.iter().filter(|it| matches!(it, Step::Write { .. })).count();
+    let writes = plan.steps.iter().filter(|step| matches!(step, Step::Write { .. })).count();
     world.disk.submit(plan);
     world.rest();
     writes

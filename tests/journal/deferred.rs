@@ -55,7 +55,7 @@ fn recovered(world: &mut World) -> Result<PartitionLog, OpenError> {
     let spec = world.spec(0);
     let points = world.points_of(0);
     PartitionLog::open(&mut world.disk, spec, OpenOptions::at(how, &points), world.now)
-        .map(|it| it.0)
+        .map(|entry| entry.0)
 }
 
 /// The `.log` as the page cache and as the device have it.
@@ -131,7 +131,7 @@ fn the_disk_that_a_log_moves_to_learns_of_its_unsynced_tail() {
             world.appended(9_000);
         }
         let plan = recovered(&mut world).expect("nothing is wrong").move_in();
-        assert_eq!(plan.steps.iter().any(|it| matches!(it, Step::Write { .. })), has_tail);
+        assert_eq!(plan.steps.iter().any(|step| matches!(step, Step::Write { .. })), has_tail);
     }
 }
 

@@ -84,9 +84,9 @@ fn a_segment_that_retention_begins_has_a_durable_name_before_a_record_names_it()
     log.retain(now);
     assert_eq!(log.recordable_bytes(), None, "nothing is recorded in front of the roll");
     let plan = log.plan(now).expect("the roll");
-    let is_made = plan.steps.iter().any(|it| matches!(it, Step::Create { .. }));
+    let is_made = plan.steps.iter().any(|step| matches!(step, Step::Create { .. }));
     assert!(is_made, "{plan:?}");
-    let is_named = plan.steps.iter().any(|it| matches!(it, Step::SyncDirectory { .. }));
+    let is_named = plan.steps.iter().any(|step| matches!(step, Step::SyncDirectory { .. }));
     assert!(is_named, "{plan:?}");
 }
 
@@ -102,7 +102,7 @@ fn a_log_has_one_sync_under_way() {
     let log = world.log_mut(0);
     log.sync_segments();
     let segment_sync = log.housekeeping(now).expect("a record has what no sync has covered");
-    assert!(segment_sync.steps.iter().any(|it| matches!(it, Step::Sync { .. })));
+    assert!(segment_sync.steps.iter().any(|step| matches!(step, Step::Sync { .. })));
     assert!(log.plan(now).is_none(), "a plan that syncs waits for it");
     let finished = world.disk.run(segment_sync);
     let log = world.log_mut(0);
@@ -176,8 +176,8 @@ fn what_another_program_has_written_is_not_written_over() {
             }
         }
         let report = replayed(&mut world).expect("only that partition is concerned");
-        assert!(matches!(&report.conflicts[..], [it] if it.offset.0 == 0), "{report}");
-        assert!(world.disk.durable_bytes(&path).is_some_and(|it| it[..] == batch[..]));
+        assert!(matches!(&report.conflicts[..], [conflict] if conflict.offset.0 == 0), "{report}");
+        assert!(world.disk.durable_bytes(&path).is_some_and(|bytes| bytes[..] == batch[..]));
     }
 }
 

@@ -68,7 +68,11 @@ impl Batch {
             Batch::of(&header, &log[at..][..usize_of(header.size.0)])
         };
         let all = Vec::from_iter(batches(log).map(batch));
-        assert_eq!(all.iter().map(|it| it.bytes.len()).sum::<usize>(), log.len(), "only batches");
+        assert_eq!(
+            all.iter().map(|batch| batch.bytes.len()).sum::<usize>(),
+            log.len(),
+            "only batches"
+        );
         all
     }
 }
@@ -84,13 +88,13 @@ impl Followed {
     pub fn cut(&mut self, end: Offset) -> Vec<Batch> {
         self.stored = self.stored.min(end);
         self.committed = self.committed.min(end);
-        self.batches.split_off(self.batches.partition_point(|it| it.end <= end))
+        self.batches.split_off(self.batches.partition_point(|batch| batch.end <= end))
     }
 
     /// They are some of its batches, byte for byte, and none is missing between them.
     pub fn assert_has(&self, found: &[Batch]) {
         let Some(first) = found.first() else { return };
-        let known = self.batches.iter().skip_while(|it| it.base < first.base).map(Some);
+        let known = self.batches.iter().skip_while(|batch| batch.base < first.base).map(Some);
         for (found, known) in found.iter().zip(known.chain(std::iter::repeat(None))) {
             assert!(Some(found) == known, "offset {} was cut, or follows a hole", found.base);
         }
@@ -107,20 +111,20 @@ impl World {
         assert!(cursors.high_watermark <= log.stored_end(), "{cursors:?}");
         let is_page_cache = self.is_page_cache();
         let stored = if is_page_cache { cursors.durable_end } else { log.stored_end() };
-        let it = &mut self.slots[slot].followed;
-        it.log_start = it.log_start.max(cursors.log_start);
-        if it.is_cut_open {
+        let followed = &mut self.slots[slot].followed;
+        followed.log_start = followed.log_start.max(cursors.log_start);
+        if followed.is_cut_open {
             return;
         }
-        assert!(cursors.high_watermark <= it.committed.max(cursors.log_start), "{cursors:?}");
-        it.stored = it.stored.max(stored);
+        assert!(cursors.high_watermark <= followed.committed.max(cursors.log_start), "{cursors:?}");
+        followed.stored = followed.stored.max(stored);
         if is_serving {
             // A resume has dropped what a failed plan had.
-            it.cut(cursors.next);
+            followed.cut(cursors.next);
         }
         // Beside an older log start, deleted segments that were never flushed would count as holes.
-        if is_page_cache && it.truncating.is_none() {
-            it.checkpoint.log_start = cursors.log_start;
+        if is_page_cache && followed.truncating.is_none() {
+            followed.checkpoint.log_start = cursors.log_start;
         }
     }
 
@@ -128,22 +132,25 @@ impl World {
     pub fn check_replica(&mut self, slot: usize) {
         let cursors = self.log(slot).expect("it was opened").cursors();
         self.check_followed_files(slot);
-        let it = &mut self.slots[slot].followed;
-        assert!(it.is_restarting || cursors.log_start <= it.log_start, "{cursors:?}");
-        let lost = it.batches.iter().find(|batch| cursors.log_end.max(it.log_start) < batch.end);
+        let followed = &mut self.slots[slot].followed;
+        assert!(followed.is_restarting || cursors.log_start <= followed.log_start, "{cursors:?}");
+        let lost = followed
+            .batches
+            .iter()
+            .find(|batch| cursors.log_end.max(followed.log_start) < batch.end);
         assert!(
-            lost.is_none_or(|lost| it.stored < lost.end),
+            lost.is_none_or(|lost| followed.stored < lost.end),
             "{} was stored: {cursors:?}",
-            it.stored
+            followed.stored
         );
-        assert!(cursors.high_watermark <= it.committed.max(cursors.log_start), "{cursors:?}");
-        it.cut(cursors.log_end);
-        it.stored = cursors.durable_end;
-        it.log_start = cursors.log_start;
-        it.committed = it.committed.max(cursors.log_start);
-        it.truncating = None;
-        it.is_cut_open = false;
-        it.is_restarting = false;
+        assert!(cursors.high_watermark <= followed.committed.max(cursors.log_start), "{cursors:?}");
+        followed.cut(cursors.log_end);
+        followed.stored = cursors.durable_end;
+        followed.log_start = cursors.log_start;
+        followed.committed = followed.committed.max(cursors.log_start);
+        followed.truncating = None;
+        followed.is_cut_open = false;
+        followed.is_restarting = false;
     }
 
     /// For a log whose files have everything: they, its epochs and its producers are as its batches
@@ -152,22 +159,27 @@ impl World {
         let log = self.log(slot).expect("it is open");
         let files = self.log_files(slot);
         let cursors = log.cursors();
-        let it = &self.slots[slot].followed;
+        let followed = &self.slots[slot].followed;
         assert_eq!(
             Vec::from_iter(files.keys().copied()),
-            Vec::from_iter(log.segments().map(|it| it.base.0))
+            Vec::from_iter(log.segments().map(|segment| segment.base.0))
         );
         let found = Vec::from_iter(files.values().flat_map(|bytes| Batch::all_in(bytes)));
-        it.assert_has(&found);
-        let is_in_log = |it: &&Batch| cursors.log_start < it.end && it.end <= cursors.log_end;
+        followed.assert_has(&found);
+        let is_in_log =
+            |batch: &&Batch| cursors.log_start < batch.end && batch.end <= cursors.log_end;
         let readable = Vec::from_iter(found.iter().filter(is_in_log));
-        assert_eq!(readable.len(), it.batches.iter().filter(is_in_log).count(), "{cursors:?}");
-        assert_eq!(readable.last().map_or(cursors.log_start, |it| it.end), cursors.log_end);
+        assert_eq!(
+            readable.len(),
+            followed.batches.iter().filter(is_in_log).count(),
+            "{cursors:?}"
+        );
+        assert_eq!(readable.last().map_or(cursors.log_start, |batch| batch.end), cursors.log_end);
         for batch in &readable {
             let epoch = log.epoch_of(batch.base.max(cursors.log_start));
             assert_eq!(epoch, Some(batch.epoch), "of offset {}", batch.base);
         }
-        assert!(readable.last().is_none_or(|it| Some(it.epoch) == log.last_epoch()));
+        assert!(readable.last().is_none_or(|batch| Some(batch.epoch) == log.last_epoch()));
         self.check_indexes(slot, &files);
         if self.has_producers {
             self.check_producers(slot, &files);

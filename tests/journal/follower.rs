@@ -54,10 +54,11 @@ impl World {
         }
         let next = log.cursors().next;
         let is_truncating = log.is_truncating();
-        let before = next.0.checked_sub(1).and_then(|it| log.epoch_of(Offset(it)));
+        let before = next.0.checked_sub(1).and_then(|last| log.epoch_of(Offset(last)));
         let followed = &mut self.slots[slot].followed;
-        let last = before.max(followed.batches.last().map(|it| it.epoch)).unwrap_or(LeaderEpoch(0));
-        match followed.cut_off.pop().filter(|it| next <= it.base && last <= it.epoch) {
+        let last =
+            before.max(followed.batches.last().map(|batch| batch.epoch)).unwrap_or(LeaderEpoch(0));
+        match followed.cut_off.pop().filter(|batch| next <= batch.base && last <= batch.epoch) {
             Some(same) => batch = RecordBatch::decode(same.bytes[..].into()).expect("a batch"),
             None => {
                 followed.cut_off.clear();
@@ -118,12 +119,12 @@ impl World {
         let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &points) };
         let opened = PartitionLog::open(&mut self.disk, spec, options, self.now)?;
         let end = opened.0.cursors().log_end;
-        if points.iter().any(|it| end < it.next) {
+        if points.iter().any(|point| end < point.next) {
             self.void_points(slot)?;
         }
-        let it = &mut self.slots[slot].followed.checkpoint;
-        it.recovery_point = it.recovery_point.min(end);
-        it.high_watermark = it.high_watermark.min(end);
+        let checkpoint = &mut self.slots[slot].followed.checkpoint;
+        checkpoint.recovery_point = checkpoint.recovery_point.min(end);
+        checkpoint.high_watermark = checkpoint.high_watermark.min(end);
         Ok(opened)
     }
 
@@ -174,17 +175,17 @@ impl World {
         let bytes = self.bytes_for(&reader)?;
         let found = Batch::all_in(&bytes);
         self.slots[slot].followed.assert_has(&found);
-        assert!(found.iter().all(|it| it.end <= shown), "{slice:?} is beyond {shown}");
+        assert!(found.iter().all(|batch| batch.end <= shown), "{slice:?} is beyond {shown}");
         Some(LentReader { bytes, ..reader })
     }
 
     /// Reads wait for a truncation.
     fn locate_any(&mut self, slot: usize, limit: ReadLimit) -> Option<Slice> {
-        let cursors = self.log(slot).filter(|it| !it.is_truncating())?.cursors();
+        let cursors = self.log(slot).filter(|log| !log.is_truncating())?.cursors();
         let offset = cursors.log_start + self.random.below(cursors.next - cursors.log_start + 1);
         while !self.disk.is_crashed() {
             match self.log_mut(slot).locate_to(offset, limit).ok()? {
-                Located::Slice(slice) => return Some(slice).filter(|it| it.at < it.end),
+                Located::Slice(slice) => return Some(slice).filter(|slice| slice.at < slice.end),
                 Located::Empty => return None,
                 Located::Loading => panic!("nothing is in flight"),
                 Located::Load(plan) => {
@@ -200,7 +201,7 @@ impl World {
     /// `None` if the power is off, or the log is offline, so that its cache may be gone.
     fn bytes_for(&mut self, reader: &LentReader) -> Option<Vec<u8>> {
         let LentReader { slot, file, slice, .. } = *reader;
-        self.log(slot).filter(|it| !matches!(it.state(), LogState::Offline(_)))?;
+        self.log(slot).filter(|log| !matches!(log.state(), LogState::Offline(_)))?;
         let mut bytes = vec![0; usize_of((slice.end - slice.at).0)];
         let missing = reader.cached.upgrade(slice.at..slice.end).copy_to_end_of(&mut bytes);
         let read = Step::Read { file, at: slice.at, bytes: BytesMut::zeroed(missing) };

@@ -326,22 +326,22 @@ impl World {
 #[test]
 fn power_cuts_cost_nothing() {
     let kind = Kind { name: "power cuts", weights: QUIET, stops: 1, kills: 0, ..PLAIN };
-    play_all(kind, 30_000, |it| it.written > it.histories / 8);
+    play_all(kind, 30_000, |counts| counts.written > counts.histories / 8);
 }
 
 #[test]
 fn kills_and_stops_cost_nothing() {
     let weights = Weights { retention: 15, ..QUIET };
     let kind = Kind { name: "kills and stops", weights, stops: 4, kills: 5, ..PLAIN };
-    play_all(kind, 20_000, |it| it.clean_stops > it.histories / 4);
+    play_all(kind, 20_000, |counts| counts.clean_stops > counts.histories / 4);
 }
 
 #[test]
 fn full_and_failing_disks_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
     let kind = Kind { name: "failing disks", weights, stops: 2, kills: 3, ..PLAIN };
-    play_all(kind, 25_000, |it| {
-        it.resumed > it.histories / 4 && it.rolled_back > 0 && it.restarts > 0
+    play_all(kind, 25_000, |counts| {
+        counts.resumed > counts.histories / 4 && counts.rolled_back > 0 && counts.restarts > 0
     });
 }
 
@@ -349,21 +349,21 @@ fn full_and_failing_disks_cost_nothing() {
 fn deleted_topics_stay_away() {
     let weights = Weights { retention: 4, topics: 10, space: 0, faults: 0 };
     let kind = Kind { name: "topics", weights, stops: 1, kills: 3, ..PLAIN };
-    play_all(kind, 10_000, |it| it.deleted > it.histories / 10);
+    play_all(kind, 10_000, |counts| counts.deleted > counts.histories / 10);
 }
 
 #[test]
 fn damage_is_reported() {
     let weights = Weights { retention: 6, topics: 1, space: 2, faults: 1 };
     let kind = Kind { name: "damage", weights, stops: 0, kills: 3, is_damaged: true, ..PLAIN };
-    play_all(kind, 10_000, |it| it.damaged > it.histories / 2);
+    play_all(kind, 10_000, |counts| counts.damaged > counts.histories / 2);
 }
 
 #[test]
 fn durable_points_hold_in_both_tiers() {
     let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
-    play_all(Kind { name: "points", weights, has_both_modes: true, ..PLAIN }, 10_000, |it| {
-        it.tails > it.histories / 8
+    play_all(Kind { name: "points", weights, has_both_modes: true, ..PLAIN }, 10_000, |counts| {
+        counts.tails > counts.histories / 8
     });
 }
 
@@ -371,7 +371,7 @@ fn durable_points_hold_in_both_tiers() {
 fn index_entries_that_wait_for_a_point_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
     let kind = Kind { name: "crowded", weights, has_both_modes: true, is_crowded: true, ..PLAIN };
-    play_all(kind, 10_000, |it| it.tails > it.histories / 8);
+    play_all(kind, 10_000, |counts| counts.tails > counts.histories / 8);
 }
 
 #[test]
@@ -379,34 +379,40 @@ fn producers_and_transactions_are_as_the_batches_say() {
     let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
     let kind =
         Kind { name: "producers", weights, has_producers: true, has_both_modes: true, ..PLAIN };
-    play_all(kind, 10_000, |it| it.tails > it.histories / 8);
+    play_all(kind, 10_000, |counts| counts.tails > counts.histories / 8);
 }
 
 const CACHED: Kind = Kind { has_cache: true, ..PLAIN };
 
-fn has_used_cache(it: &Counts) -> bool {
-    it.direct_writes > it.histories / 2 && it.cached_reads > it.histories / 8
+fn has_used_cache(counts: &Counts) -> bool {
+    counts.direct_writes > counts.histories / 2 && counts.cached_reads > counts.histories / 8
 }
 
 #[test]
 fn with_a_cache_power_cuts_cost_nothing() {
     let kind = Kind { name: "cached power cuts", stops: 1, kills: 0, ..CACHED };
-    play_all(kind, 25_000, |it| has_used_cache(it) && it.written > it.histories / 4);
+    play_all(kind, 25_000, |counts| {
+        has_used_cache(counts) && counts.written > counts.histories / 4
+    });
 }
 
 #[test]
 fn with_a_cache_kills_and_late_writes_cost_nothing() {
     let weights = Weights { retention: 10, topics: 2, ..QUIET };
     let kind = Kind { name: "cached kills", weights, stops: 2, kills: 7, ..CACHED };
-    play_all(kind, 25_000, |it| has_used_cache(it) && it.clean_stops > it.histories / 8);
+    play_all(kind, 25_000, |counts| {
+        has_used_cache(counts) && counts.clean_stops > counts.histories / 8
+    });
 }
 
 #[test]
 fn with_a_cache_full_and_failing_disks_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
     let kind = Kind { name: "cached failing disks", weights, stops: 2, kills: 3, ..CACHED };
-    play_all(kind, 35_000, |it| {
-        it.failed_write_outs > it.histories / 20 && it.resumed > 0 && it.space_waits > 0
+    play_all(kind, 35_000, |counts| {
+        counts.failed_write_outs > counts.histories / 20
+            && counts.resumed > 0
+            && counts.space_waits > 0
     });
 }
 
@@ -414,21 +420,21 @@ fn with_a_cache_full_and_failing_disks_cost_nothing() {
 fn with_a_cache_damage_is_reported() {
     let weights = Weights { retention: 6, topics: 1, space: 2, faults: 1 };
     let kind = Kind { name: "cached damage", weights, stops: 0, is_damaged: true, ..CACHED };
-    play_all(kind, 10_000, |it| it.damaged > it.histories / 2);
+    play_all(kind, 10_000, |counts| counts.damaged > counts.histories / 2);
 }
 
 #[test]
 fn with_a_cache_checkpoints_hold_while_index_entries_wait() {
     let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
     let kind = Kind { name: "cached crowded", weights, is_crowded: true, ..CACHED };
-    play_all(kind, 15_000, |it| has_used_cache(it) && it.tails > it.histories / 8);
+    play_all(kind, 15_000, |counts| has_used_cache(counts) && counts.tails > counts.histories / 8);
 }
 
 #[test]
 fn with_a_cache_producers_and_transactions_are_as_the_batches_say() {
     let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
     let kind = Kind { name: "cached producers", weights, has_producers: true, ..CACHED };
-    play_all(kind, 15_000, |it| it.cached_reads > 0 && it.tails > it.histories / 8);
+    play_all(kind, 15_000, |counts| counts.cached_reads > 0 && counts.tails > counts.histories / 8);
 }
 
 #[test]
@@ -436,20 +442,26 @@ fn no_fault_leaves_producers_waiting_for_a_full_journal() {
     let weights = Weights { retention: 8, topics: 3, space: 8, faults: 8 };
     for (name, has_cache) in [("bursts", false), ("cached bursts", true)] {
         let kind = Kind { name, weights, has_bursts: true, has_cache, ..PLAIN };
-        play_all(kind, 10_000, |it| it.space_waits > it.histories / 4 && it.full > 0);
+        play_all(kind, 10_000, |counts| {
+            counts.space_waits > counts.histories / 4 && counts.full > 0
+        });
     }
 }
 
 const REPLICAS: Kind = Kind { is_replicated: true, has_both_modes: true, ..PLAIN };
 
-fn has_truncated(it: &Counts) -> bool {
-    it.truncations > it.histories / 2 && it.cuts_of_shown > 0 && it.interrupted_cuts > 0
+fn has_truncated(counts: &Counts) -> bool {
+    counts.truncations > counts.histories / 2
+        && counts.cuts_of_shown > 0
+        && counts.interrupted_cuts > 0
 }
 
 #[test]
 fn what_a_replica_has_cut_never_returns() {
     let kind = Kind { name: "replicas", has_cache: true, has_both_modes: false, ..REPLICAS };
-    play_all(kind, 8_000, |it| has_truncated(it) && it.written > 0 && it.reads_across_cuts > 0);
+    play_all(kind, 8_000, |counts| {
+        has_truncated(counts) && counts.written > 0 && counts.reads_across_cuts > 0
+    });
 }
 
 #[test]
@@ -457,7 +469,7 @@ fn a_replica_is_truncated_on_full_and_failing_disks() {
     let weights = Weights { retention: 8, topics: 0, space: 3, faults: 3 };
     let kind =
         Kind { name: "failing replicas", weights, has_cache: true, is_crowded: true, ..REPLICAS };
-    play_all(kind, 7_000, |it| it.truncations > it.histories / 4 && it.resumed > 0);
+    play_all(kind, 7_000, |counts| counts.truncations > counts.histories / 4 && counts.resumed > 0);
 }
 
 #[test]
@@ -469,8 +481,10 @@ fn a_replica_has_the_producers_and_transactions_of_what_was_not_cut() {
 
 const LEADERS: Kind = Kind { has_leaders: true, ..REPLICAS };
 
-fn has_led(it: &Counts) -> bool {
-    it.leaderships > it.histories && it.follower_reads > 0 && it.truncations > it.histories / 4
+fn has_led(counts: &Counts) -> bool {
+    counts.leaderships > counts.histories
+        && counts.follower_reads > 0
+        && counts.truncations > counts.histories / 4
 }
 
 #[test]
@@ -483,7 +497,7 @@ fn a_replica_leads_resigns_and_is_truncated() {
 fn a_replica_leads_on_full_and_failing_disks() {
     let weights = Weights { retention: 8, topics: 0, space: 4, faults: 3 };
     let kind = Kind { name: "failing leaders", weights, has_cache: true, ..LEADERS };
-    play_all(kind, 3_000, |it| it.follower_reads > 0 && it.resumed > 0);
+    play_all(kind, 3_000, |counts| counts.follower_reads > 0 && counts.resumed > 0);
 }
 
 #[test]

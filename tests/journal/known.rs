@@ -110,8 +110,8 @@ impl Known {
     /// Base offsets of what was acknowledged, oldest first.
     pub fn acked(&self) -> impl Iterator<Item = (u64, &Staged)> {
         self.staged.iter().flat_map(|(base, all)| {
-            let acked = all.iter().filter(|it| it.fate == Fate::Acked);
-            acked.map(|it| (*base, it))
+            let acked = all.iter().filter(|staged| staged.fate == Fate::Acked);
+            acked.map(|staged| (*base, staged))
         })
     }
 }

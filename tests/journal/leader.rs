@@ -34,14 +34,14 @@ impl World {
     }
 
     pub fn leads(&self, slot: usize) -> bool {
-        self.is_replicated && self.log(slot).is_some_and(|it| it.leadership().is_some())
+        self.is_replicated && self.log(slot).is_some_and(|log| log.leadership().is_some())
     }
 
     pub fn elect(&mut self, slot: usize, has_room: bool) {
         let log = self.log(slot).expect("it is open");
-        let last_batch = self.slots[slot].followed.batches.last().map(|it| it.epoch);
+        let last_batch = self.slots[slot].followed.batches.last().map(|batch| batch.epoch);
         let last = log.last_epoch().max(last_batch).max(log.leadership());
-        let epoch = LeaderEpoch(last.map_or(0, |it| it.0 + 1));
+        let epoch = LeaderEpoch(last.map_or(0, |epoch| epoch.0 + 1));
         let next = log.cursors().next;
         let stored = log.stored_end();
         let is_free = !log.is_truncating();
@@ -49,7 +49,7 @@ impl World {
         assert_eq!(start, is_free.then_some(next));
         self.tell(|| format!("topic-{slot} leads in {epoch} from {start:?}"));
         if is_free {
-            let unchecked_start = start.filter(|_| has_room);
+            let unchecked_start = if has_room { start } else { None };
             let led = Led { epoch, limit: Offset(0), stored, unchecked_start };
             self.slots[slot].followed.led = Some(led);
         }
@@ -66,7 +66,10 @@ impl World {
         let log = self.log_mut(slot);
         assert_eq!(log.append_replicated(Vec::new(), now), Err(ReplicateError::Leading));
         log.become_follower(epoch);
-        assert!(log.append(batch, AppendOrigin::Verified, now).is_err_and(|it| it.is_not_leader()));
+        assert!(
+            log.append(batch, AppendOrigin::Verified, now)
+                .is_err_and(|error| error.is_not_leader())
+        );
         self.note(slot);
     }
 
@@ -101,10 +104,13 @@ impl World {
         let stored = self.log(slot).expect("it is open").stored_end();
         let leads = self.leads(slot);
         let followed = &mut self.slots[slot].followed;
-        let ends = followed.batches.iter().rev().map(|it| it.end).filter(|it| *it <= stored);
+        let ends =
+            followed.batches.iter().rev().map(|batch| batch.end).filter(|end| *end <= stored);
         let limits = Vec::from_iter(ends.take(4).chain([Offset(0), Offset::MAX]));
         let limit = self.random.of(&limits);
-        followed.led.iter_mut().filter(|_| leads).for_each(|it| it.limit = limit);
+        if leads && let Some(led) = &mut followed.led {
+            led.limit = limit;
+        }
         self.tell(|| format!("limit of topic-{slot}: {limit}"));
         self.log_mut(slot).limit_high_watermark(limit);
         self.note(slot);
@@ -121,10 +127,10 @@ impl World {
 
     /// The high watermark is what the limit allows, and no stored offset is given again.
     pub fn note_leader(&mut self, slot: usize) {
-        let Some(mut led) = self.slots[slot].followed.led.take().filter(|_| self.leads(slot))
-        else {
+        let Some(mut led) = self.slots[slot].followed.led.take() else { return };
+        if !self.leads(slot) {
             return;
-        };
+        }
         let log = self.log(slot).expect("it is open");
         let cursors = log.cursors();
         let stored = log.stored_end();
@@ -134,7 +140,10 @@ impl World {
         let is_offline = matches!(log.state(), LogState::Offline(_));
         assert!(is_offline || committed <= cursors.high_watermark, "{committed}: {cursors:?}");
         if led.unchecked_start.take_if(|start| *start < stored && !is_offline).is_some() {
-            assert_eq!(self.durable_epochs(slot).latest().map(|it| it.epoch), Some(led.epoch));
+            assert_eq!(
+                self.durable_epochs(slot).latest().map(|entry| entry.epoch),
+                Some(led.epoch)
+            );
             self.counts.leaderships += 1;
         }
         let followed = &mut self.slots[slot].followed;

@@ -111,7 +111,7 @@ impl World {
         let all = self.points.file.points();
         let own = self.slots[slot].name();
         let is_mixed = !all.is_empty() && self.random.one_in(4) && !self.is_replicated;
-        let others = all.iter().filter(|(name, _)| is_mixed && **name != own).map(|it| it.1);
+        let others = all.iter().filter(|(name, _)| is_mixed && **name != own).map(|entry| entry.1);
         others.chain(all.get(&own)).flatten().cloned().collect()
     }
 
@@ -162,8 +162,8 @@ impl World {
         }
         let log = self.log(slot).expect("it is open");
         // Kafka's recovery point follows the log start, whatever was flushed.
-        let readable = log.segments().filter(|it| log.cursors().log_start < it.next_base);
-        for sealed in readable.filter(|it| it.base < point.segment) {
+        let readable = log.segments().filter(|segment| log.cursors().log_start < segment.next_base);
+        for sealed in readable.filter(|segment| segment.base < point.segment) {
             kinds.into_iter().for_each(|kind| check(sealed.base, kind, None));
             check(sealed.next_base, FileKind::Snapshot, None);
         }

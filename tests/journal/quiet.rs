@@ -199,7 +199,7 @@ fn the_summary_that_readers_compare_with_follows_every_change() {
     let mut world = world_of(1);
     let ends = |world: &World| {
         let summary = world.shards[0].summary(world.slots[0].number);
-        summary.map(|it| (it.log_start.0, it.high_watermark.0))
+        summary.map(|cursors| (cursors.log_start.0, cursors.high_watermark.0))
     };
     assert_eq!(ends(&world), Some((0, 0)));
     world.appended(SMALL_BYTES);

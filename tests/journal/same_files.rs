@@ -18,7 +18,9 @@ const CACHED_FROM: u64 = 500;
 fn tree(world: &World) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut tree = world.disk.tree(Path::new(ROOT)).expect("the root is there");
     // When the files of deleted segments go hangs on how far the disk has come.
-    tree.retain(|path, _| path.extension().is_none_or(|it| it != "journal" && it != "deleted"));
+    tree.retain(|path, _| {
+        path.extension().is_none_or(|extension| extension != "journal" && extension != "deleted")
+    });
     tree.remove(Path::new("commit-journals"));
     tree
 }
@@ -53,7 +55,9 @@ fn play(seed: u64, is_journaled: bool) -> (Vec<BTreeMap<PathBuf, Vec<u8>>>, u64)
         world.start(is_stopped).expect("nothing is wrong");
         let mut tree = tree(&world);
         // After a kill, which indexes are built anew hangs on when the disk had come how far.
-        tree.retain(|path, _| is_stopped || path.extension().is_some_and(|it| it == "log"));
+        tree.retain(|path, _| {
+            is_stopped || path.extension().is_some_and(|extension| extension == "log")
+        });
         trees.push(tree);
     }
     let files = trees.iter().map(|tree| u64::try_from(tree.len()).expect("small")).sum();

@@ -21,7 +21,7 @@ const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/journal/seeds.txt
 /// Plays the kept seeds of a kind and a share of `count` others. `is_telling` says whether enough
 /// has happened in them, unless they are short.
 pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
-    let number = |name: &str| std::env::var(name).ok().map(|it| it.parse().expect("a number"));
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
     if let Some(seed) = number("JOURNAL_SEED") {
         play(kind, seed);
         return;
@@ -49,7 +49,10 @@ pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
 fn kept(kind: Kind) -> Vec<u64> {
     let text = fs::read_to_string(KEPT).expect("it is part of the tests");
     let lines = text.lines().filter_map(|line| line.split_once(' '));
-    lines.filter(|it| it.1 == kind.name).map(|it| it.0.parse().expect("a seed")).collect()
+    lines
+        .filter(|entry| entry.1 == kind.name)
+        .map(|entry| entry.0.parse().expect("a seed"))
+        .collect()
 }
 
 fn play(kind: Kind, seed: u64) -> Counts {
@@ -60,9 +63,9 @@ fn play(kind: Kind, seed: u64) -> Counts {
             let file = fs::OpenOptions::new().append(true).open(KEPT);
             let line = format!("{seed} {}\n", kind.name);
             // A tree that is read-only has the line above.
-            let _ = file.and_then(|mut it| it.write_all(line.as_bytes()));
+            let _ = file.and_then(|mut file| file.write_all(line.as_bytes()));
         }
-        let short = shortest(history.clone(), |it| _ = kind.play(it, false));
+        let short = shortest(history.clone(), |candidate| _ = kind.play(candidate, false));
         let left = short.events.len();
         let all = history.events.len();
         eprintln!("the shortest history found that fails alike has {left} of {all} events:");

@@ -66,7 +66,8 @@ fn place_of_failure(play: impl FnOnce()) -> Option<String> {
     });
     PLACE.set(Some(String::new()));
     let has_failed = panic::catch_unwind(AssertUnwindSafe(play)).is_err();
-    PLACE.take().filter(|_| has_failed)
+    let place = PLACE.take();
+    if has_failed { place } else { None }
 }
 
 #[test]

@@ -61,13 +61,15 @@ impl SlowDevice {
         let mut plans = Vec::new();
         while shards[0].wants_end() {
             shards[0].end(*now, &mut plans);
-            self.background.extend(plans.extract_if(.., |it| it.tag.lane != Lane::Append));
+            self.background.extend(plans.extract_if(.., |plan| plan.tag.lane != Lane::Append));
             for plan in plans.drain(..) {
                 self.own_writes += usize::from(plan.tag.owner != JOURNAL_OWNER);
                 shards[0].complete(disk.run(plan), *now);
             }
         }
-        slots.filter_map(|it| self.world.log(it)).all(|it| it.stored_end() == it.cursors().next)
+        slots
+            .filter_map(|slot| self.world.log(slot))
+            .all(|log| log.stored_end() == log.cursors().next)
     }
 
     /// Completes background plans until these logs are acknowledged, and returns how many.
@@ -105,7 +107,7 @@ fn a_request_waits_for_a_few_write_outs_and_not_for_those_of_all_logs() {
 fn internal_logs_markers_and_rolls_pass_the_producers_that_wait() {
     for shortage in [SHORT_JOURNAL, SHORT_CACHE] {
         let mut device = SlowDevice::new(4, shortage);
-        let [internal, marked, rolled] = [1, 2, 3].map(|it| device.world.slots[it].number);
+        let [internal, marked, rolled] = [1, 2, 3].map(|slot| device.world.slots[slot].number);
         let now = device.world.now;
         device.world.shards[0].prioritize(internal);
         device.fill(0);

@@ -36,7 +36,7 @@ impl World {
             self.open(slot, is_clean)?;
         }
         self.open_journals()?;
-        report.journals.retain(|it| 0 < it.records || it.damaged.is_some());
+        report.journals.retain(|journal| 0 < journal.records || journal.damaged.is_some());
         Ok(report)
     }
 

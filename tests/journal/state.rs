@@ -23,11 +23,13 @@ impl World {
     pub fn transact(&mut self, slot: usize) {
         let id = self.random.of(&PRODUCERS);
         let ends = self.random.one_in(2);
-        let Some(log) = self.log(slot).filter(|it| it.state() == LogState::Serving) else { return };
-        if ends && log.producers().producer_state(id).is_some_and(|it| it.is_open) {
+        let Some(log) = self.log(slot).filter(|log| log.state() == LogState::Serving) else {
+            return;
+        };
+        if ends && log.producers().producer_state(id).is_some_and(|producer| producer.is_open) {
             return self.end_transaction(slot, id);
         }
-        let sequence = log.producers().last_sequence(id).map_or(Sequence(0), |it| it.1.plus(1));
+        let sequence = log.producers().last_sequence(id).map_or(Sequence(0), |last| last.1.plus(1));
         let batch = BatchBuilder::new(Codec::None).with_producer(id, EPOCH, sequence);
         let mut batch = if id == PRODUCERS[0] { batch } else { batch.transactional() };
         let value = self.random.next().to_be_bytes().repeat(1 + self.random.size_below(40));
@@ -70,28 +72,34 @@ impl World {
         for (_, header, payload) in logs.values().flat_map(|bytes| batches(bytes)) {
             let ended = model.update_with(&header, header.is_control().then_some(5), self.now);
             let first = RecordsIter::new(&header, payload).next().and_then(Result::ok);
-            let kind = first.and_then(|it| control::kind(it.key).ok());
-            aborted.extend(ended.filter(|_| kind == Some(control::ABORT)));
+            let kind = first.and_then(|record| control::kind(record.key).ok());
+            if kind == Some(control::ABORT) {
+                aborted.extend(ended);
+            }
         }
         let cursors = log.cursors();
         model.replicated(cursors.high_watermark);
         // A snapshot has no timestamp of a batch beside that of its producer.
-        let by_id = |it: &Producers| {
-            let mut entries = it.entries();
-            entries.iter_mut().flat_map(|it| &mut it.batch).for_each(|it| it.timestamp.0 = 0);
+        let by_id = |producers: &Producers| {
+            let mut entries = producers.entries();
+            entries
+                .iter_mut()
+                .flat_map(|producer| &mut producer.batch)
+                .for_each(|producer| producer.timestamp.0 = 0);
             BTreeMap::from_iter(entries.into_iter().map(|entry| (entry.producer_id, entry)))
         };
         assert_eq!(by_id(log.producers()), by_id(&model));
-        let unstable =
-            [log.producers(), &model].map(|it| it.first_unstable().unwrap_or(Offset::MAX));
+        let unstable = [log.producers(), &model]
+            .map(|producers| producers.first_unstable().unwrap_or(Offset::MAX));
         // A replica may not know where a transaction began whose marker is not committed.
         let is_cautious = cursors.high_watermark < cursors.log_end && unstable[0] < unstable[1];
         assert!(unstable[0] == unstable[1] || is_cautious, "{unstable:?}");
         assert_eq!(Vec::from_iter(log.aborted(Offset(0), Offset::MAX).copied()), aborted);
         // A snapshot, of a roll or a clean stop, has one batch of each producer.
-        let active = logs.values().next_back().filter(|_| self.counts.clean_stops == 0);
-        for (_, header, _) in active.into_iter().flat_map(|it| batches(it)) {
-            let again = |it: &Producers| it.check(&header, AppendOrigin::Verified).ok();
+        let active = if self.counts.clean_stops == 0 { logs.values().next_back() } else { None };
+        for (_, header, _) in active.into_iter().flat_map(|bytes| batches(bytes)) {
+            let again =
+                |producers: &Producers| producers.check(&header, AppendOrigin::Verified).ok();
             if !header.is_control()
                 && matches!(again(&model), Some(SequenceCheck::Duplicate { .. }))
             {
@@ -104,31 +112,32 @@ impl World {
     pub fn check_indexes(&self, slot: usize, logs: &BTreeMap<u64, Vec<u8>>) {
         let tree = self.disk.tree(&self.slots[slot].directory).expect("it was opened");
         let log = self.log(slot).expect("it was opened");
-        for segment in log.segments().filter(|it| log.cursors().log_start < it.next_base) {
+        for segment in log.segments().filter(|segment| log.cursors().log_start < segment.next_base)
+        {
             let base = segment.base;
             let all = Vec::from_iter(batches(&logs[&segment.base.0]));
-            let largest = all.iter().map(|it| it.1.max_timestamp).max();
+            let largest = all.iter().map(|found| found.1.max_timestamp).max();
             let file = |kind| &tree[Path::new(&SegmentFile::new(base, kind).to_string())];
             let offsets = file(FileKind::Index);
             let times = file(FileKind::TimeIndex);
             let known = if segment.largest_timestamp == SegmentInfo::UNREAD {
                 let last = index::time_entries(times).last();
-                last.map_or(Timestamp::NONE, |it| Timestamp(it.timestamp))
+                last.map_or(Timestamp::NONE, |entry| Timestamp(entry.timestamp))
             } else {
                 segment.largest_timestamp
             };
             assert_eq!(known, largest.unwrap_or(Timestamp::NONE), "of {base}");
-            let batch = |last| all.iter().find(|it| it.1.last_offset() == Some(last));
-            for it in index::offset_entries(&offsets[..index::offset_index_used(offsets)]) {
+            let batch = |last| all.iter().find(|found| found.1.last_offset() == Some(last));
+            for entry in index::offset_entries(&offsets[..index::offset_index_used(offsets)]) {
                 assert_eq!(
-                    batch(it.offset(base)).map(|it| it.0),
-                    Some(usize_of(it.position.into()))
+                    batch(entry.offset(base)).map(|found| found.0),
+                    Some(usize_of(entry.position.into()))
                 );
             }
-            for it in index::time_entries(&times[..index::time_index_used(times)]) {
+            for entry in index::time_entries(&times[..index::time_index_used(times)]) {
                 assert_eq!(
-                    batch(it.offset(base)).map(|it| it.1.max_timestamp.0),
-                    Some(it.timestamp)
+                    batch(entry.offset(base)).map(|found| found.1.max_timestamp.0),
+                    Some(entry.timestamp)
                 );
             }
         }

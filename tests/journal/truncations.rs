@@ -21,7 +21,7 @@ pub enum Truncating {
 impl World {
     pub fn begin_truncation(&mut self, slot: usize) {
         self.resign(slot);
-        let Some(log) = self.log(slot).filter(|it| !it.is_truncating()) else { return };
+        let Some(log) = self.log(slot).filter(|log| !log.is_truncating()) else { return };
         let cursors = log.cursors();
         let is_serving = log.state() == LogState::Serving;
         let shown = cursors.high_watermark;
@@ -32,7 +32,7 @@ impl World {
             7..9 => Truncation::To(Offset(self.random.below(next.0 + 1))),
             _ => Truncation::RestartAt(Offset(self.random.below(2 * next.0 + 2))),
         };
-        if !self.log(slot).is_some_and(|it| it.is_changed_by(truncation)) {
+        if !self.log(slot).is_some_and(|log| log.is_changed_by(truncation)) {
             return;
         }
         self.tell(|| format!("topic-{slot}: {truncation:?} at {cursors:?}"));
@@ -64,7 +64,7 @@ impl World {
     /// A clean stop waits for a cut, and writes the checkpoints.
     pub fn end_cuts(&mut self) {
         for slot in 0..self.slots.len() {
-            let is_cutting = |it: &Truncating| !matches!(it, Truncating::Preparing(_));
+            let is_cutting = |stage: &Truncating| !matches!(stage, Truncating::Preparing(_));
             while self.slots[slot].followed.truncating.as_ref().is_some_and(is_cutting)
                 && self.continue_truncation(slot)
             {}
@@ -81,18 +81,19 @@ impl World {
         }
         let cursors = logs.log(number).cursors();
         let job = logs.start_cut(number, truncation);
-        let it = &mut self.slots[slot].followed;
+        let followed = &mut self.slots[slot].followed;
         let (end, keeps_records) = match truncation {
             Truncation::To(offset) if cursors.log_start < offset.min(cursors.next) => {
-                let last = it.batches.iter().map(|it| it.end).rfind(|end| *end <= offset);
+                let last =
+                    followed.batches.iter().map(|batch| batch.end).rfind(|end| *end <= offset);
                 (cursors.log_start.max(last.unwrap_or_default()), true)
             }
             Truncation::To(offset) => (offset.min(cursors.next), false),
             Truncation::RestartAt(offset) => (offset, false),
         };
-        it.stored = if keeps_records { it.stored.min(end) } else { Offset(0) };
-        it.is_cut_open = true;
-        it.is_restarting = !keeps_records;
+        followed.stored = if keeps_records { followed.stored.min(end) } else { Offset(0) };
+        followed.is_cut_open = true;
+        followed.is_restarting = !keeps_records;
         Some(Truncating::Cutting(Box::new(job), end, keeps_records))
     }
 
@@ -133,15 +134,15 @@ impl World {
         let cursors = self.log(slot).expect("it is open").cursors();
         self.tell(|| format!("cut topic-{slot}: {cursors:?}"));
         assert_eq!((cursors.next, cursors.durable_end), (end, end));
-        let it = &mut self.slots[slot].followed;
-        it.cut_off = it.cut(if keeps_records { end } else { Offset(0) });
-        it.cut_off.retain(|batch| end <= batch.base && self.random.below(8) != 0);
-        it.cut_off.reverse();
-        assert!(cursors.high_watermark <= it.committed.max(cursors.log_start), "{cursors:?}");
-        it.stored = end;
-        it.is_cut_open = false;
+        let followed = &mut self.slots[slot].followed;
+        followed.cut_off = followed.cut(if keeps_records { end } else { Offset(0) });
+        followed.cut_off.retain(|batch| end <= batch.base && self.random.below(8) != 0);
+        followed.cut_off.reverse();
+        assert!(cursors.high_watermark <= followed.committed.max(cursors.log_start), "{cursors:?}");
+        followed.stored = end;
+        followed.is_cut_open = false;
         self.check_followed_files(slot);
-        assert!(self.durable_epochs(slot).latest().is_none_or(|it| it.start < end));
+        assert!(self.durable_epochs(slot).latest().is_none_or(|entry| entry.start < end));
     }
 
     fn record_cut(&mut self, slot: usize) -> Option<Truncating> {
@@ -151,9 +152,9 @@ impl World {
         }
         self.write_checkpoint(slot);
         self.log_mut(slot).end_truncation();
-        let it = &mut self.slots[slot].followed;
-        it.log_start = it.checkpoint.log_start;
-        it.is_restarting = false;
+        let followed = &mut self.slots[slot].followed;
+        followed.log_start = followed.checkpoint.log_start;
+        followed.is_restarting = false;
         None
     }
 

@@ -101,7 +101,9 @@ impl World {
     }
 
     fn is_frozen(&self, shard: usize) -> bool {
-        self.shards[shard].journal().is_some_and(|it| matches!(it.state(), JournalState::Frozen(_)))
+        self.shards[shard]
+            .journal()
+            .is_some_and(|journal| matches!(journal.state(), JournalState::Frozen(_)))
     }
 
     /// Waits for all plans under way; nothing new is submitted.
@@ -140,7 +142,7 @@ impl World {
     }
 
     fn check_rest(&self) {
-        for (slot, log) in (0..self.slots.len()).filter_map(|it| Some((it, self.log(it)?))) {
+        for (slot, log) in (0..self.slots.len()).filter_map(|slot| Some((slot, self.log(slot)?))) {
             assert!(!log.is_in_flight() || log.is_truncating(), "a plan never left: {log:#?}");
             if log.state() == LogState::Serving {
                 let is_waiting = self.slots[slot].known.is_waiting() && !self.is_page_cache();
@@ -163,7 +165,7 @@ fn told(finished: &Finished) -> String {
             format!("write {} at {at} {bytes}", file.number)
         }
         Step::WriteDirect { file, at, parts, .. } => {
-            let bytes: usize = parts.iter().map(|it| it.len()).sum();
+            let bytes: usize = parts.iter().map(|part| part.len()).sum();
             format!("direct {} at {at} {bytes}", file.number)
         }
         Step::WriteDurable { at, buffer, .. } => format!("record at {at} {}", buffer.length()),

@@ -290,7 +290,8 @@ fn faults_on_demand_hit_the_same_step_on_all_disks() {
     for name in ["plain", "ring", "ring, registered files", "ring, inline writes", "simulated"] {
         let hook = FaultHook::new();
         let mut disks = disks(|| Some(hook.clone()));
-        let index = disks.iter().position(|(it, _)| *it == name).expect("it is there");
+        let index =
+            disks.iter().position(|(candidate, _)| *candidate == name).expect("it is there");
         let (_, mut disk) = disks.remove(index);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let answers = history(&hook, disk.as_mut(), &root_for(name, &directory));
@@ -380,7 +381,8 @@ fn a_write_of_more_parts_than_a_call_takes_is_whole() {
     for (name, mut disk) in disks(|| None) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = root_for(name, &directory);
-        let parts: Vec<Vec<u8>> = (0..3000_u32).map(|it| it.to_be_bytes().to_vec()).collect();
+        let parts: Vec<Vec<u8>> =
+            (0..3000_u32).map(|number| number.to_be_bytes().to_vec()).collect();
         let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
         let finished = disk.run(plan(vec![
             Step::Create { file: file(1), place: place(&root, "a") },

@@ -300,7 +300,7 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
             let counted = turns.clone();
             let other = tokio::task::spawn_local(async move {
                 loop {
-                    counted.update(|it| it + 1);
+                    counted.update(|count| count + 1);
                     runtime::yield_to_reactor().await;
                 }
             });

@@ -69,7 +69,7 @@ fn with_header(batch: &RecordBatch, header: BatchHeader) -> RecordBatch {
 }
 
 fn copies(batches: &[RecordBatch]) -> Vec<RecordBatch> {
-    batches.iter().map(|it| with_header(it, *it.header())).collect()
+    batches.iter().map(|batch| with_header(batch, *batch.header())).collect()
 }
 
 fn bytes_of(batches: &[RecordBatch]) -> Vec<&[u8]> {
@@ -113,9 +113,10 @@ fn assert_equal(replica: &mut Sim, leader: &mut Sim) {
     );
     let state = |log: &PartitionLog| {
         let mut producers = log.producers().entries();
-        producers.sort_by_key(|it| it.producer_id);
+        producers.sort_by_key(|producer| producer.producer_id);
         let aborted: Vec<Ended> = log.aborted(Offset(0), Offset::MAX).copied().collect();
-        let epochs = Vec::from_iter((0..6).map(|it| log.end_offset_for_epoch(LeaderEpoch(it))));
+        let epochs =
+            Vec::from_iter((0..6).map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch))));
         (producers, aborted, epochs, log.last_stable())
     };
     assert!(3 < state(&leader.log).1.len(), "the history has aborted transactions");
@@ -230,7 +231,7 @@ fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
     // The entries must not depend on where the leader's answers end.
     let responses = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
     for ((epochs, expected), response_batches) in responses {
-        let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
+        let sent = Vec::from_iter((0..).zip(epochs).map(|(base, epoch)| stamped(base, *epoch, 1)));
         let mut replica = replica(config(Durability::Device));
         let mut end = Offset(0);
         for response in sent.chunks(response_batches) {

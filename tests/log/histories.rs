@@ -180,6 +180,6 @@ fn histories_differ_by_their_seed() {
         history(simulated(seed, &root), &root, seed, Durability::Device).cursors
     };
     assert_ne!(of(1), of(2));
-    assert!(of(1).iter().any(|it| it.log_start > Offset(0)), "something was deleted");
+    assert!(of(1).iter().any(|cursors| cursors.log_start > Offset(0)), "something was deleted");
     assert_eq!(START, Timestamp(1_700_000_000_000));
 }

@@ -66,7 +66,7 @@ impl Case {
         store.close();
         let files = files(&folder);
         let batch_bytes = usize::try_from(size).expect("small");
-        let point = store.log.closing_checkpoint().and_then(|it| it.1);
+        let point = store.log.closing_checkpoint().and_then(|closing| closing.1);
         Case { directory, config, faults: FaultHook::new(), files, batch_bytes, point }
     }
 
@@ -104,7 +104,8 @@ impl Case {
 }
 
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = std::fs::read_dir(folder).expect("there").map(|it| it.expect("readable").path());
+    let paths =
+        std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("readable").path());
     paths.map(|path| (path.clone(), std::fs::read(path).expect("readable"))).collect()
 }
 
@@ -117,7 +118,12 @@ fn retain(store: &mut Store<PlainDisk>, kept: i64) -> i64 {
 }
 
 fn named(store: &Store<PlainDisk>) -> Vec<String> {
-    store.log.mismatches().iter().map(|it| it.file.trim_start_matches('0').to_owned()).collect()
+    store
+        .log
+        .mismatches()
+        .iter()
+        .map(|mismatch| mismatch.file.trim_start_matches('0').to_owned())
+        .collect()
 }
 
 /// Bytes of `.log` and index files that a pass reads.
@@ -140,7 +146,7 @@ fn no_bit_of_the_last_time_entry_moves_the_moment_of_deletion() {
         let path = case.path(0, "timeindex");
         let last = case.files[&path].len() - 12;
         for bit in 0..96 {
-            let mut store = case.open_with(&path, |it| it[last + bit / 8] ^= 1 << (bit % 8));
+            let mut store = case.open_with(&path, |bytes| bytes[last + bit / 8] ^= 1 << (bit % 8));
             assert_eq!(retain(&mut store, 11), 0, "bit {bit}");
             assert!(case.is_restored(&path), "bit {bit}");
             assert_eq!(named(&store), [".timeindex"], "bit {bit}");
@@ -156,7 +162,7 @@ fn a_cut_time_index_makes_no_segment_old() {
         let path = case.path(segment, "timeindex");
         let newest = (segment + 1) * COUNT - 1;
         for length in (0..case.files[&path].len()).step_by(12) {
-            let mut store = case.open_with(&path, |it| it.truncate(length));
+            let mut store = case.open_with(&path, |bytes| bytes.truncate(length));
             assert_eq!(retain(&mut store, newest), segment * COUNT, "{segment}: {length}");
             assert_eq!(named(&store).len(), 1, "{segment}: {length}");
             store.close();
@@ -172,8 +178,11 @@ fn a_damaged_batch_changes_neither_the_index_nor_the_moment_of_deletion() {
     let index = case.path(0, "timeindex");
     // Its offset, length, magic, and its time upwards and downwards.
     let flips = [(7, 4), (11, 1), (16, 2), (MAX_TIMESTAMP_AT, 64), (MAX_TIMESTAMP_AT + 2, 1)];
-    for (batch, (byte, mask)) in [10, 11].into_iter().flat_map(|it| flips.map(|flip| (it, flip))) {
-        let mut store = case.open_with(&log, |it| it[batch * case.batch_bytes + byte] ^= mask);
+    for (batch, (byte, mask)) in
+        [10, 11].into_iter().flat_map(|batch| flips.map(|flip| (batch, flip)))
+    {
+        let mut store =
+            case.open_with(&log, |bytes| bytes[batch * case.batch_bytes + byte] ^= mask);
         assert_eq!(retain(&mut store, 11), 0, "{batch}: {byte}");
         assert!(case.is_restored(&index) && named(&store).is_empty(), "{batch}: {byte}");
         assert_eq!(retain(&mut store, 12), COUNT, "{batch}: {byte}");
@@ -184,7 +193,7 @@ fn a_damaged_batch_changes_neither_the_index_nor_the_moment_of_deletion() {
 fn a_damaged_time_in_the_active_segment_costs_only_its_batch() {
     let case = Case::rising();
     let at = 2 * case.batch_bytes + MAX_TIMESTAMP_AT;
-    let mut store = case.open_with(&case.path(2, "log"), |it| it[at] ^= 64);
+    let mut store = case.open_with(&case.path(2, "log"), |bytes| bytes[at] ^= 64);
     assert_eq!(store.read_from(Offset(0)).len(), 35);
     assert_eq!(retain(&mut store, 3 * COUNT), 3 * COUNT);
 }
@@ -197,7 +206,7 @@ fn sound_batches_after_damage_count_against_a_wrong_index() {
         let log = case.path(0, "log");
         let at = 3 * case.batch_bytes + 11;
         case.files.get_mut(&log).expect("the log has it")[at] ^= 1;
-        let mut store = case.open_with(&case.path(0, "timeindex"), |it| it.truncate(12));
+        let mut store = case.open_with(&case.path(0, "timeindex"), |bytes| bytes.truncate(12));
         assert_eq!(retain(&mut store, 11), 0);
         assert_eq!(named(&store), [".timeindex"]);
         assert_eq!(retain(&mut store, 12), COUNT);
@@ -221,7 +230,7 @@ fn a_confirmation_reads_the_end_of_a_segment_once() {
 fn a_full_disk_delays_the_rebuild_and_removes_nothing() {
     let case = Case::rising();
     let path = case.path(0, "timeindex");
-    let mut store = case.open_with(&path, |it| it.truncate(12));
+    let mut store = case.open_with(&path, |bytes| bytes.truncate(12));
     store.settle();
     case.faults.fail_write(1, ENOSPC);
     store.now = Timestamp(START.0 + 11 + RETENTION_MS);
@@ -244,19 +253,22 @@ fn a_wrong_time_neither_shortens_nor_prolongs_the_compaction_lag() {
     case.config.cleanup_policy = CleanupPolicy { delete: false, compact: true };
     case.config.compaction_lag_min_ms = RETENTION_MS.unsigned_abs();
     let path = case.path(0, "timeindex");
-    let mut store = case.open_with(&path, |it| it.truncate(12));
+    let mut store = case.open_with(&path, |bytes| bytes.truncate(12));
     store.now = Timestamp(START.0 + 10 + RETENTION_MS);
     let cleanable = store.log.cleanable(store.now).expect("it serves");
     store.log.begin_cleaning(&cleanable, rounds::options(rounds::MEMORY, 900), store.now);
     store.settle();
-    assert_eq!(store.log.take_cleaned().map(|it| it.end), Some(RoundEnd::Aborted));
+    assert_eq!(store.log.take_cleaned().map(|round| round.end), Some(RoundEnd::Aborted));
     assert_eq!(store.read_from(Offset(0)).len(), 36);
-    assert_eq!(store.log.cleanable(store.now).map(|it| it.dirty), Some(ByteCount(0)));
+    assert_eq!(store.log.cleanable(store.now).map(|cleanable| cleanable.dirty), Some(ByteCount(0)));
 
     let last = case.files[&path].len() - 12;
-    let mut store = case.open_with(&path, |it| it[last] ^= 64);
+    let mut store = case.open_with(&path, |bytes| bytes[last] ^= 64);
     retain(&mut store, 11);
-    assert_eq!(store.log.cleanable(store.now).map(|it| it.first_uncleanable), Some(Offset(12)));
+    assert_eq!(
+        store.log.cleanable(store.now).map(|cleanable| cleanable.first_uncleanable),
+        Some(Offset(12))
+    );
 }
 
 #[test]
@@ -268,7 +280,8 @@ fn an_entry_that_points_past_damage_skips_no_batch_before_it() {
     };
     let wrong = u32::try_from(before(11).at.0).expect("small").to_be_bytes();
     // The last entry is that of offset 9.
-    let mut store = case.open_with(&case.path(0, "index"), |it| it[20..].copy_from_slice(&wrong));
+    let mut store =
+        case.open_with(&case.path(0, "index"), |bytes| bytes[20..].copy_from_slice(&wrong));
     store.log.hide(CorruptRange { segment: Offset(0), from: before(10), to: before(11) });
     assert_eq!(store.read_from(Offset(9))[..2], [(9, 9), (11, 11)]);
 }
@@ -279,7 +292,7 @@ fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
     let case = Case::rising();
     let path = case.path(0, "index");
     for bit in 0..8 * case.files[&path].len() {
-        let mut store = case.open_with(&path, |it| it[bit / 8] ^= 1 << (bit % 8));
+        let mut store = case.open_with(&path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
         let slice = store.locate(Offset(0)).expect("it has records");
         for count in 1..=COUNT.unsigned_abs() {
             let to = Position(count * u64_of(case.batch_bytes));

@@ -155,7 +155,7 @@ fn size_rolls_leave_segments_at_most_full() {
     for _ in 0..11 {
         fixture.store.append(batch(1, 300, START));
     }
-    let sizes: Vec<u64> = fixture.store.log.segments().map(|it| it.size.0).collect();
+    let sizes: Vec<u64> = fixture.store.log.segments().map(|segment| segment.size.0).collect();
     assert_eq!(sizes, [9 * size, 2 * size]);
 }
 
@@ -169,7 +169,7 @@ fn time_rolls_follow_the_records_clock() {
             let timestamp = if *timestamp < 0 { *timestamp } else { START.0 + timestamp };
             fixture.store.append(batch(1, 10, Timestamp(timestamp)));
         }
-        fixture.store.log.segments().map(|it| it.base.0).collect::<Vec<_>>()
+        fixture.store.log.segments().map(|segment| segment.base.0).collect::<Vec<_>>()
     };
     // Strictly more than segment.ms after the first batch; the wall clock is irrelevant.
     assert_eq!(segments(&[0, 1_000, 1_001], &[0, 90_000, 90_000]), [0, 2]);
@@ -253,7 +253,7 @@ fn sealed_segments_are_unloaded_and_loaded_again() {
         store.append(batch(1, 60, START));
     }
     store.settle();
-    let bases: Vec<Offset> = store.log.segments().map(|it| it.base).collect();
+    let bases: Vec<Offset> = store.log.segments().map(|segment| segment.base).collect();
     let before = store.disk.files_open();
     for base in &bases[..bases.len() - 1] {
         let plan = store.log.unload(*base).expect("it is open");
@@ -552,7 +552,7 @@ fn the_log_start_bounds_reads_and_deletes_whole_segments() {
         store.append(batch(1, 60, START));
     }
     store.settle();
-    let bases: Vec<Offset> = store.log.segments().map(|it| it.base).collect();
+    let bases: Vec<Offset> = store.log.segments().map(|segment| segment.base).collect();
     assert!(store.log.advance_log_start(Offset(101)).is_err());
     store.log.advance_log_start(bases[1] + 1).expect("below the high watermark");
     assert!(store.log.needs_log_start_checkpoint());

@@ -47,7 +47,7 @@ impl Case {
         if is_clean {
             store.close();
         }
-        let bases = store.log.segments().map(|it| it.base.0).collect();
+        let bases = store.log.segments().map(|segment| segment.base.0).collect();
         Case { directory, config, bases }
     }
 
@@ -192,7 +192,8 @@ fn what_is_not_proven_a_torn_tail_is_kept_before_it_is_cut() {
     ];
     for (what, how, change) in changes {
         let case = Case::new(Durability::PageCache, true);
-        let (path, read) = (case.segment(2, "log"), |path| std::fs::read(path).expect("there"));
+        let path = case.segment(2, "log");
+        let read = |path| std::fs::read(path).expect("there");
         let mut bytes = read(path.clone());
         let last = bytes.len() - size();
         change(&mut bytes, last);
@@ -264,7 +265,8 @@ fn check_damage(mode: Durability, segment: usize, number: usize, byte: usize) {
     case.edit(&case.segment(segment, "log"), |bytes| bytes[number * size() + byte] ^= 0x41);
     let (mut store, report) = case.open(KILLED);
     let lost = case.bases[segment] + u64_of(number);
-    let expected: Vec<_> = offsets(0..COUNT).into_iter().filter(|it| it.0 != lost).collect();
+    let expected: Vec<_> =
+        offsets(0..COUNT).into_iter().filter(|record| record.0 != lost).collect();
     assert_eq!(store.log.cursors().log_start, Offset(0), "no consumer is put out of range");
     let found = store.read_from(Offset(0));
     assert_eq!(found, expected, "{segment} {number} {byte} {report:?}");
@@ -306,7 +308,8 @@ fn the_end_of_a_sealed_segment_is_missed() {
     assert_eq!(report.gaps.len(), 1, "{report:?}");
     assert!(report.is_lossy());
     let lost = case.bases[1] - 1;
-    let expected: Vec<_> = offsets(0..COUNT).into_iter().filter(|it| it.0 != lost).collect();
+    let expected: Vec<_> =
+        offsets(0..COUNT).into_iter().filter(|record| record.0 != lost).collect();
     assert_eq!(store.read_from(Offset(0)), expected);
 }
 
@@ -323,7 +326,7 @@ fn behind_a_hole_that_was_never_synced_nothing_was_acknowledged() {
         let (mut store, report) = case.open(KILLED);
         let lost = 75..75 + u64_of(hole);
         let expected: Vec<_> =
-            offsets(expected).into_iter().filter(|it| !lost.contains(&it.0)).collect();
+            offsets(expected).into_iter().filter(|record| !lost.contains(&record.0)).collect();
         assert_eq!(store.read_from(Offset(0)), expected, "{report:?}");
         assert_eq!(report.damages.len(), 1);
         assert_eq!(report.damages[0].was_unsynced, mode == Durability::Device);
@@ -417,7 +420,7 @@ fn leftovers_are_removed_and_swaps_finished() {
 fn a_log_behind_its_log_start_begins_anew_there() {
     let case = Case::new(Durability::PageCache, false);
     let (store, _) = case.open(Opening { log_start: Some(Offset(104)), ..KILLED });
-    let segments: Vec<_> = store.log.segments().map(|it| it.base).collect();
+    let segments: Vec<_> = store.log.segments().map(|segment| segment.base).collect();
     assert_eq!(segments, [Offset(104)]);
     assert_eq!(store.log.cursors().log_end, Offset(104));
     check_goes_on(&case, store);
@@ -475,7 +478,7 @@ fn producers_are_known_again() {
     let how = Opening { recovery_point: Some(point), ..KILLED };
     let (mut store, _) = Store::open(PlainDisk::new(100, None), spec, how).expect("opens");
     let last = store.log.producers().last_sequence(ProducerId(5));
-    assert_eq!(last.map(|it| it.1), Some(Sequence(2)));
+    assert_eq!(last.map(|last| last.1), Some(Sequence(2)));
     let again = store.append(idempotent(5, 0, 3));
     assert!(again.duplicate);
     assert_eq!(again.base_offset, original.base_offset);
@@ -498,7 +501,7 @@ fn producers_of_old_records_are_known_again() {
     store.append(idempotent_at(6, 0, 3, old));
     store.settle();
     let point = store.log.cursors().recovery_point;
-    let bases: Vec<Offset> = store.log.segments().map(|it| it.base).collect();
+    let bases: Vec<Offset> = store.log.segments().map(|segment| segment.base).collect();
     assert!(bases[1] <= point, "the first segment is sealed and durable");
     let how = Opening { recovery_point: Some(point), ..KILLED };
     let known = |store: &Store<PlainDisk>, id| {

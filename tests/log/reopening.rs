@@ -133,7 +133,8 @@ fn a_sync_that_failed_at_the_parking_fails_its_owners() {
     assert!(disk.hold(held));
     faults.fail_sync(1, 5);
     let parked = made(&mut disk, root.path(), 1..20);
-    let mut sync = |file| disk.run(plan(0, [Step::Sync { file }])).result.map_err(|it| it.error);
+    let mut sync =
+        |file| disk.run(plan(0, [Step::Sync { file }])).result.map_err(|failure| failure.error);
     assert_eq!((sync(held), sync(parked)), (Ok(()), Err(DiskError::Io(5))));
 }
 
@@ -147,13 +148,13 @@ fn plain_files_wait_inline_neither_for_a_parking_nor_for_a_chores_rename() {
     let file = FileId { owner: 0, number: 4 };
     disk.submit(plan(0, [Step::Create { file, place: name("new") }]));
     assert_eq!(disk.below().files_open(), 4, "none is synced and closed yet");
-    assert_eq!(disk.reap(true).map(|it| it.result), Some(Ok(())));
+    assert_eq!(disk.reap(true).map(|finished| finished.result), Some(Ok(())));
 
     let rename = Step::Rename { from: name("new"), to: name("renamed") };
     let mut chore = plan(0, [rename, Step::CreateDirectory { place: name("behind") }]);
     chore.tag.lane = Lane::Housekeeping;
     disk.submit(chore);
     assert!(!root.path().join("behind").exists());
-    assert_eq!(disk.reap(true).map(|it| it.result), Some(Ok(())));
-    assert!(["renamed", "behind"].iter().all(|it| root.path().join(it).exists()));
+    assert_eq!(disk.reap(true).map(|finished| finished.result), Some(Ok(())));
+    assert!(["renamed", "behind"].iter().all(|name| root.path().join(name).exists()));
 }

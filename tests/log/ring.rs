@@ -518,7 +518,7 @@ fn a_large_durable_write_stays_in_the_ring() {
         assert_eq!((buffer.length(), buffer.registration()), (length, Some(0)));
         kept = Some(buffer);
         let stored = std::fs::read(directory.path().join("f")).expect("it is there");
-        let written = stored[4096..].iter().take_while(|it| **it == byte).count();
+        let written = stored[4096..].iter().take_while(|stored_byte| **stored_byte == byte).count();
         let after = disk.counters();
         let fixed = after.fixed_writes - before.fixed_writes;
         assert_eq!(after.durable_writes - before.durable_writes, fixed);
@@ -549,7 +549,8 @@ fn chains_leave_a_kernel_worker_to_the_journal() {
     disk.enter();
     let after = disk.counters();
     assert_eq!((after.syncs - before.syncs, after.durable_writes - before.durable_writes), (3, 1));
-    let outcomes = Vec::from_iter(std::iter::from_fn(|| disk.reap(true).map(|it| it.result)));
+    let outcomes =
+        Vec::from_iter(std::iter::from_fn(|| disk.reap(true).map(|finished| finished.result)));
     assert_eq!(outcomes, [Ok(()); 21]);
 }
 
@@ -605,7 +606,7 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
     let path = directory.path().canonicalize().expect("it is there").join("f");
     let descriptors = || {
         let all = std::fs::read_dir("/proc/self/fd").expect("procfs").flatten();
-        all.filter(|it| it.path().read_link().is_ok_and(|it| it == path)).count()
+        all.filter(|entry| entry.path().read_link().is_ok_and(|target| target == path)).count()
     };
     let mut disk = ring(directory.path(), b"a");
     disk.write_inline(4);
@@ -613,7 +614,10 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
     disk.submit(plan(vec![Step::Write { file: FILE, at: Position(1), parts }]));
     assert_eq!(descriptors(), 1);
     disk.submit(plan(vec![Step::Close { file: FILE }]));
-    assert_eq!([(); 2].map(|()| disk.reap(true).map(|it| it.result)), [Some(Ok(())); 2]);
+    assert_eq!(
+        [(); 2].map(|()| disk.reap(true).map(|finished| finished.result)),
+        [Some(Ok(())); 2]
+    );
     assert_eq!((disk.counters().inline_plans, descriptors()), (1, 0));
     assert_eq!(std::fs::read(&path).expect("the file"), b"ab");
 }
@@ -647,7 +651,9 @@ fn an_append_with_a_sync_is_a_chain_however_large() {
         disk.enter();
         let outcomes = Vec::from_iter(std::iter::from_fn(|| disk.reap(true)));
         assert_eq!(outcomes.len(), usize::try_from(count).expect("small"));
-        let failed = outcomes.into_iter().find_map(|it| it.result.err().map(|it| it.step));
+        let failed = outcomes
+            .into_iter()
+            .find_map(|finished| finished.result.err().map(|failure| failure.step));
         let after = disk.counters();
         let inline = after.inline_plans - before.inline_plans;
         (failed, inline, after.offloaded_syncs - before.offloaded_syncs, after.syncs - before.syncs)
@@ -676,7 +682,10 @@ fn appends_are_written_before_the_housekeeping_behind_them_begins() {
     assert_eq!(disk.counters().inline_plans, 0);
     disk.submit(sync);
     assert_eq!((disk.counters().inline_plans, disk.counters().syncs), (1, 0));
-    assert_eq!([(); 2].map(|()| disk.reap(true).map(|it| it.result)), [Some(Ok(())); 2]);
+    assert_eq!(
+        [(); 2].map(|()| disk.reap(true).map(|finished| finished.result)),
+        [Some(Ok(())); 2]
+    );
 }
 
 /// The ring's descriptor must wake its owner, whichever thread has synced.
@@ -709,7 +718,7 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
             }
         };
         assert_eq!(
-            finished.result.map_err(|it| (it.step, it.error)),
+            finished.result.map_err(|failure| (failure.step, failure.error)),
             Err((1, DiskError::NotFound))
         );
         assert_eq!(disk.counters().syncs - before.syncs, 1);

@@ -13,7 +13,9 @@ fn a_socket_is_served_while_long_work_gives_way() {
     for kind in [RuntimeKind::Uring, RuntimeKind::Tokio] {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        TcpStream::connect(address).and_then(|mut it| it.write_all(b"ping")).expect("it listens");
+        TcpStream::connect(address)
+            .and_then(|mut stream| stream.write_all(b"ping"))
+            .expect("it listens");
         let (stream, _) = listener.accept().expect("one has connected");
         stream.peek(&mut [0]).expect("the bytes arrive");
         let work = async {
@@ -54,7 +56,7 @@ fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
                     let receive = socket.receive_more(Vec::with_capacity(16));
                     let ((_, bytes), ()) = tokio::join!(receive, tokio::task::yield_now());
                     assert_eq!(bytes, b"x");
-                    counted.update(|it| it + 1);
+                    counted.update(|count| count + 1);
                 }
             });
             for _ in 0..10 {

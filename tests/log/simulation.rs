@@ -78,7 +78,7 @@ impl Known {
     fn note(&mut self, store: &Store<SimDisk>) {
         let cursors = store.log.cursors();
         let (acked, waiting) =
-            self.waiting.drain(..).partition(|it| it.2 <= cursors.high_watermark);
+            self.waiting.drain(..).partition(|waiter| waiter.2 <= cursors.high_watermark);
         self.waiting = waiting;
         let acked: Vec<(u64, u32, Offset)> = acked;
         self.acked.extend(acked.into_iter().map(|(base, crc, _)| (base, crc)));
@@ -379,7 +379,7 @@ fn failing_disks_lose_nothing_acknowledged() {
             let found: BTreeMap<u64, u32> = store
                 .batches_from(Offset(0))
                 .iter()
-                .map(|it| (it.header().base_offset.unsigned_abs(), it.header().crc))
+                .map(|batch| (batch.header().base_offset.unsigned_abs(), batch.header().crc))
                 .collect();
             for (base, crc) in &known.acked {
                 assert_eq!(found.get(base), Some(crc), "seed {seed}, offset {base}");
@@ -423,7 +423,7 @@ fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
         store.settle();
         let first = store.log.segments().next();
         let cursors = store.log.cursors();
-        assert_eq!(first.map(|it| it.base), Some(Offset(0)), "seed {seed}");
+        assert_eq!(first.map(|segment| segment.base), Some(Offset(0)), "seed {seed}");
         assert_eq!((cursors.log_start, cursors.log_end), (Offset(0), end), "seed {seed}");
     }
 }
@@ -480,7 +480,7 @@ fn damage_costs_only_itself_even_if_recovery_is_cut() {
                 PartitionLog::open(&mut disk, spec(), OpenOptions::new(KILLED), START).is_err();
             let (mut store, _) = Store::open(disk.crash(), spec(), KILLED).expect("opens");
             let start = store.log.cursors().log_start;
-            let found: Vec<u64> = store.read_from(start).iter().map(|it| it.0).collect();
+            let found: Vec<u64> = store.read_from(start).iter().map(|record| record.0).collect();
             let expected: Vec<u64> = (0..90).filter(|offset| *offset != lost).collect();
             assert_eq!(found, expected, "offset {lost} damaged, cut at step {steps}");
             if !is_cut {

@@ -35,12 +35,14 @@ fn read_all(log: &Log) -> Vec<StoredRecord> {
 }
 
 fn offsets(records: &[StoredRecord]) -> Vec<u64> {
-    records.iter().map(|it| it.offset).collect()
+    records.iter().map(|record| record.offset).collect()
 }
 
 fn segment_count(folder: &Path) -> usize {
     let entries = std::fs::read_dir(folder).expect("a folder").flatten();
-    entries.filter(|it| it.path().extension().is_some_and(|it| it == "log")).count()
+    entries
+        .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "log"))
+        .count()
 }
 
 /// Waits for background work. The limit only keeps a broken store from hanging the suite.

@@ -55,7 +55,7 @@ fn list(store: &mut Store<SimDisk>, info: SegmentInfo) -> bool {
 }
 
 fn list_before(store: &mut Store<SimDisk>, end: u64) {
-    for info in Vec::from_iter(store.log.uploadable().filter(|it| it.base.0 < end)) {
+    for info in Vec::from_iter(store.log.uploadable().filter(|segment| segment.base.0 < end)) {
         assert!(list(store, info));
     }
 }
@@ -69,7 +69,7 @@ fn evict_before(store: &mut Store<SimDisk>, end: u64) {
 
 /// The log start, the local start and the uploaded end.
 fn borders(Store { log, .. }: &Store<SimDisk>) -> [u64; 3] {
-    [log.cursors().log_start, log.local_start(), log.uploaded_end()].map(|it| it.0)
+    [log.cursors().log_start, log.local_start(), log.uploaded_end()].map(|offset| offset.0)
 }
 
 fn reopened_without(store: Store<SimDisk>, names: &[&str]) -> Result<Store<SimDisk>, OpenError> {
@@ -112,9 +112,12 @@ fn a_power_cut_at_any_step_keeps_the_start_the_epochs_and_the_producers() {
             let [start, local, uploaded] = borders(&store);
             assert!(start == 0 && local <= uploaded, "run {run}: {start} {local} {uploaded}");
             let read = store.read_from(Offset(local));
-            assert!((local..5).all(|it| read.contains(&(it, it))), "run {run}: {read:?}");
-            let epochs = [2, 3].map(|it| store.log.epoch_of(Offset(it)));
-            assert_eq!(epochs, [0, 4].map(|it| Some(LeaderEpoch(it))), "run {run}");
+            assert!(
+                (local..5).all(|offset| read.contains(&(offset, offset))),
+                "run {run}: {read:?}"
+            );
+            let epochs = [2, 3].map(|offset| store.log.epoch_of(Offset(offset)));
+            assert_eq!(epochs, [0, 4].map(|epoch| Some(LeaderEpoch(epoch))), "run {run}");
             assert!(store.append(idempotent(7, 0, 1)).duplicate, "run {run}");
             if is_over {
                 break;
@@ -249,7 +252,8 @@ fn an_abort_of_evicted_records_survives_the_loss_of_the_first_snapshot() {
     store.settle();
     evict_before(&mut store, 7);
     let store = reopened_without(store, &["00000000000000000007.snapshot"]).expect("it opens");
-    let aborted = store.log.aborted(Offset(7), Offset(7)).map(|it| it.first_offset);
+    let aborted =
+        store.log.aborted(Offset(7), Offset(7)).map(|transaction| transaction.first_offset);
     assert_eq!((borders(&store), Vec::from_iter(aborted)), ([0, 7, 7], vec![Offset(6)]));
 }
 
@@ -268,7 +272,7 @@ fn lost_local_files_never_hide_the_records_in_the_bucket() {
     let without = |names: &[&str]| {
         let mut store = filled(1, Durability::Device);
         evict_before(&mut store, 4);
-        reopened_without(store, names).map(|it| (borders(&it), it.log.epoch_of(Offset(0))))
+        reopened_without(store, names).map(|store| (borders(&store), store.log.epoch_of(Offset(0))))
     };
     let whole = Ok(([0, 4, 4], Some(LeaderEpoch(0))));
     assert_eq!(without(&["leader-epoch-checkpoint"]), whole);

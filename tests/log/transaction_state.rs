@@ -39,7 +39,7 @@ fn logs(root: &Path) -> Vec<PathBuf> {
             let is_ours = folder.to_string_lossy().contains("__transaction_state-");
             if path.is_dir() {
                 folders.push(path);
-            } else if is_ours && path.extension().is_some_and(|it| it == "log") {
+            } else if is_ours && path.extension().is_some_and(|extension| extension == "log") {
                 logs.push(path);
             }
         }
@@ -75,7 +75,9 @@ impl Replay {
     /// The change that leads to `to`, from what is known of the id.
     fn change(&mut self, id: &TransactionalId, to: &Transaction) -> Change {
         let known = self.coordinator.describe(id).ok().cloned();
-        let producer = known.as_ref().map(|it| Producer { id: it.producer_id, epoch: it.epoch });
+        let producer = known
+            .as_ref()
+            .map(|transaction| Producer { id: transaction.producer_id, epoch: transaction.epoch });
         match to.state {
             State::Empty => self.init(id, to),
             State::Ongoing => {
@@ -122,7 +124,7 @@ fn change_of<T: std::fmt::Debug>(outcome: Outcome<T>) -> Change {
 /// When the markers of a decision were sent: the Complete record has that time.
 fn completed(records: &[Bytes], id: &TransactionalId) -> Option<Timestamp> {
     let decoded = records.iter().map(|(key, value)| decode(key, value.as_deref()));
-    decoded.filter(|it| it.id == *id).find_map(|it| Some(it.transaction?.updated))
+    decoded.filter(|record| record.id == *id).find_map(|record| Some(record.transaction?.updated))
 }
 
 fn decode(key: &[u8], value: Option<&[u8]>) -> Record {

@@ -62,7 +62,7 @@ fn logs(case: &str, prefix: &str) -> Vec<PathBuf> {
     let files = std::fs::read_dir(golden(case)).expect("the golden files are there");
     let files = files.map(|file| file.expect("readable").path());
     let is_wanted = |path: &PathBuf| {
-        path.file_name().and_then(|name| name.to_str()).is_some_and(|it| it.starts_with(prefix))
+        path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with(prefix))
     };
     let files: Vec<_> = files.filter(is_wanted).collect();
     assert!(!files.is_empty(), "{case}/{prefix}");

@@ -48,7 +48,10 @@ fn headers_that_lie_are_refused_in_order() {
         header.last_offset_delta = 0;
     });
     // The first fault decides.
-    check("base offset", |header| (header.base_offset, header.record_count) = (1, -1));
+    check("base offset", |header| {
+        header.base_offset = 1;
+        header.record_count = -1;
+    });
     // Without a producer id no sequence is asked for.
     let plain = changed(&good, |header| {
         header.producer_id = ProducerId::NONE;

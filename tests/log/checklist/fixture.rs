@@ -69,7 +69,7 @@ impl Folder {
     /// Lays a segment out: batches of one record and of more, at these offsets.
     pub fn lay(&self, base: u64, batches: Vec<RecordBatch>) {
         std::fs::create_dir_all(self.path()).expect("a folder");
-        let bytes: Vec<u8> = batches.iter().flat_map(|it| it.as_bytes().to_vec()).collect();
+        let bytes: Vec<u8> = batches.iter().flat_map(|batch| batch.as_bytes().to_vec()).collect();
         std::fs::write(self.file(base, FileKind::Log), bytes).expect("writable");
     }
 
@@ -151,5 +151,5 @@ pub fn marker(id: i64, commits: bool) -> Marker {
 
 /// Base offsets of the segments.
 pub fn bases(store: &Store<PlainDisk>) -> Vec<u64> {
-    store.log.segments().map(|it| it.base.0).collect()
+    store.log.segments().map(|segment| segment.base.0).collect()
 }

@@ -24,10 +24,14 @@ fn an_absent_offset_gives_the_entry_before_it() {
     let entries: Vec<(u32, u32)> = (1..=100).map(|at| (at * 7, at * 100)).collect();
     let full = offset_index(&entries);
     for wanted in 0..=710 {
-        let expected = entries.iter().rfind(|it| it.0 <= wanted).map(|it| it.1);
-        assert_eq!(floor_by_offset(&full, wanted).map(|it| it.position), expected, "{wanted}");
+        let expected = entries.iter().rfind(|entry| entry.0 <= wanted).map(|entry| entry.1);
+        assert_eq!(
+            floor_by_offset(&full, wanted).map(|entry| entry.position),
+            expected,
+            "{wanted}"
+        );
     }
-    assert_eq!(floor_by_offset(&full, u32::MAX).map(|it| it.relative_offset), Some(700));
+    assert_eq!(floor_by_offset(&full, u32::MAX).map(|entry| entry.relative_offset), Some(700));
 }
 
 /// Item 12.
@@ -121,7 +125,7 @@ fn aborted_transactions_are_listed_as_far_as_a_read_needs_them() {
         });
     // What lies outside of the segment is none of its.
     let beyond = AbortedTransaction { first_offset: 61, last_offset: 70, ..entries[0] };
-    let bytes: Vec<u8> = entries.iter().chain([&beyond]).flat_map(|it| it.encode()).collect();
+    let bytes: Vec<u8> = entries.iter().chain([&beyond]).flat_map(|entry| entry.encode()).collect();
     assert_eq!(bytes.len(), 5 * 34);
     std::fs::write(folder.file(0, FileKind::TxnIndex), bytes).expect("writable");
     let (store, _) = folder.open(CLEAN);

@@ -17,7 +17,7 @@ fn a_read_in_a_gap_goes_on_with_the_next_batch() {
     assert!(report.damages.is_empty() && report.truncated.is_empty(), "{report}");
     let all = [(0, 2), (5, 6), (12, 12), (20, 23), (31, 31)];
     for offset in 0..32 {
-        let expected: Vec<(u64, u64)> = all.into_iter().filter(|it| offset <= it.1).collect();
+        let expected: Vec<(u64, u64)> = all.into_iter().filter(|batch| offset <= batch.1).collect();
         assert_eq!(store.read_from(Offset(offset)), expected, "from {offset}");
     }
     assert_eq!(store.locate(Offset(32)), None);

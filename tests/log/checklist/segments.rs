@@ -74,7 +74,8 @@ fn indexed(timestamps: &[i64]) -> Folder {
 /// time so far.
 #[test]
 fn every_batch_but_the_first_is_indexed_at_the_newest_time_so_far() {
-    let relative = |entries: Vec<(u32, u32)>| entries.iter().map(|it| it.0).collect::<Vec<_>>();
+    let relative =
+        |entries: Vec<(u32, u32)>| entries.iter().map(|entry| entry.0).collect::<Vec<_>>();
     let rising = indexed(&[0, 1, 2]);
     assert_eq!(relative(rising.offsets(0)), [1, 2]);
     assert_eq!(rising.times(0), [(1, 1), (2, 2)]);
@@ -128,9 +129,9 @@ fn find(store: &mut Store<PlainDisk>, timestamp: i64) -> Option<u64> {
     };
     let bytes = store.bytes(scan.file, scan.from, scan.to);
     let size = usize::try_from(timed(0).size().0).expect("small");
-    let headers = bytes.chunks(size).map(|it| BatchHeader::decode(it).expect("a batch"));
-    let first = headers.into_iter().find(|it| scan.timestamp <= it.max_timestamp);
-    first.map(|it| it.base().expect("stored").0)
+    let headers = bytes.chunks(size).map(|batch| BatchHeader::decode(batch).expect("a batch"));
+    let first = headers.into_iter().find(|header| scan.timestamp <= header.max_timestamp);
+    first.map(|header| header.base().expect("stored").0)
 }
 
 /// Item 32.
@@ -234,8 +235,8 @@ fn a_failed_sync_is_remembered_whatever_fails_in_the_other_lane_before_or_after(
         store.append(batch(1, 10, START));
         let append = store.log.plan(START).expect("staged");
         let mut failures = [
-            failed(flush, |it| matches!(it, Step::Open { .. }), DiskError::NotFound),
-            failed(append, |it| matches!(it, Step::Sync { .. }), DiskError::NoSpace),
+            failed(flush, |step| matches!(step, Step::Open { .. }), DiskError::NotFound),
+            failed(append, |step| matches!(step, Step::Sync { .. }), DiskError::NoSpace),
         ];
         failures.rotate_left(first);
         for failure in failures {

@@ -54,15 +54,15 @@ fn the_newest_stray_snapshot_is_kept() {
     }
     let snapshots = || -> Vec<u64> {
         let names = folder.names();
-        let bases = names.iter().filter_map(|it| it.strip_suffix(".snapshot"));
-        bases.map(|it| it.parse().expect("an offset")).collect()
+        let bases = names.iter().filter_map(|name| name.strip_suffix(".snapshot"));
+        bases.map(|base| base.parse().expect("an offset")).collect()
     };
     let (store, _) = folder.open(CLEAN);
     let mut expected: Vec<u64> = bases[1..].to_vec();
     expected.push(end);
     assert_eq!(snapshots(), expected);
     assert_eq!(
-        store.log.producers().last_sequence(ProducerId(5)).map(|it| it.1),
+        store.log.producers().last_sequence(ProducerId(5)).map(|last| last.1),
         Some(Sequence(119))
     );
     drop(store);
@@ -87,7 +87,7 @@ fn the_sequence_of_a_compacted_batch_is_known() {
     assert!(!report.is_lossy(), "{report}");
     assert_eq!(store.log.cursors().log_end, Offset(13));
     let known = store.log.producers().last_sequence(ProducerId(5));
-    assert_eq!(known.map(|it| it.1), Some(Sequence(9)));
+    assert_eq!(known.map(|last| last.1), Some(Sequence(9)));
     assert!(store.append(idempotent(5, 7, 3)).duplicate);
     assert_eq!(store.append(idempotent(5, 10, 1)).base_offset, Offset(13));
 }

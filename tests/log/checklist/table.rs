@@ -33,7 +33,7 @@ fn row(line: &str) -> Row {
     let cells: Vec<&str> = line.trim_matches('|').split(" | ").map(str::trim).collect();
     let [number, behaviour, tests] = cells[..] else { panic!("three columns: {line}") };
     assert!(10 < behaviour.len(), "what item {number} is about");
-    let reason = tests.split_once(NO_TEST).map(|it| it.1.to_owned());
+    let reason = tests.split_once(NO_TEST).map(|halves| halves.1.to_owned());
     Row { number: number.parse().expect("a number"), tests: named(tests), reason }
 }
 
@@ -58,7 +58,7 @@ fn tests_of(file: &str) -> BTreeSet<String> {
     let text = read(&root().join(file));
     if file.ends_with(".py") {
         let names = text.lines().filter_map(|line| line.strip_prefix("def "));
-        let names = names.filter_map(|it| Some(it.split_once('(')?.0.to_owned()));
+        let names = names.filter_map(|line| Some(line.split_once('(')?.0.to_owned()));
         // What the script runs as a check; its helpers are none.
         return names.filter(|name| name.starts_with("check_")).collect();
     }
@@ -66,7 +66,7 @@ fn tests_of(file: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     while lines.by_ref().any(|line| line == "#[test]") {
         let name = lines.by_ref().find_map(|line| line.strip_prefix("fn "));
-        let name = name.and_then(|it| it.split_once('(')).expect("a test has a function");
+        let name = name.and_then(|line| line.split_once('(')).expect("a test has a function");
         names.insert(name.0.to_owned());
     }
     names
@@ -81,7 +81,7 @@ fn every_item_is_there_once() {
 #[test]
 fn every_item_has_a_test_or_a_reason() {
     for Row { number, tests, reason } in rows() {
-        let is_explained = reason.is_some_and(|it| 20 < it.len());
+        let is_explained = reason.is_some_and(|text| 20 < text.len());
         assert!(!tests.is_empty() || is_explained, "item {number}");
     }
 }
@@ -116,7 +116,7 @@ fn the_items_of_these_tests_name_them() {
                 let name = name.split('(').next().expect("a name");
                 for item in std::mem::take(&mut items) {
                     let row = rows.iter().find(|row| row.number == item).expect("an item");
-                    let is_named = row.tests.iter().any(|it| it.1 == name);
+                    let is_named = row.tests.iter().any(|test| test.1 == name);
                     assert!(is_named, "item {item} doesn't name {name}");
                     count += 1;
                 }
@@ -129,6 +129,6 @@ fn the_items_of_these_tests_name_them() {
 /// `s 7, 12 and 31: ...`.
 fn numbers(about: &str) -> Vec<u32> {
     let list = about.split([':', '.']).next().unwrap_or_default();
-    let words = list.split(|it: char| !it.is_ascii_digit()).filter(|word| !word.is_empty());
+    let words = list.split(|letter: char| !letter.is_ascii_digit()).filter(|word| !word.is_empty());
     words.map(|word| word.parse().expect("digits")).collect()
 }

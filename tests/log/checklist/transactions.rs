@@ -23,7 +23,7 @@ fn end(store: &mut Store<PlainDisk>, id: i64, commits: bool) -> Offset {
 fn txn_index(folder: &Folder, base: u64) -> Vec<AbortedTransaction> {
     let bytes = std::fs::read(folder.file(base, FileKind::TxnIndex)).expect("it exists");
     assert_eq!(bytes.len() % aborted::ENTRY_BYTES, 0);
-    aborted::entries(&bytes).map(|it| it.expect("an entry")).collect()
+    aborted::entries(&bytes).map(|entry| entry.expect("an entry")).collect()
 }
 
 fn entry(id: i64, first: i64, last: i64, stable: i64) -> AbortedTransaction {
@@ -77,7 +77,10 @@ fn a_resume_keeps_what_is_known_of_the_transaction_indexes() {
     assert_eq!(bases(&store), [0, 3, 4]);
     assert_eq!(store.log.first_unconfirmed(Offset(0)), None);
     let aborted = store.log.confirmed_aborted(Offset(0), Offset(0), Offset(3));
-    assert_eq!(Vec::from_iter(aborted.iter().map(|it| it.last_offset)), [Offset(1)]);
+    assert_eq!(
+        Vec::from_iter(aborted.iter().map(|transaction| transaction.last_offset)),
+        [Offset(1)]
+    );
 }
 
 /// Item 79.
@@ -92,8 +95,9 @@ fn markers_of_old_epochs_and_of_old_coordinators_are_refused() {
         raises_epoch,
         ..marker(7, true)
     };
-    let mut append =
-        |marker: Marker| store.log.append_marker(&marker, START).map(|it| it.base_offset);
+    let mut append = |marker: Marker| {
+        store.log.append_marker(&marker, START).map(|appended| appended.base_offset)
+    };
     let is_old = |result: Result<Offset, AppendError>| {
         matches!(result, Err(AppendError::InvalidProducerEpoch { .. }))
     };
@@ -209,7 +213,7 @@ fn a_lost_index_of_transactions_is_written_again() {
             None => std::fs::remove_file(&file).expect("it was there"),
             Some(bytes) => std::fs::write(&file, bytes).expect("writable"),
         }
-        for snapshot in folder.names().iter().filter(|it| it.ends_with(".snapshot")) {
+        for snapshot in folder.names().iter().filter(|name| name.ends_with(".snapshot")) {
             std::fs::remove_file(folder.path().join(snapshot)).expect("it was there");
         }
         let (store, _) =
@@ -348,7 +352,8 @@ fn transactions_of_a_segment_that_is_cut_apart_are_in_the_files_of_its_parts() {
     let log = folder.file(0, FileKind::Log);
     let mut bytes = std::fs::read(&log).expect("written");
     let header = uringlog::format::batch::HEADER_BYTES;
-    let plain = bytes.windows(10).position(|it| it == b"abcdefghij").expect("the plain batch");
+    let plain =
+        bytes.windows(10).position(|window| window == b"abcdefghij").expect("the plain batch");
     bytes[plain] ^= 1;
     assert!(header < plain);
     std::fs::write(&log, bytes).expect("writable");

@@ -106,7 +106,8 @@ impl<D: Disk> History<D> {
                 let sequence = self.sequence;
                 let id = IDEMPOTENT;
                 let epoch = ProducerEpoch(0);
-                let of = |it: BatchBuilder| it.with_producer(id, epoch, Sequence(sequence));
+                let of =
+                    |builder: BatchBuilder| builder.with_producer(id, epoch, Sequence(sequence));
                 let batch = self.batch(of, Fate::Counts);
                 self.sequence += batch.header().record_count;
                 self.store.append(batch);
@@ -121,8 +122,9 @@ impl<D: Disk> History<D> {
         if is_open && self.random.below(2) == 0 {
             return self.end_transaction();
         }
-        let of = |it: BatchBuilder| {
-            it.with_producer(TRANSACTIONAL, ProducerEpoch(epoch), Sequence(sequence))
+        let of = |builder: BatchBuilder| {
+            builder
+                .with_producer(TRANSACTIONAL, ProducerEpoch(epoch), Sequence(sequence))
                 .transactional()
         };
         let batch = self.batch(of, Fate::Open);
@@ -151,7 +153,7 @@ impl<D: Disk> History<D> {
         self.store.log.append_marker(&marker, now).expect("it is the coordinator's");
         self.transaction = (epoch + 1, 0, false);
         let fate = if commits { Fate::Counts } else { Fate::Aborted };
-        for (_, now) in self.written.values_mut().filter(|it| it.1 == Fate::Open) {
+        for (_, now) in self.written.values_mut().filter(|entry| entry.1 == Fate::Open) {
             *now = fate;
         }
     }
@@ -229,7 +231,7 @@ impl<D: Disk> History<D> {
     /// All records of the log, in order.
     pub fn read(&mut self) -> Vec<Stored> {
         let batches = self.store.batches_from(Offset(0));
-        batches.iter().filter(|it| !it.header().is_control()).flat_map(records).collect()
+        batches.iter().filter(|batch| !batch.header().is_control()).flat_map(records).collect()
     }
 
     /// Whether `after` is what a round up to `to` may leave of `before`.
@@ -241,7 +243,9 @@ impl<D: Disk> History<D> {
                 newest.insert(&stored.key, *offset);
             }
         }
-        let is_left = |it: &Stored| after.binary_search_by_key(&it.offset, |it| it.offset).is_ok();
+        let is_left = |record: &Stored| {
+            after.binary_search_by_key(&record.offset, |kept| kept.offset).is_ok()
+        };
         for stored in before {
             let Stored { offset, key, value, .. } = stored;
             let (known, fate) = &self.written[offset];
@@ -274,7 +278,7 @@ impl<D: Disk> History<D> {
     pub fn check_visible(&mut self) {
         let end = self.store.log.last_stable();
         let mut wanted: BTreeMap<&[u8], &Stored> = BTreeMap::new();
-        for (stored, fate) in self.written.range(..end.0).map(|it| it.1) {
+        for (stored, fate) in self.written.range(..end.0).map(|entry| entry.1) {
             if *fate == Fate::Counts {
                 wanted.insert(&stored.key, stored);
             }
@@ -282,7 +286,11 @@ impl<D: Disk> History<D> {
         wanted.retain(|_, stored| stored.value.is_some());
         let batches = self.store.batches_from(Offset(0));
         let committed = committed(&batches, end, |from, to| {
-            self.store.log.aborted(from, to).map(|it| (it.producer_id, it.first_offset)).collect()
+            self.store
+                .log
+                .aborted(from, to)
+                .map(|transaction| (transaction.producer_id, transaction.first_offset))
+                .collect()
         });
         let mut found: BTreeMap<&[u8], &Stored> = BTreeMap::new();
         for stored in &committed {
@@ -302,7 +310,7 @@ fn committed(
     aborted: impl Fn(Offset, Offset) -> Vec<(ProducerId, Offset)>,
 ) -> Vec<Stored> {
     let mut ahead = aborted(Offset(0), end);
-    ahead.sort_by_key(|it| it.1);
+    ahead.sort_by_key(|transaction| transaction.1);
     let mut ahead = ahead.into_iter().peekable();
     let mut ongoing = Vec::new();
     let mut seen = Vec::new();
@@ -312,12 +320,12 @@ fn committed(
         if end <= last {
             break;
         }
-        while let Some((id, _)) = ahead.next_if(|it| it.1 <= last) {
+        while let Some((id, _)) = ahead.next_if(|transaction| transaction.1 <= last) {
             ongoing.push(id);
         }
         if header.is_control() {
             let record = RecordsIter::new(header, batch.payload()).next();
-            let key = record.and_then(Result::ok).and_then(|it| it.key);
+            let key = record.and_then(Result::ok).and_then(|record| record.key);
             if key == Some(&[0, 0, 0, 0]) {
                 ongoing.retain(|id| *id != header.producer_id);
             }
@@ -334,11 +342,11 @@ pub fn records(batch: &RecordBatch) -> Vec<Stored> {
     let payload = codec::decompress(codec, batch.payload(), ByteCount(1 << 20)).expect("packed");
     let base = header.base().expect("stored").0;
     let records = RecordsIter::new(header, &payload).map(|record| record.expect("a record"));
-    let stored = records.map(|it| Stored {
-        offset: base + u64::from(it.offset_delta.unsigned_abs()),
-        timestamp: it.timestamp.0,
-        key: it.key.expect("compacted topics have keys").to_vec(),
-        value: it.value.map(<[u8]>::to_vec),
+    let stored = records.map(|record| Stored {
+        offset: base + u64::from(record.offset_delta.unsigned_abs()),
+        timestamp: record.timestamp.0,
+        key: record.key.expect("compacted topics have keys").to_vec(),
+        value: record.value.map(<[u8]>::to_vec),
     });
     stored.collect()
 }

@@ -32,7 +32,9 @@ fn item_95_of_each_key_the_newest_value_stays_once() {
     assert_eq!((report.from, report.to), (Offset(0), Offset(40)));
     assert_eq!((report.seen.records, report.seen.kept), (40, 13));
     let wanted: Vec<_> = (27..40)
-        .map(|it| (it, Some(format!("key-{}", it % 13)), Some(format!("value-{it}"))))
+        .map(|number| {
+            (number, Some(format!("key-{}", number % 13)), Some(format!("value-{number}")))
+        })
         .collect();
     assert_eq!(topic.records(), wanted);
     assert_eq!(topic.bases(), [Offset(0), Offset(40)], "neighbours have become one segment");
@@ -187,9 +189,9 @@ fn item_98_the_last_batch_of_a_round_leaves_its_header() {
     topic.transact(&["c"]);
     topic.clean();
     assert_eq!(topic.offsets(), [0]);
-    let headers: Vec<_> = topic.batches().iter().map(|it| *it.header()).collect();
+    let headers: Vec<_> = topic.batches().iter().map(|batch| *batch.header()).collect();
     assert_eq!((headers[1].base_offset, headers[1].record_count), (1, 0));
-    assert_eq!(headers[1].last_offset().map(|it| it + 1), topic.bases().last().copied());
+    assert_eq!(headers[1].last_offset().map(|last| last + 1), topic.bases().last().copied());
 }
 
 #[test]
@@ -207,7 +209,11 @@ fn item_98_and_82_the_last_batch_of_a_producer_leaves_its_sequence() {
         topic = topic.restart(is_clean);
         for (producer, sequence) in [(5, 1), (6, 0)] {
             let known = topic.store.log.producers().last_sequence(ProducerId(producer));
-            assert_eq!(known.map(|it| it.1.0), Some(sequence), "producer {producer}, {is_clean}");
+            assert_eq!(
+                known.map(|last| last.1.0),
+                Some(sequence),
+                "producer {producer}, {is_clean}"
+            );
         }
     }
 }
@@ -288,7 +294,7 @@ fn item_101_a_damaged_length_ends_the_round_and_changes_nothing() {
     let log = topic.directory().join(log_of(0));
     let before = topic.names();
     // The third batch's length becomes larger than the file.
-    let third = topic.batches()[..2].iter().map(|it| it.as_bytes().len()).sum::<usize>();
+    let third = topic.batches()[..2].iter().map(|batch| batch.as_bytes().len()).sum::<usize>();
     let third = u64::try_from(third).expect("small");
     topic.store.disk.flip_bit(&log, third + 8, 6);
     let now = topic.store.now;

@@ -200,8 +200,8 @@ fn names(disk: &mut SimDisk) -> BTreeSet<String> {
 
 /// What a name has behind its offset, if only a round, or a deletion, makes such names.
 fn kind(name: &str) -> Option<String> {
-    let is_left = [".cleaned", ".swap", ".deleted"].iter().any(|it| name.ends_with(it));
-    is_left.then(|| name.trim_start_matches(|it: char| it.is_ascii_digit()).to_owned())
+    let is_left = [".cleaned", ".swap", ".deleted"].iter().any(|suffix| name.ends_with(suffix));
+    is_left.then(|| name.trim_start_matches(|letter: char| letter.is_ascii_digit()).to_owned())
 }
 
 /// Nothing of a round is left behind.
@@ -213,12 +213,13 @@ fn check_names(history: &mut History<SimDisk>, context: &str) {
 /// Returns a kind of name that a round gives a file and that no crash has left.
 fn missing_kind(found: &BTreeSet<String>) -> Option<String> {
     let kinds = [".log", ".index", ".timeindex", ".txnindex"];
-    let names = [".cleaned", ".swap", ".deleted"].map(|end| kinds.map(|it| format!("{it}{end}")));
+    let names =
+        [".cleaned", ".swap", ".deleted"].map(|end| kinds.map(|kind| format!("{kind}{end}")));
     names
         .into_iter()
         .flatten()
         .chain([".snapshot.deleted".to_owned()])
-        .find(|it| !found.contains(it))
+        .find(|name| !found.contains(name))
 }
 
 /// Checks a round for each seed. The small size stops once crashes have left every kind of name.

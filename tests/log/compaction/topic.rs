@@ -189,8 +189,8 @@ impl Topic {
             for record in RecordsIter::new(header, batch.payload()) {
                 let record = record.expect("a record");
                 let offset = base + u64::from(record.offset_delta.unsigned_abs());
-                let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
-                let key = record.key.filter(|_| !header.is_control()).map(text);
+                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+                let key = if header.is_control() { None } else { record.key.map(text) };
                 records.push((offset, key, record.value.map(text)));
             }
         }

@@ -162,7 +162,7 @@ fn a_write_that_fails_ends_the_round_and_changes_nothing() {
             assert_eq!(error.is_passing(), errno == ENOSPC, "{error}");
             assert_eq!(topic.store.log.state(), LogState::Serving);
             let names = topic.names();
-            assert!(!names.iter().any(|it| it.ends_with(".cleaned")), "{names:?}");
+            assert!(!names.iter().any(|name| name.ends_with(".cleaned")), "{names:?}");
             // Groups that were swapped before are as good as they will be.
             let after = topic.records();
             assert!(after.iter().all(|record| before.contains(record)));

@@ -231,7 +231,7 @@ fn the_plain_disk_leaves_direct_writes_to_its_pool() {
     let after = Step::CreateDirectory { place: place(root, "d") };
     plain.submit(plan(vec![create(root), direct(root, 0, &[&bytes]), after]));
     assert!(!root.join("d").exists(), "the plan goes on only when it is reaped");
-    assert_eq!(plain.reap(true).map(|it| it.result), Some(Ok(())));
+    assert_eq!(plain.reap(true).map(|finished| finished.result), Some(Ok(())));
     assert_eq!(plain.direct_bytes(), 2 * BLOCK);
 }
 
@@ -317,8 +317,9 @@ fn a_lock_lasts_until_its_file_is_closed() {
         let failure = StepFailure { step: 0, partial: false, error: errors::not_open() };
         assert_eq!(disk.run(plan(vec![lock(1, false)])).result, Err(failure), "{name}");
         let granted = || {
-            [FlockOperation::NonBlockingLockShared, FlockOperation::NonBlockingLockExclusive]
-                .map(|it| flock(File::open(root.join("f")).expect("the file"), it).is_ok())
+            [FlockOperation::NonBlockingLockShared, FlockOperation::NonBlockingLockExclusive].map(
+                |operation| flock(File::open(root.join("f")).expect("the file"), operation).is_ok(),
+            )
         };
         run(disk.as_mut(), vec![create(root), lock(1, true)]);
         assert_eq!(granted(), [false, false], "{name}");

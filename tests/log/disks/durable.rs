@@ -55,7 +55,8 @@ fn on_each(mut test: impl FnMut(&str, &FaultHook, &mut dyn Disk, &Path)) {
     for name in DISKS {
         let hook = FaultHook::new();
         let mut disks = disks(|| Some(hook.clone()));
-        let index = disks.iter().position(|(it, _)| *it == name).expect("it is there");
+        let index =
+            disks.iter().position(|(candidate, _)| *candidate == name).expect("it is there");
         let (_, mut disk) = disks.remove(index);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = root_for(name, &directory);

@@ -22,7 +22,13 @@ const FILE: FileId = FileId { owner: 99, number: 0 };
 
 fn stopped(mode: Durability) -> SimDisk {
     let mut replica = committed(config(mode), pairs(4 * PER_SEGMENT));
-    assert!(replica.log.segments().map(|it| it.base.0).eq((0..4).map(|it| it * 2 * PER_SEGMENT)));
+    assert!(
+        replica
+            .log
+            .segments()
+            .map(|segment| segment.base.0)
+            .eq((0..4).map(|number| number * 2 * PER_SEGMENT))
+    );
     replica.close();
     replica.disk.reopen()
 }
@@ -60,7 +66,7 @@ fn shorten(disk: &mut SimDisk, place: Place, length: ByteCount) {
 fn assert_cut(mut disk: SimDisk, mode: Durability, how: Opening, batches: u64) -> Sim {
     let logs = |disk: &SimDisk| {
         let mut tree = disk.tree(Path::new("/topic-0")).expect("it is there");
-        tree.retain(|path, _| path.extension().is_some_and(|it| it == "log"));
+        tree.retain(|path, _| path.extension().is_some_and(|extension| extension == "log"));
         tree
     };
     let before = logs(&disk);
@@ -109,7 +115,7 @@ fn the_gaps_of_an_earlier_compaction_are_no_holes() {
     let mode = Durability::Device;
     let size = stamped(0, 0, 2).size().0;
     let opens = |step: u64, first_dirty: Option<u64>, how: Opening| {
-        let batches = (0..2 * PER_SEGMENT).map(|it| stamped(it * step, 1, 2));
+        let batches = (0..2 * PER_SEGMENT).map(|number| stamped(number * step, 1, 2));
         let mut replica = committed(config(mode), batches.collect());
         replica.close();
         let mut disk = replica.disk.reopen();
@@ -170,8 +176,9 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
 fn a_damaged_marker_is_not_written_anew() {
     let mode = Durability::Device;
     let batches = leader().batches_from(Offset(0));
-    let marker = batches.iter().position(|it| it.header().is_control()).expect("there is one");
-    let at: u64 = batches[..=marker].iter().map(|it| it.size().0).sum();
+    let marker =
+        batches.iter().position(|batch| batch.header().is_control()).expect("there is one");
+    let at: u64 = batches[..=marker].iter().map(|batch| batch.size().0).sum();
     let mut disk = committed(config(mode), copies(&batches)).disk.reopen();
     disk.flip_bit(Path::new(SEGMENT), at - 2, 0);
     assert_cut(disk, mode, KILLED, u64::try_from(marker).expect("small"));

@@ -75,7 +75,7 @@ fn copy_without_batches(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).expect("it is there").flatten() {
         let from = entry.path();
         let to = to.join(entry.file_name());
-        match from.extension().and_then(|it| it.to_str()) {
+        match from.extension().and_then(|extension| extension.to_str()) {
             _ if from.is_dir() => copy_without_batches(&from, &to),
             Some("log" | "index" | "timeindex") => fs::write(to, b"").expect("room"),
             Some("tmp") => {}

@@ -116,7 +116,7 @@ fn retention_and_compaction_leave_what_is_not_committed() {
 #[test]
 fn a_transaction_is_unstable_until_its_marker_is_committed() {
     let batches = leader().batches_from(Offset(0));
-    let ends = batches.iter().map(|it| it.header().last_offset().expect("stored") + 1);
+    let ends = batches.iter().map(|batch| batch.header().last_offset().expect("stored") + 1);
     let mut live = replica(config(Durability::Device));
     let mut opened = replica(config(Durability::Device));
     for replica in [&mut live, &mut opened] {
@@ -124,7 +124,7 @@ fn a_transaction_is_unstable_until_its_marker_is_committed() {
         replica.settle();
     }
     let mut open = Vec::new();
-    for (header, end) in batches.iter().map(|it| it.header()).zip(ends) {
+    for (header, end) in batches.iter().map(|batch| batch.header()).zip(ends) {
         if header.is_control() {
             open.retain(|(producer, _)| *producer != header.producer_id);
         } else if header.is_transactional() {

@@ -64,7 +64,7 @@ fn a_log_takes_either_own_batches_or_a_leaders() {
     sim.log.become_follower(LeaderEpoch(10));
     let own = sim.log.append(batch(1, 10, START), AppendOrigin::Unverified, START);
     for refused in [own, sim.log.append_marker(&marker(1, true), START)] {
-        assert!(refused.is_err_and(|it| it.is_not_leader()));
+        assert!(refused.is_err_and(|error| error.is_not_leader()));
     }
     assert_eq!(sim.log.limit_high_watermark(Offset::MAX), None);
     assert_eq!(feed(&mut sim, theirs()), Offset(8));
@@ -98,7 +98,7 @@ fn the_high_watermark_follows_what_is_stored_up_to_the_limit_of_its_epoch() {
     for mode in MODES {
         let mut sim = elected(config(mode));
         let mut append_under = |limit: Option<Offset>| {
-            limit.into_iter().for_each(|it| _ = sim.log.limit_high_watermark(it));
+            limit.into_iter().for_each(|offset| _ = sim.log.limit_high_watermark(offset));
             sim.append(batch(2, 10, START));
             sim.settle();
             ends(&sim)
@@ -194,7 +194,10 @@ fn retention_and_the_cleaner_stay_below_the_high_watermark() {
     sim.settle();
     for limit in [0, 2].map(Offset) {
         sim.log.limit_high_watermark(limit);
-        assert_eq!(sim.log.cleanable(START).map(|it| it.first_uncleanable), Some(limit));
+        assert_eq!(
+            sim.log.cleanable(START).map(|cleanable| cleanable.first_uncleanable),
+            Some(limit)
+        );
         sim.log.retain(START);
         assert_eq!(sim.log.cursors().log_start, limit);
     }
@@ -264,7 +267,7 @@ fn who_waits_for_a_leader_that_resigns_is_never_answered_through_other_records()
         partition.follow_high_watermark(Offset(12));
         assert_eq!(committed.await, Ok(()));
         for refused in [waiting.await, staged.await] {
-            assert!(refused.is_err_and(|it| it.is_not_leader()));
+            assert!(refused.is_err_and(|error| error.is_not_leader()));
         }
     });
 }

@@ -20,7 +20,7 @@ fn elected(epoch: i16, batches: impl Iterator<Item = RecordBatch>) -> Sim {
         builder.with_producer(ProducerId(0), ProducerEpoch(epoch), Sequence(0)).transactional();
     open.push(&NewRecord::value(OLD, b"to be aborted"));
     let mut all = Vec::from_iter([open.build()].into_iter().chain(batches));
-    (0..).zip(&mut all).for_each(|(offset, it)| it.assign(Offset(offset), LeaderEpoch(1)));
+    (0..).zip(&mut all).for_each(|(offset, batch)| batch.assign(Offset(offset), LeaderEpoch(1)));
     let segment_bytes = ByteCount(1 << 30);
     let mut replica = replica(LogConfig { segment_bytes, ..config(Durability::PageCache) });
     feed(&mut replica, all);
@@ -37,7 +37,11 @@ fn abort(leader: &mut Sim, epoch: i16) -> Result<Vec<Offset>, AppendError> {
         Marker { producer_id, epoch, raises_epoch: true, coordinator_epoch: 0, commits: false };
     leader.log.append_marker(&marker, START)?;
     leader.settle();
-    Ok(leader.log.aborted(Offset(0), Offset::MAX).map(|it| it.first_offset).collect())
+    Ok(leader
+        .log
+        .aborted(Offset(0), Offset::MAX)
+        .map(|transaction| transaction.first_offset)
+        .collect())
 }
 
 #[test]
@@ -52,8 +56,8 @@ fn only_producers_that_kafka_would_have_forgotten_make_room_for_new_ones() {
     // The last writers have old records too, but they may be an import that still retries.
     let of = |id| idempotent_at(id, 0, 1, if id <= 2 || 99_990 < id { OLD } else { START });
     let mut leader = elected(0, (1..).take(PRODUCERS_MAX - 1).map(of));
-    let outcomes = [1, 2, 3].map(|it| {
-        leader.log.append(idempotent(it << 32, 0, 1), AppendOrigin::Unverified, START).err()
+    let outcomes = [1, 2, 3].map(|number| {
+        leader.log.append(idempotent(number << 32, 0, 1), AppendOrigin::Unverified, START).err()
     });
     assert_eq!(
         outcomes,

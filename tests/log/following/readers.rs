@@ -134,7 +134,7 @@ fn a_slice_whose_file_is_closed_for_room_does_not_open_the_new_one() {
         for number in 1..4 {
             filled(&engine, number, 8).await;
         }
-        assert!(slice.bytes().await.ok().is_none_or(|it| it == with_epochs(&[1, 1, 1, 1])));
+        assert!(slice.bytes().await.ok().is_none_or(|bytes| bytes == with_epochs(&[1, 1, 1, 1])));
     });
 }
 

@@ -63,7 +63,7 @@ fn a_crash_during_a_restart_leaves_a_prefix_or_the_whole_new_state() {
         let is_complete = !disk.is_crashed();
         let log = open(disk.crash(), small_segments(), KILLED, Offset(0)).log;
         assert_eq!(log.cursors().log_start, Offset(0), "after {steps} steps");
-        let found = (log.catalog().map(|it| it.end), log.producers().is_empty());
+        let found = (log.catalog().map(|catalog| catalog.end), log.producers().is_empty());
         if is_complete || Offset(10) < log.cursors().next {
             assert_eq!(found, (Some(END), false), "after {steps} steps");
             assert_eq!((log.local_start(), log.cursors().high_watermark), (END, END));
@@ -98,7 +98,7 @@ fn a_leader_without_a_restart_point_uploads_its_local_records_again() {
     replica.log.lead(LeaderEpoch(20));
     replica.log.roll_for_upload(LocalRetention::default(), START);
     replica.settle();
-    assert_eq!(replica.log.uploadable().last().map(|it| it.next_base), Some(Offset(50)));
+    assert_eq!(replica.log.uploadable().last().map(|segment| segment.next_base), Some(Offset(50)));
     assert_eq!(replica.log.cursors().log_start, Offset(0));
 }
 
@@ -107,6 +107,6 @@ fn a_replica_keeps_the_segment_that_ends_at_a_cut() {
     let mut replica = cut_inside_an_object();
     replica.log.roll_for_upload(LocalRetention { ms: None, bytes: Some(ByteCount(0)) }, START);
     replica.settle();
-    assert_eq!(replica.log.segments().last().map(|it| it.base), Some(Offset(50)));
+    assert_eq!(replica.log.segments().last().map(|segment| segment.base), Some(Offset(50)));
     assert_eq!(replica.log.evictable_end(Offset::MAX), Some(Offset(48)));
 }

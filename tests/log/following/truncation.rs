@@ -53,7 +53,7 @@ pub fn committed(config: LogConfig, batches: Vec<RecordBatch>) -> Sim {
 /// Batches of two records each from offset 0 on; a new epoch begins every ten offsets.
 pub fn pairs(count: u64) -> Vec<RecordBatch> {
     let epoch = |base: u64| i32::try_from(base / 10).expect("small");
-    (0..count).map(|it| stamped(2 * it, epoch(2 * it), 2)).collect()
+    (0..count).map(|number| stamped(2 * number, epoch(2 * number), 2)).collect()
 }
 
 #[test]
@@ -77,7 +77,12 @@ fn a_replica_that_fetches_the_cut_part_again_is_as_its_leader() {
         let offset = batches[kept].header().base().expect("stored");
         let mut replica = truncate_to(committed(config, copies(&batches)), offset.0);
         assert!(replica.log.cursors().recovery_point <= offset);
-        assert!(replica.log.aborted(Offset(0), Offset::MAX).all(|it| it.last_offset < offset));
+        assert!(
+            replica
+                .log
+                .aborted(Offset(0), Offset::MAX)
+                .all(|transaction| transaction.last_offset < offset)
+        );
         let end = feed(&mut replica, copies(&batches[kept..]));
         replica.log.follow_high_watermark(end);
         replica.settle();
@@ -185,10 +190,13 @@ fn a_cut_ends_a_round_of_the_cleaner_and_empties_a_log_that_was_cleaned_beyond_i
             assert_eq!(replica.log.cursors().log_end, Offset(0));
         } else {
             // No round has dropped these: their keys come again only in the active segment.
-            assert_eq!(replica.read_from(Offset(15)), Vec::from_iter((15..28).map(|it| (it, it))));
+            assert_eq!(
+                replica.read_from(Offset(15)),
+                Vec::from_iter((15..28).map(|offset| (offset, offset)))
+            );
         }
         let names = replica.disk.list(Path::new("/topic-0")).expect("it is there");
-        assert!(names.iter().all(|it| !it.name.ends_with(".cleaned")), "{names:?}");
+        assert!(names.iter().all(|entry| !entry.name.ends_with(".cleaned")), "{names:?}");
         if was_cleaned {
             break;
         }

@@ -63,7 +63,7 @@ fn repeat(history: History) -> Replay {
         }
     }
     let mut replay = Replay::create(&history, &copies[0].1);
-    let end = history.events.last().map_or(history.created, |it| it.0);
+    let end = history.events.last().map_or(history.created, |event| event.0);
     for (at, event) in history.events {
         match event {
             Event::Clean => {
@@ -191,7 +191,8 @@ impl Replay {
     /// When a pass began: horizons that it gave say it, the log line is a few ms later.
     fn began(&self, logged: Timestamp, left: &Path) -> Timestamp {
         let retention_ms = i64::try_from(self.spec.config.delete_retention_ms).expect("small");
-        for (_, bytes) in files(&left.join(&self.folder)).iter().filter(|it| it.0.ends_with(".log"))
+        for (_, bytes) in
+            files(&left.join(&self.folder)).iter().filter(|file| file.0.ends_with(".log"))
         {
             let mut rest = &bytes[..];
             while let Ok(header) = BatchHeader::decode(rest) {
@@ -213,27 +214,28 @@ impl Replay {
         let theirs = files(&place);
         self.files += theirs.len();
         for (name, bytes) in &theirs {
-            let Some(found) = ours.get(name).filter(|it| *it != bytes && is_repacked(it, bytes))
+            let Some(found) =
+                ours.get(name).filter(|content| *content != bytes && is_repacked(content, bytes))
             else {
                 continue;
             };
             self.repacked += 1;
             let index = name.replacen(".log", ".index", 1);
-            let at_theirs = ours.get(&index).map(|it| moved(it, found, bytes));
-            ours.extend(at_theirs.map(|it| (index, it)));
+            let at_theirs = ours.get(&index).map(|entries| moved(entries, found, bytes));
+            ours.extend(at_theirs.map(|entries| (index, entries)));
             ours.insert(name.clone(), bytes.clone());
         }
         self.differences.extend(differences(&ours, &place, true));
         let text = fs::read(copy.join("cleaner-offset-checkpoint")).expect("a checkpoint");
         let lines = checkpoint::parse_offsets(&text).expect("Kafka's");
         let line =
-            lines.iter().find(|it| format!("{}-{}", it.topic, it.partition.0) == self.folder);
-        assert_eq!(self.first_dirty, line.map(|it| it.offset), "{}", place.display());
+            lines.iter().find(|line| format!("{}-{}", line.topic, line.partition.0) == self.folder);
+        assert_eq!(self.first_dirty, line.map(|line| line.offset), "{}", place.display());
     }
 }
 
 fn is_repacked(ours: &[u8], theirs: &[u8]) -> bool {
-    unpacked(ours).is_some_and(|it| Some(it) == unpacked(theirs))
+    unpacked(ours).is_some_and(|records| Some(records) == unpacked(theirs))
 }
 
 /// Our offset index as it would be if the batches of our `.log` lay where those of Kafka's lie.
@@ -243,8 +245,10 @@ fn moved(index: &[u8], ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let theirs = positions(theirs);
     let entries = index.chunks_exact(OFFSET_ENTRY_BYTES).flat_map(|entry| {
         let (offset, position) = entry.split_at(POSITION_AT);
-        let number = ours.iter().position(|it| it == position);
-        let to = number.and_then(|it| theirs.get(it)).map_or(position, |it| &it[..]);
+        let number = ours.iter().position(|candidate| candidate == position);
+        let to = number
+            .and_then(|number| theirs.get(number))
+            .map_or(position, |candidate| &candidate[..]);
         [offset, to].concat()
     });
     entries.collect()

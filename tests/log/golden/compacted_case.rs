@@ -56,7 +56,7 @@ fn history(root: &Path, table: &toml::Table, creation: &toml::Value) -> History 
     let mut events = Vec::new();
     let mut copies = Vec::new();
     for step in steps(table).filter(|step| created < time_of(step, "at_ms")) {
-        let is_ours = step.get("topic").is_none_or(|it| it.as_str() == Some(&topic));
+        let is_ours = step.get("topic").is_none_or(|name| name.as_str() == Some(&topic));
         let at = time_of(step, "at_ms");
         match text_of(step, "kind") {
             "alter-config" if is_ours => events.push((at, 0, Event::Configure(configs(step)))),
@@ -116,7 +116,7 @@ fn batches(copies: &[PathBuf], topic: &str) -> Vec<RecordBatch> {
             {
                 let (batch, behind) = rest.split_at(usize::try_from(header.size.0).expect("small"));
                 let last = header.base_offset + i64::from(header.last_offset_delta);
-                let known = batches.range(..=last).next_back().map(|(_, it)| it.0);
+                let known = batches.range(..=last).next_back().map(|(_, entry)| entry.0);
                 if known.is_none_or(|known| known < header.base_offset) {
                     let batch = RecordBatch::decode(BytesMut::from(batch)).expect("Kafka's");
                     batches.insert(header.base_offset, (last, batch));
@@ -125,7 +125,7 @@ fn batches(copies: &[PathBuf], topic: &str) -> Vec<RecordBatch> {
             }
         }
     }
-    batches.into_values().map(|it| it.1).collect()
+    batches.into_values().map(|entry| entry.1).collect()
 }
 
 /// A batch as its producer sent it.

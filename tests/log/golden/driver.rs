@@ -53,7 +53,7 @@ struct Replay {
 pub fn repeat(history: History, keep: &Keep) -> Outcome {
     let mut outcome = Outcome::default();
     let mut replay = Replay::create(&history);
-    let end = history.events.last().map_or(history.created, |it| it.0);
+    let end = history.events.last().map_or(history.created, |event| event.0);
     for (at, event) in history.events {
         match event {
             Event::Append(batch) => replay.append(batch, at, &mut outcome),
@@ -164,7 +164,7 @@ impl Replay {
         let header = *batch.header();
         // A producer's epoch that the marker raises says that the transaction was of version 2.
         let known = self.producers.get(&header.producer_id.0);
-        let raises_epoch = known.is_some_and(|it| *it < header.producer_epoch.0);
+        let raises_epoch = known.is_some_and(|epoch| *epoch < header.producer_epoch.0);
         let appended = match marker(&batch, raises_epoch) {
             Some(marker) => self.log.append_marker(&marker, stamp).map(drop),
             None => match self.log.append(batch, AppendOrigin::Verified, now) {
@@ -258,11 +258,11 @@ impl Replay {
         ] {
             let Ok(bytes) = fs::read(copied.path.join(name)) else { continue };
             let lines = checkpoint::parse_offsets(&bytes).expect("Kafka's");
-            let line = lines.iter().find(|it| {
-                self.folder.as_os_str() == format!("{}-{}", it.topic, it.partition.0).as_str()
+            let line = lines.iter().find(|line| {
+                self.folder.as_os_str() == format!("{}-{}", line.topic, line.partition.0).as_str()
             });
             outcome.files += 1;
-            if line.map(|it| it.offset) != ours {
+            if line.map(|line| line.offset) != ours {
                 outcome.differences.push(format!(
                     "{}/{name}: Kafka has {line:?}, we {ours:?} for {}",
                     copied.path.display(),
@@ -308,7 +308,7 @@ pub fn differences(
 /// Kafka's dump tool makes the offset index of a time index that it is given; the archives have it.
 fn is_of_the_tool(name: &str, bytes: &[u8], files: &BTreeMap<String, Vec<u8>>) -> bool {
     let base = name.strip_suffix(".index");
-    bytes.is_empty() && base.is_some_and(|it| files.contains_key(&format!("{it}.timeindex")))
+    bytes.is_empty() && base.is_some_and(|base| files.contains_key(&format!("{base}.timeindex")))
 }
 
 /// A client that asks for the largest timestamp makes Kafka open the offset index of an empty
@@ -316,7 +316,7 @@ fn is_of_the_tool(name: &str, bytes: &[u8], files: &BTreeMap<String, Vec<u8>>) -
 fn was_asked_for(name: &str, bytes: &[u8], files: &BTreeMap<String, Vec<u8>>) -> bool {
     let Some(base) = name.strip_suffix(".index") else { return false };
     let has_no_record = files.get(&format!("{base}.log")).is_some_and(Vec::is_empty);
-    has_no_record && bytes.iter().all(|it| *it == 0)
+    has_no_record && bytes.iter().all(|byte| *byte == 0)
 }
 
 /// Whether the epochs of `ours` go on from those of `theirs`.

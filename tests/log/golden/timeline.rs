@@ -95,13 +95,13 @@ impl Timeline {
         };
         let tables = timeline.list("snapshot").chain(timeline.list("step"));
         let mut snapshots: Vec<(i64, Copied)> = tables
-            .filter_map(|it| {
-                let path = root.join(text_of(it, "dir")?);
-                let is_stopped = text_of(it, "broker").as_deref() == Some("stopped");
-                Some((number(it, "at_ms")?, Copied { path, is_stopped }))
+            .filter_map(|table| {
+                let path = root.join(text_of(table, "dir")?);
+                let is_stopped = text_of(table, "broker").as_deref() == Some("stopped");
+                Some((number(table, "at_ms")?, Copied { path, is_stopped }))
             })
             .collect();
-        snapshots.sort_by_key(|it| it.0);
+        snapshots.sort_by_key(|snapshot| snapshot.0);
         timeline.snapshots = snapshots;
         timeline.read_outputs();
         timeline
@@ -132,10 +132,10 @@ impl Timeline {
             "partitions",
             "delete_topic",
         ];
-        let kinds = self.list("step").filter_map(|it| text_of(it, "kind"));
+        let kinds = self.list("step").filter_map(|step| text_of(step, "kind"));
         let cleans = self.list("clean").map(|_| "clean".to_owned());
         let mut unknown: Vec<String> =
-            kinds.filter(|it| !KNOWN.contains(&it.as_str())).chain(cleans).collect();
+            kinds.filter(|kind| !KNOWN.contains(&kind.as_str())).chain(cleans).collect();
         unknown.sort();
         unknown.dedup();
         unknown
@@ -144,8 +144,8 @@ impl Timeline {
     /// When the broker started on a damaged directory, and when it stopped after that.
     pub fn start_and_stop(&self) -> (Timestamp, Timestamp) {
         let at = |kind: &str| {
-            let is_it = |it: &&toml::Table| text_of(it, "kind").as_deref() == Some(kind);
-            self.list("step").find(is_it).and_then(|it| number(it, "at_ms"))
+            let is_it = |step: &&toml::Table| text_of(step, "kind").as_deref() == Some(kind);
+            self.list("step").find(is_it).and_then(|step| number(step, "at_ms"))
         };
         let start = at("start").expect("a start");
         (Timestamp(start), Timestamp(at("stop").unwrap_or(start)))
@@ -209,7 +209,8 @@ impl Timeline {
             // What is behind another batch in the log came after it, and what retention deleted
             // was there before that.
             let last = batch.header().last_offset().expect("Kafka's").to_wire();
-            let until = gone.iter().find(|(_, to)| last < *to).map_or(i64::MAX, |it| it.0 - 1);
+            let until =
+                gone.iter().find(|(_, to)| last < *to).map_or(i64::MAX, |deletion| deletion.0 - 1);
             newest = newest.max(self.time_of(&place, &batch)).min(until);
             events.push((newest, 1, Event::Append(sent(batch))));
         }
@@ -234,7 +235,9 @@ impl Timeline {
     fn broker(&self) -> BTreeMap<String, String> {
         let table = self.table.get("broker").and_then(toml::Value::as_table);
         table
-            .map(|it| it.iter().map(|(name, it)| (name.clone(), text(it))).collect())
+            .map(|configs| {
+                configs.iter().map(|(name, value)| (name.clone(), text(value))).collect()
+            })
             .unwrap_or_default()
     }
 
@@ -251,13 +254,14 @@ impl Timeline {
         let mut altered = 0;
         for step in self.list("step") {
             let Some(at) = number(step, "at_ms") else { continue };
-            let is_ours = text_of(step, "topic").is_none_or(|it| it == place.topic);
+            let is_ours = text_of(step, "topic").is_none_or(|topic| topic == place.topic);
             match text_of(step, "kind").as_deref() {
                 Some("start") => events.push((at, 0, Event::Start)),
                 Some("stop") => events.push((at, 3, Event::Stop)),
                 Some("kill") => events.push((at, 3, Event::Kill)),
                 Some("config" | "alter-config") if is_ours => {
-                    let told = self.altered.get(&place.topic).and_then(|it| it.get(altered));
+                    let told =
+                        self.altered.get(&place.topic).and_then(|changes| changes.get(altered));
                     altered += 1;
                     let at = told.copied().unwrap_or(at);
                     events.push((at, 0, Event::Configure(settings(step))));
@@ -273,24 +277,25 @@ impl Timeline {
     fn passes(&self, place: &Place, created: i64) -> Vec<i64> {
         let broker = self.broker();
         let every = broker.get("log.retention.check.interval.ms");
-        let every = every.and_then(|it| it.parse::<i64>().ok());
-        let Some(every) = every.filter(|it| (1..=60_000).contains(it)) else { return Vec::new() };
+        let every = every.and_then(|text| text.parse::<i64>().ok());
+        let Some(every) = every.filter(|ms| (1..=60_000).contains(ms)) else { return Vec::new() };
         let topic = place.topic.replace('-', "_");
-        let known = self.list("step").find_map(|it| {
+        let known = self.list("step").find_map(|step| {
             // The name may lack what stands before all topics of a case.
-            let is_ours =
-                |name: &str| name.strip_prefix("pass_ms_").is_some_and(|it| topic.ends_with(it));
-            it.keys().find(|name| is_ours(name)).and_then(|name| number(it, name))
+            let is_ours = |name: &str| {
+                name.strip_prefix("pass_ms_").is_some_and(|suffix| topic.ends_with(suffix))
+            };
+            step.keys().find(|name| is_ours(name)).and_then(|name| number(step, name))
         });
         let known = known.unwrap_or(created + every);
         let first = known - (known - created) / every * every;
-        let last = self.snapshots.last().map_or(created, |it| it.0);
+        let last = self.snapshots.last().map_or(created, |snapshot| snapshot.0);
         let step = usize::try_from(every).expect("positive");
         let raised = raised(&self.root, &place.folder(), "segment deletion");
-        let told: Vec<i64> = raised.into_iter().map(|it| it.0).collect();
+        let told: Vec<i64> = raised.into_iter().map(|event| event.0).collect();
         // The broker's clock drifts against the grid: a point next to a pass that was told of is
         // that pass.
-        let is_told = |at: &i64| told.iter().any(|it| (it - at).abs() < every / 2);
+        let is_told = |at: &i64| told.iter().any(|time| (time - at).abs() < every / 2);
         let grid = (first..last).step_by(step).filter(|at| created < *at && !is_told(at));
         grid.chain(told.iter().copied()).collect()
     }
@@ -302,8 +307,8 @@ impl Timeline {
             for entry in entries {
                 let path = entry.expect("an entry").path();
                 let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-                let place = Place::parse(&name).filter(|_| path.is_dir());
-                places.extend(place.filter(|it| it.topic != "__cluster_metadata"));
+                let place = if path.is_dir() { Place::parse(&name) } else { None };
+                places.extend(place.filter(|place| place.topic != "__cluster_metadata"));
             }
         }
         places.sort();
@@ -313,21 +318,21 @@ impl Timeline {
 
     /// Configs at first, and the time of its creation.
     fn topic(&self, name: &str) -> (BTreeMap<String, String>, i64) {
-        let is_it = |it: &&toml::Table| {
-            text_of(it, "name").or(text_of(it, "topic")).as_deref() == Some(name)
+        let is_it = |table: &&toml::Table| {
+            text_of(table, "name").or(text_of(table, "topic")).as_deref() == Some(name)
         };
-        let created = |it: &toml::Table| text_of(it, "kind").as_deref() == Some("create-topic");
+        let created = |step: &toml::Table| text_of(step, "kind").as_deref() == Some("create-topic");
         let table = self.list("topic").find(is_it);
-        let table = table.or_else(|| self.list("step").filter(|it| created(it)).find(is_it));
+        let table = table.or_else(|| self.list("step").filter(|step| created(step)).find(is_it));
         let mut configs = table.map(settings).unwrap_or_default();
         if table.is_none() && name.starts_with("__") {
             // As the broker makes its internal topics.
             configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
             configs.insert("segment.bytes".to_owned(), "104857600".to_owned());
         }
-        let told = table.and_then(|it| number(it, "created_ms").or(number(it, "at_ms")));
+        let told = table.and_then(|table| number(table, "created_ms").or(number(table, "at_ms")));
         let first =
-            self.list("step").filter_map(|it| number(it, "from_ms").or(number(it, "at_ms")));
+            self.list("step").filter_map(|step| number(step, "from_ms").or(number(step, "at_ms")));
         let created = self.created.get(name).copied().or(told).or(first.min());
         (configs, created.expect("a time"))
     }
@@ -341,8 +346,9 @@ impl Timeline {
             for entry in entries {
                 let path = entry.expect("an entry").path();
                 let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-                let is_log = SegmentFile::parse(&name).is_some_and(|it| {
-                    it.kind == FileKind::Log && matches!(it.suffix, Suffix::None | Suffix::Deleted)
+                let is_log = SegmentFile::parse(&name).is_some_and(|file| {
+                    file.kind == FileKind::Log
+                        && matches!(file.suffix, Suffix::None | Suffix::Deleted)
                 });
                 if !is_log {
                     continue;
@@ -353,7 +359,7 @@ impl Timeline {
                     let size = usize::try_from(header.size.0).expect("small");
                     let Some(batch) = rest.get(..size) else { break };
                     let last = header.base_offset + i64::from(header.last_offset_delta);
-                    let known = batches.range(..=last).next_back().map(|(_, it)| it.0);
+                    let known = batches.range(..=last).next_back().map(|(_, entry)| entry.0);
                     if known.is_none_or(|known| known < header.base_offset)
                         && let Ok(batch) = RecordBatch::decode(BytesMut::from(batch))
                     {
@@ -363,7 +369,7 @@ impl Timeline {
                 }
             }
         }
-        batches.into_values().map(|it| it.1).collect()
+        batches.into_values().map(|entry| entry.1).collect()
     }
 
     /// When a batch was appended: as its step says, a marker and what has no step at its own time.
@@ -407,9 +413,9 @@ fn sent(mut batch: RecordBatch) -> RecordBatch {
     let codec = header.codec().expect("Kafka's");
     let payload = codec::decompress(codec, batch.payload(), ByteCount(1 << 30)).expect("Kafka's");
     let records = RecordsIter::new(&header, &payload).map_while(Result::ok);
-    let newest = records.map(|it| it.timestamp).max();
+    let newest = records.map(|record| record.timestamp).max();
     drop(payload);
-    if let Some(newest) = newest.filter(|it| *it != stored.max_timestamp) {
+    if let Some(newest) = newest.filter(|time| *time != stored.max_timestamp) {
         if is_stamped {
             batch.set_max_timestamp(false, newest);
         } else if !header.is_control() {

@@ -64,17 +64,18 @@ pub fn recover(root: &Path, keep: &Keep) -> Recovered {
     log.retain(started);
     settle(&mut log, &mut disk, started);
 
-    let kafkas = |directory: &str| Some(root.join(directory).join(&name)).filter(|it| it.is_dir());
+    let kafkas =
+        |directory: &str| Some(root.join(directory).join(&name)).filter(|path| path.is_dir());
     let first = kafkas("dir-2-started");
     let second = kafkas("dir-3-stopped");
     let mut found = Vec::new();
-    found.extend(first.iter().flat_map(|it| differences(&files(&folder), it, false)));
+    found.extend(first.iter().flat_map(|theirs| differences(&files(&folder), theirs, false)));
     let plan = log.close(stopped);
     let finished = disk.run(plan);
     assert_eq!(finished.result, Ok(()));
     log.complete(finished, stopped);
     keep.partition(&folder, &history.configs, None);
-    found.extend(second.iter().flat_map(|it| differences(&files(&folder), it, true)));
+    found.extend(second.iter().flat_map(|theirs| differences(&files(&folder), theirs, true)));
     Recovered {
         differences: found,
         kafka_started: first.is_some() && second.is_some(),
@@ -87,8 +88,8 @@ fn how(damaged: &Path, name: &str) -> Opening {
     let point = |file: &str| {
         let bytes = fs::read(damaged.join(file)).unwrap_or_default();
         let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default();
-        let ours = lines.iter().find(|it| format!("{}-{}", it.topic, it.partition.0) == name);
-        ours.map(|it| it.offset)
+        let ours = lines.iter().find(|line| format!("{}-{}", line.topic, line.partition.0) == name);
+        ours.map(|line| line.offset)
     };
     Opening {
         clean: damaged.join(".kafka_cleanshutdown").exists(),

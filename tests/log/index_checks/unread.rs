@@ -24,7 +24,7 @@ impl Disk for Counting {
             Step::Open { place, .. } => SegmentFile::parse(&place.name),
             _ => None,
         });
-        self.opened += files.filter(|it| it.base.0 < 2 * COUNT.unsigned_abs()).count();
+        self.opened += files.filter(|file| file.base.0 < 2 * COUNT.unsigned_abs()).count();
         self.below.submit(plan);
     }
 
@@ -65,7 +65,7 @@ fn a_start_and_an_append_open_no_sealed_segment() {
 #[test]
 fn a_changed_length_has_each_time_index_read() {
     let case = Case::rising();
-    case.restore_with(&case.path(0, "timeindex"), |it| it.truncate(12));
+    case.restore_with(&case.path(0, "timeindex"), |bytes| bytes.truncate(12));
     assert_eq!(opened_until_appended(&case, CLEAN), 2);
 }
 
@@ -75,7 +75,7 @@ fn no_bit_of_an_unread_entry_moves_the_moment_of_deletion() {
     let path = case.path(0, "timeindex");
     let last = case.files[&path].len() - 12;
     for bit in 0..96 {
-        case.restore_with(&path, |it| it[last + bit / 8] ^= 1 << (bit % 8));
+        case.restore_with(&path, |bytes| bytes[last + bit / 8] ^= 1 << (bit % 8));
         let mut store = open(&case, PlainDisk::new(100, None), CLEAN);
         assert_eq!(retain(&mut store, 11), 0, "bit {bit}");
         assert!(case.is_restored(&path), "bit {bit}");
@@ -90,9 +90,9 @@ fn a_damaged_newest_batch_expires_by_its_entry_or_not_at_all() {
     let at = 11 * case.batch_bytes + MAX_TIMESTAMP_AT;
     case.files.get_mut(&log).expect("the log has it")[at] ^= 64;
     for (zeros, log_start, mismatches) in [(0, COUNT, 0), (12, 0, 1)] {
-        case.restore_with(&case.path(0, "timeindex"), |it| {
-            let from = it.len() - zeros;
-            it[from..].fill(0);
+        case.restore_with(&case.path(0, "timeindex"), |bytes| {
+            let from = bytes.len() - zeros;
+            bytes[from..].fill(0);
         });
         let mut store = open(&case, PlainDisk::new(100, None), CLEAN);
         assert_eq!(retain(&mut store, 11), 0);
@@ -113,7 +113,7 @@ fn many_unread_segments_expire_in_few_passes() {
         store.settle();
     }
     store.close();
-    let point = store.log.closing_checkpoint().and_then(|it| it.1);
+    let point = store.log.closing_checkpoint().and_then(|closing| closing.1);
     let options = OpenOptions::at(CLEAN, point.as_slice());
     let mut disk = PlainDisk::new(100, None);
     let (log, _) = PartitionLog::open(&mut disk, spec, options, START).expect("it opens");

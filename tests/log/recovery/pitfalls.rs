@@ -64,7 +64,9 @@ fn begin_round(store: &mut Store<SimDisk>) {
 #[test]
 fn zeros_in_an_index_are_no_entries() {
     for (extension, entry) in [("index", 8), ("timeindex", 12)] {
-        for (how, kept) in [CLEAN, KILLED].into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 99)]) {
+        for (how, kept) in
+            [CLEAN, KILLED].into_iter().flat_map(|how| [(how, 0), (how, 1), (how, 99)])
+        {
             let case = Case::new(Durability::PageCache, true);
             for number in [0, case.last()] {
                 case.edit(&case.segment(number, extension), |bytes| {
@@ -107,7 +109,8 @@ fn a_cold_segment_costs_one_load_of_its_indexes_and_one_interval_a_read() {
     let mut loads = 0;
     for offset in (0..COUNT).rev().map(Offset) {
         if let Ok(Located::Load(plan)) = store.log.locate(offset) {
-            let is_long = |it: &Step| matches!(it, Step::Read { bytes, .. } if 100 < bytes.len());
+            let is_long =
+                |step: &Step| matches!(step, Step::Read { bytes, .. } if 100 < bytes.len());
             assert!(!plan.steps.iter().any(is_long));
             store.log.complete(store.disk.run(plan), START);
             loads += 1;
@@ -165,7 +168,7 @@ fn every_state_of_an_interrupted_swap_opens_with_each_record_once() {
     let joined = [read(0), read(1)].concat();
     for number in 0..3_u32.pow(5) {
         let [log, index, times, first, second] =
-            [0, 1, 2, 3, 4].map(|it| number / 3_u32.pow(it) % 3);
+            [0, 1, 2, 3, 4].map(|digit| number / 3_u32.pow(digit) % 3);
         // The old segments are touched only when nothing is `.cleaned` any more.
         let is_decided = log == 2 && index != 1 && times != 1;
         if !is_decided && 0 < first + second {
@@ -190,7 +193,7 @@ fn every_state_of_an_interrupted_swap_opens_with_each_record_once() {
         let (mut store, report) = case.open(KILLED);
         assert_eq!(store.read_from(Offset(0)), offsets(0..COUNT), "{number}: {report:?}");
         assert_eq!(report.segments, case.bases.len() - usize::from(is_decided), "{number}");
-        assert!(case.files().keys().all(|it| it.matches('.').count() <= 1), "{number}");
+        assert!(case.files().keys().all(|name| name.matches('.').count() <= 1), "{number}");
     }
 }
 
@@ -198,7 +201,7 @@ fn every_state_of_an_interrupted_swap_opens_with_each_record_once() {
 /// them back.
 #[test]
 fn records_deleted_at_any_step_of_a_compaction_stay_deleted() {
-    for (steps, start) in (0..).flat_map(|it| [(it, 45), (it, COUNT)]) {
+    for (steps, start) in (0..).flat_map(|steps| [(steps, 45), (steps, COUNT)]) {
         let mut store = keyed();
         begin_round(&mut store);
         for _ in 0..steps {
@@ -214,7 +217,10 @@ fn records_deleted_at_any_step_of_a_compaction_stay_deleted() {
         }
         // Without a checkpoint of the log start only the files tell.
         let mut store = reopened(store, KILLED);
-        assert!(store.log.segments().skip(1).all(|it| start < it.base.0), "after {steps} steps");
+        assert!(
+            store.log.segments().skip(1).all(|segment| start < segment.base.0),
+            "after {steps} steps"
+        );
         assert_eq!(store.read_from(Offset(start)), offsets(start..COUNT));
     }
 }
@@ -242,7 +248,7 @@ fn a_roll_adds_no_sync_and_no_bulk_write_to_an_append() {
 fn in_whatever_order_sequences_arrive_the_acknowledged_ones_are_stored_once_and_in_order() {
     for order in 0..4_i32.pow(5) {
         let mut store = simulated(0, config(Durability::PageCache));
-        let sent = (0..5).map(|it| order / 4_i32.pow(it) % 4).chain(0..4);
+        let sent = (0..5).map(|digit| order / 4_i32.pow(digit) % 4).chain(0..4);
         let mut acknowledged = Vec::from_iter(sent.filter_map(|sequence| {
             let appended =
                 store.log.append(idempotent(1, sequence, 1), AppendOrigin::Unverified, START);
@@ -252,7 +258,8 @@ fn in_whatever_order_sequences_arrive_the_acknowledged_ones_are_stored_once_and_
         acknowledged.dedup();
         store.settle();
         let stored = store.batches_from(Offset(0));
-        let stored = stored.iter().map(|it| (it.header().base_sequence.0, it.header().base_offset));
+        let stored =
+            stored.iter().map(|batch| (batch.header().base_sequence.0, batch.header().base_offset));
         assert_eq!(Vec::from_iter(stored), acknowledged);
         assert_eq!(acknowledged, Vec::from_iter((acknowledged[0].0..4).zip(0..)), "{order}");
     }
@@ -282,10 +289,12 @@ fn a_log_at_the_end_of_the_offsets_refuses_batches() {
     for left in 0..6 {
         let how = Opening { log_start: Some(Offset(Offset::MAX.0 - left)), ..KILLED };
         let mut store = reopened(simulated(0, config(Durability::Device)), how);
-        let taken = (0..3).filter(|_| {
-            store.log.append(batch(2, 1, START), AppendOrigin::Unverified, START).is_ok()
-        });
-        assert_eq!(taken.count() as u64, left.saturating_sub(1) / 2);
+        let mut taken = 0;
+        for _ in 0..3 {
+            let appended = store.log.append(batch(2, 1, START), AppendOrigin::Unverified, START);
+            taken += u64::from(appended.is_ok());
+        }
+        assert_eq!(taken, left.saturating_sub(1) / 2);
         let end = store.log.cursors().next;
         assert_eq!(reopened(store, KILLED).log.cursors().log_end, end);
     }

@@ -76,7 +76,7 @@ fn the_snapshots_of_recovered_segments_are_on_the_device() {
     for segment in store.log.segments().skip(1) {
         let name = SegmentFile::new(segment.base, FileKind::Snapshot).to_string();
         let durable = store.disk.durable_bytes(&Path::new(DIRECTORY).join(&name));
-        assert!(durable.is_some_and(|it| !it.is_empty()), "{name}");
+        assert!(durable.is_some_and(|bytes| !bytes.is_empty()), "{name}");
     }
 }
 
@@ -140,7 +140,7 @@ impl Run {
         let batches = store.batches_from(Offset(0));
         let found: BTreeMap<u64, u32> = batches
             .iter()
-            .map(|it| (it.header().base_offset.unsigned_abs(), it.header().crc))
+            .map(|batch| (batch.header().base_offset.unsigned_abs(), batch.header().crc))
             .collect();
         for (base, crc) in &self.known.acked {
             assert_eq!(found.get(base), Some(crc), "offset {base} was acknowledged");

@@ -38,10 +38,11 @@ fn the_appends_of_each_writer_are_stored_in_the_order_of_its_calls() {
         let value = |writer: usize, number: usize| format!("{writer} {number} ").repeat(500);
         let write = |writer: usize| {
             let log = &logs[writer % 2];
-            let calls =
-                Vec::from_iter((0..2_000).map(|it| log.append(Record::new(value(writer, it)))));
+            let calls = Vec::from_iter(
+                (0..2_000).map(|number| log.append(Record::new(value(writer, number)))),
+            );
             let mut stored =
-                Vec::from_iter(calls.into_iter().rev().map(|it| it.wait().expect("stored")));
+                Vec::from_iter(calls.into_iter().rev().map(|call| call.wait().expect("stored")));
             stored.reverse();
             assert!(stored.is_sorted());
             let records = read_all(log);
@@ -53,7 +54,7 @@ fn the_appends_of_each_writer_are_stored_in_the_order_of_its_calls() {
         std::thread::scope(|scope| {
             (0..4).for_each(|writer| _ = scope.spawn(move || write(writer)))
         });
-        assert_eq!(logs.map(|it| it.end()), [4_000; 2]);
+        assert_eq!(logs.map(|log| log.end()), [4_000; 2]);
     }
 }
 
@@ -146,7 +147,7 @@ fn a_failed_sync_fails_the_append_and_not_the_process() {
     assert!(matches!(store.close().wait(), Err(Error::Io(_))));
     let store = open(directory.path());
     let log = store.log("log").wait().expect("it is recovered");
-    assert_eq!(log.read(0, 3).wait().map(|it| offsets(&it)), Ok(vec![0, 1, 2]));
+    assert_eq!(log.read(0, 3).wait().map(|records| offsets(&records)), Ok(vec![0, 1, 2]));
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn a_name_gives_the_same_log_until_that_is_deleted() {
     let directory = directory();
     let store = open(directory.path());
     let calls = [(); 2].map(|()| store.open_or_create("log", LogOptions::new()));
-    let [one, other] = calls.map(|it| it.wait().expect("a log"));
+    let [one, other] = calls.map(|call| call.wait().expect("a log"));
     append_numbers(&one, 0..2);
     append_numbers(&other, 2..3);
     let again = store.create("log", LogOptions::new()).wait();
@@ -107,7 +107,7 @@ fn a_directory_has_one_store_at_a_time_and_a_process_may_have_several() {
     drop(stores);
     // An opening that is given up leaves the directory free.
     drop(Store::open(&first));
-    assert_eq!(open(first.path()).log("log").wait().map(|it| it.end()), Ok(2));
+    assert_eq!(open(first.path()).log("log").wait().map(|log| log.end()), Ok(2));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_directory_of_a_server_or_of_a_newer_release_is_refused_unchanged() {
         let refused = Store::open(&directory).wait();
         assert!(matches!(refused, Err(Error::NotAStore { reason, .. }) if reason.contains(name)));
         let entries = std::fs::read_dir(&directory).expect("readable").flatten();
-        assert!(entries.map(|it| it.file_name()).all(|it| it == name || it == ".lock"));
+        assert!(entries.map(|entry| entry.file_name()).all(|file| file == name || file == ".lock"));
     }
 }
 
@@ -165,7 +165,7 @@ fn a_folder_of_other_files_is_no_log_and_stays_as_it_is() {
     assert_eq!(store.delete("photos").wait(), Err(Error::NotFound("photos".to_owned())));
     assert!(matches!(store.create("photos", LogOptions::new()).wait(), Err(Error::Io(_))));
     let entries = std::fs::read_dir(folder).expect("it is there").flatten();
-    assert_eq!(Vec::from_iter(entries.map(|it| it.file_name())), ["cat.jpg"]);
+    assert_eq!(Vec::from_iter(entries.map(|entry| entry.file_name())), ["cat.jpg"]);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_copied_folder_is_not_mixed_up_with_its_original() {
     let refused = open(directory.path()).log("copy").wait();
     assert!(matches!(refused, Err(Error::Io(message)) if message.contains("move the copy")));
     std::fs::remove_dir_all(copy).expect("removed");
-    assert_eq!(open(directory.path()).log("log").wait().map(|it| it.end()), Ok(2));
+    assert_eq!(open(directory.path()).log("log").wait().map(|log| log.end()), Ok(2));
 }
 
 #[test]

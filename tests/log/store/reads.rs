@@ -25,7 +25,7 @@ fn records_come_back_whole_from_the_middle_of_a_batch_with_every_codec() {
         assert_eq!((read[0].key.as_deref(), read[0].time), (Some(&b"k"[..]), time(20)));
         assert_eq!(read[0].headers, [("h".to_owned(), "1".into())]);
         assert_eq!((read[0].value.as_deref(), &read[1].value), (Some(&b""[..]), &None));
-        assert_eq!(log.read(0, 1).wait().map(|it| offsets(&it)), Ok(vec![0]));
+        assert_eq!(log.read(0, 1).wait().map(|records| offsets(&records)), Ok(vec![0]));
         let found = [0, 11, 30, 31].map(|second| log.offset_at(time(second)).wait());
         assert_eq!(found, [Ok(Some(0)), Ok(Some(1)), Ok(Some(2)), Ok(None)]);
         assert_eq!(log.read(3, 1).wait(), Ok(Vec::new()));
@@ -41,7 +41,7 @@ fn a_follower_gets_old_and_new_records_and_ends_with_the_store() {
     let store = open(directory.path());
     let log = create(&store, "log", LogOptions::new());
     append_numbers(&log, 0..5);
-    let mut follower = log.follow(3).blocking().map(|it| it.map(|it| it.offset));
+    let mut follower = log.follow(3).blocking().map(|next| next.map(|record| record.offset));
     assert_eq!([follower.next(), follower.next()], [Some(Ok(3)), Some(Ok(4))]);
     std::thread::scope(|scope| {
         scope.spawn(|| append_numbers(&log, 5..100));
@@ -90,7 +90,7 @@ fn a_damaged_batch_is_named_and_costs_no_other_record() {
         drop(store);
         let segment = directory.path().join("log-0/00000000000000000000.log");
         let bytes = std::fs::read(&segment).expect("a segment");
-        let at = bytes.windows(8).position(|it| it == b"number 2").expect("the record");
+        let at = bytes.windows(8).position(|window| window == b"number 2").expect("the record");
         let file = std::fs::File::options().write(true).open(segment).expect("a segment");
         file.write_all_at(b"damage", u64::try_from(at).expect("small")).expect("written");
         if is_recovered {
@@ -106,7 +106,8 @@ fn a_damaged_batch_is_named_and_costs_no_other_record() {
             let damaged = Error::Damaged { offsets: 2..3 };
             assert_eq!(offsets(&read_all(&log)), [0, 1]);
             assert_eq!(log.read(2, 10).wait(), Err(damaged.clone()));
-            let followed = log.follow(1).blocking().take(4).map(|it| it.map(|it| it.offset));
+            let followed =
+                log.follow(1).blocking().take(4).map(|next| next.map(|record| record.offset));
             assert_eq!(Vec::from_iter(followed), [Ok(1), Err(damaged), Ok(3), Ok(4)]);
         }
     }
@@ -126,5 +127,5 @@ fn the_gaps_of_compaction_are_no_damage_even_after_it_is_turned_off() {
     drop(store);
     let store = open(directory.path());
     let log = store.log("log").wait().expect("the log opens");
-    assert_eq!(log.read(0, 10).wait().map(|it| offsets(&it)), Ok(vec![2, 3]));
+    assert_eq!(log.read(0, 10).wait().map(|records| offsets(&records)), Ok(vec![2, 3]));
 }

@@ -45,7 +45,7 @@ fn sound() -> Case {
 fn decision(change: fn(&mut Case)) -> Result<(), String> {
     let mut case = sound();
     change(&mut case);
-    case.applicant.check(&case.directory, &case.cluster).map_err(|it| it.to_string())
+    case.applicant.check(&case.directory, &case.cluster).map_err(|refusal| refusal.to_string())
 }
 
 #[track_caller]
@@ -56,27 +56,27 @@ fn refuses(change: fn(&mut Case), words: &str) {
 
 #[test]
 fn each_refusal_has_its_reason() {
-    refuses(|it| it.cluster.id = "theirs".into(), "belongs to cluster ours");
-    refuses(|it| it.applicant.cluster_id = Some("typo"), "the setting is typo");
-    refuses(|it| it.applicant.node = BrokerId(5), "belongs to node 4");
-    refuses(|it| it.cluster.controllers.push(BrokerId(4)), "taken by a controller");
-    refuses(|it| it.directory.kind = DirectoryKind::Standalone, "standalone");
-    refuses(|it| it.directory.kind = DirectoryKind::Backup, "backup");
-    refuses(|it| it.directory.identity = None, "no meta.properties");
-    refuses(|it| it.cluster.brokers[1].id = BrokerId(7), "a copy of broker 7's");
-    refuses(|it| it.directory.clean_epoch = Some(39), "restored");
-    refuses(|it| it.cluster.features[0].1 = 20, "too old: metadata.version is 20");
-    refuses(|it| it.cluster.features[0].1 = 34, "too new: metadata.version is 34");
-    refuses(|it| it.cluster.features.push(("next.version".into(), 1)), "too new: next.version");
-    refuses(|it| it.applicant.inter_broker_listener = "OTHER", "named OTHER, only INTERNAL");
-    refuses(|it| it.cluster.has_acls = true, "authorizer");
+    refuses(|case| case.cluster.id = "theirs".into(), "belongs to cluster ours");
+    refuses(|case| case.applicant.cluster_id = Some("typo"), "the setting is typo");
+    refuses(|case| case.applicant.node = BrokerId(5), "belongs to node 4");
+    refuses(|case| case.cluster.controllers.push(BrokerId(4)), "taken by a controller");
+    refuses(|case| case.directory.kind = DirectoryKind::Standalone, "standalone");
+    refuses(|case| case.directory.kind = DirectoryKind::Backup, "backup");
+    refuses(|case| case.directory.identity = None, "no meta.properties");
+    refuses(|case| case.cluster.brokers[1].id = BrokerId(7), "a copy of broker 7's");
+    refuses(|case| case.directory.clean_epoch = Some(39), "restored");
+    refuses(|case| case.cluster.features[0].1 = 20, "too old: metadata.version is 20");
+    refuses(|case| case.cluster.features[0].1 = 34, "too new: metadata.version is 34");
+    refuses(|case| case.cluster.features.push(("next.version".into(), 1)), "too new: next.version");
+    refuses(|case| case.applicant.inter_broker_listener = "OTHER", "named OTHER, only INTERNAL");
+    refuses(|case| case.cluster.has_acls = true, "authorizer");
 }
 
 #[test]
 fn a_listener_may_be_renamed_while_all_brokers_are_stopped() {
-    let renamed = |it: &mut Case| {
-        it.applicant.inter_broker_listener = "OTHER";
-        it.cluster.brokers[0].is_active = false;
+    let renamed = |case: &mut Case| {
+        case.applicant.inter_broker_listener = "OTHER";
+        case.cluster.brokers[0].is_active = false;
     };
     assert_eq!(decision(renamed), Ok(()));
 }
@@ -84,15 +84,18 @@ fn a_listener_may_be_renamed_while_all_brokers_are_stopped() {
 #[test]
 fn what_the_leaders_can_heal_is_admitted() {
     assert_eq!(decision(|_| {}), Ok(()));
-    assert_eq!(decision(|it| it.directory.clean_epoch = None), Ok(()));
-    assert_eq!(decision(|it| it.directory.clean_epoch = Some(-1)), Ok(()));
-    assert_eq!(decision(|it| it.cluster.brokers.clear()), Ok(()));
+    assert_eq!(decision(|case| case.directory.clean_epoch = None), Ok(()));
+    assert_eq!(decision(|case| case.directory.clean_epoch = Some(-1)), Ok(()));
+    assert_eq!(decision(|case| case.cluster.brokers.clear()), Ok(()));
     assert_eq!(
-        decision(|it| (it.cluster.has_acls, it.applicant.handles_acls) = (true, true)),
+        decision(|case| {
+            case.cluster.has_acls = true;
+            case.applicant.handles_acls = true;
+        }),
         Ok(())
     );
-    let new_disk = |it: &mut Case| {
-        it.directory =
+    let new_disk = |case: &mut Case| {
+        case.directory =
             DirectoryFacts { identity: None, kind: DirectoryKind::Unused, clean_epoch: None };
     };
     assert_eq!(decision(new_disk), Ok(()));

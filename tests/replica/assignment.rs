@@ -61,13 +61,20 @@ impl World {
         }
         self.assignments.follow(self.image.iter().copied());
         let request = self.assignments.request(self.now);
-        assert_eq!(request.is_empty(), self.assignments.due_ms().is_none_or(|it| self.now < it));
+        assert_eq!(
+            request.is_empty(),
+            self.assignments.due_ms().is_none_or(|due_ms| self.now < due_ms)
+        );
         if request.is_empty() {
             return;
         }
         // A request may fail before or after its effect, and a partition may be refused.
         for (id, directory) in &request {
-            let partition = self.partitions.iter_mut().find(|it| it.id == *id).expect("it exists");
+            let partition = self
+                .partitions
+                .iter_mut()
+                .find(|partition| partition.id == *id)
+                .expect("it exists");
             if self.random.one_in(4) {
                 continue;
             }
@@ -93,7 +100,7 @@ impl World {
 #[test]
 fn in_the_end_every_sound_replica_is_back_and_no_other_leads() {
     for seed in 0..100 {
-        let partitions = Vec::from_iter((0..6).map(|it| replica(it, Leader::Other, None)));
+        let partitions = Vec::from_iter((0..6).map(|number| replica(number, Leader::Other, None)));
         let random = Random::new(seed);
         let image = partitions.clone();
         let assignments = Assignments::default();
@@ -159,7 +166,7 @@ fn a_full_disk_costs_a_partition_its_leader_only_if_there_is_another() {
 #[test]
 fn requests_have_a_limit_give_up_first_and_settle() {
     let mut assignments = Assignments::default();
-    let others = (0..3000).map(|it| replica(it, Leader::Other, None));
+    let others = (0..3000).map(|number| replica(number, Leader::Other, None));
     let elected = failed(3000, Leader::This, Directory::Own);
     assignments.follow(others.chain([elected]));
     let first = assignments.request(0);

@@ -46,7 +46,9 @@ fn a_sound_replica_keeps_a_place_that_its_partition_needs() {
 }
 
 fn unfence(lifecycle: &mut Lifecycle, epoch: i64) {
-    assert!(matches!(lifecycle.poll(0), Action::Heartbeat(it) if it.broker_epoch == epoch));
+    assert!(
+        matches!(lifecycle.poll(0), Action::Heartbeat(request) if request.broker_epoch == epoch)
+    );
     let accepted = HeartbeatOutcome::Accepted { is_fenced: false, should_shut_down: false };
     lifecycle.complete_heartbeat(accepted, 0);
     assert_eq!(lifecycle.state(), State::Running);

@@ -63,7 +63,7 @@ impl Rig {
             backoff_ms: BACKOFF_MS,
             response_bytes_max: ByteCount(10 << 20),
         });
-        let logs = Fakes((0..partitions).map(|it| (key(it), ENDS)).collect());
+        let logs = Fakes((0..partitions).map(|number| (key(number), ENDS)).collect());
         logs.0.keys().for_each(|key| follower.update(*key, FACTS));
         let moment = Moment { now: Timestamp(0), broker_epoch: 77, throttled_until: None };
         Rig { follower, logs, moment }
@@ -102,7 +102,7 @@ impl Rig {
     }
 
     fn reports(&mut self) -> Vec<Reason> {
-        std::iter::from_fn(|| self.follower.pop_report()).map(|it| it.1).collect()
+        std::iter::from_fn(|| self.follower.pop_report()).map(|report| report.1).collect()
     }
 
     /// The append of a task is stored.
@@ -155,23 +155,25 @@ fn failing(error: i16) -> Row {
 /// Partitions with their offsets, and the forgotten ones.
 fn named(fetch: &Fetch) -> (Vec<(u32, u64)>, Vec<u32>) {
     let partitions = fetch.partitions.iter().map(|(key, ask)| (key.1.0, ask.offset.0));
-    (partitions.collect(), fetch.forgotten.iter().map(|it| it.1.0).collect())
+    (partitions.collect(), fetch.forgotten.iter().map(|partition| partition.1.0).collect())
 }
 
 fn cuts(tasks: &[Task]) -> String {
-    Vec::from_iter(tasks.iter().map(|it| format!("{:?}", it.action))).join(", ")
+    Vec::from_iter(tasks.iter().map(|task| format!("{:?}", task.action))).join(", ")
 }
 
 #[test]
 fn batches_are_taken_in_order_and_up_to_the_epoch_of_the_request() {
     let check = |records, ends| {
         let selected = select(records, FACTS.leader_epoch, ends);
-        selected.map(|it| (it.restart_at.map(|it| it.0), it.batches.len(), it.next.0))
+        selected.map(|selection| {
+            (selection.restart_at.map(|offset| offset.0), selection.batches.len(), selection.next.0)
+        })
     };
     let at = Offset(20);
     let least = ENDS.last_epoch;
     let most = FACTS.leader_epoch;
-    let epoch = |it| Err(BadBatch::Epoch { at, epoch: LeaderEpoch(it), least, most });
+    let epoch = |number| Err(BadBatch::Epoch { at, epoch: LeaderEpoch(number), least, most });
     assert_eq!(check(batches(&[]), ENDS), Ok((None, 0, 20)));
     assert_eq!(check(batches(&[(20, 5), (40, 9), (42, -1)]), ENDS), Ok((None, 3, 44)));
     assert_eq!(check(batches(&[(20, 5), (22, 10), (24, 9)]), ENDS), Ok((None, 1, 22)));
@@ -197,7 +199,7 @@ fn a_cut_batch_is_dropped_and_a_flipped_bit_spoils_all() {
         let selected = select(BytesMut::from(&two[..length]), FACTS.leader_epoch, ENDS);
         let expected =
             if length < two.len() / 2 { Err(BadBatch::Cut { at: Offset(20) }) } else { Ok(1) };
-        assert_eq!(selected.map(|it| it.batches.len()), expected);
+        assert_eq!(selected.map(|selection| selection.batches.len()), expected);
     }
     let mut flipped = two.clone();
     flipped[two.len() - 2] ^= 1;
@@ -218,7 +220,7 @@ fn a_session_hears_only_of_what_has_changed() {
     let tasks = rig.respond(&first, vec![row(1, &[(20, 9)])]);
     let Action::Append(append) = &tasks[0].action else { panic!("{tasks:?}") };
     assert_eq!((append.high_watermark, append.log_start), (Offset(22), Offset(6)));
-    assert_eq!(rig.follower.status(key(1)).and_then(|it| it.lag), Some(8));
+    assert_eq!(rig.follower.status(key(1)).and_then(|status| status.lag), Some(8));
     assert_eq!(rig.next(), Next::Wait(Some(Timestamp(STORE_WAIT_MS_MAX))));
 
     rig.store(&tasks[0]);
@@ -393,7 +395,7 @@ fn a_bad_batch_is_told_once_and_fetched_again_after_a_delay() {
     assert_eq!((rig.reports(), rig.follower.refused_responses()), (vec![Reason::Refused(bad)], 3));
     let tasks = rig.round(vec![row(0, &[(20, 9)])]);
     rig.store(&tasks[0]);
-    assert_eq!(rig.follower.status(key(0)).and_then(|it| it.reason), None);
+    assert_eq!(rig.follower.status(key(0)).and_then(|status| status.reason), None);
 }
 
 #[test]
@@ -456,7 +458,7 @@ fn a_replica_that_is_not_followed_has_its_reason() {
     let check = |facts| {
         let mut rig = Rig::new(1);
         (0..2).for_each(|_| rig.follower.update(key(0), facts));
-        let reason = rig.follower.status(key(0)).and_then(|it| it.reason);
+        let reason = rig.follower.status(key(0)).and_then(|status| status.reason);
         assert_eq!(rig.follower.leaders().count(), usize::from(reason.is_none()));
         (reason, rig.reports().len())
     };

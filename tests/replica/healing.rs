@@ -21,7 +21,7 @@ fn a_log_fails_once_it_has_been_read_only_without_a_break() {
     let sound = replica(0, Leader::Other, None);
     let first = (0..10).find_map(|ms| {
         let condition = if ms == 2 { Condition::Working } else { Condition::ReadOnly };
-        healing.check(&sound, condition, &follower, ms).map(|it| (ms, it))
+        healing.check(&sound, condition, &follower, ms).map(|action| (ms, action))
     });
     assert_eq!(first, Some((6, Transition::Fail { is_loss: false })));
     let last_copy = failed(0, Leader::None, Directory::Lost);

@@ -11,7 +11,7 @@ fn check(sample: fn(u64) -> Sample, response_ms: fn(u64) -> u64) -> Option<(u64,
     let mut detector = Detector::new(9000);
     let mut probe_end_ms = 0;
     let mut hung = Vec::new();
-    for ms in (1..=480).map(|it| it * CHECK_EVERY_MS) {
+    for ms in (1..=480).map(|check| check * CHECK_EVERY_MS) {
         if detector.check(Sample { is_probing: ms < probe_end_ms, ..sample(ms) }) {
             assert!(probe_end_ms <= ms, "one probe runs at a time");
             probe_end_ms = response_ms(ms);
@@ -50,10 +50,13 @@ fn a_broker_is_fenced_unless_it_has_a_last_in_sync_replica() {
     let own = |leader| replica(0, leader, Some(Directory::Own));
     let mut shared = [own(Leader::This), replica(1, Leader::None, Some(Directory::Lost))];
     assert!(withdraw(&mut shared));
-    assert_eq!(shared.map(|it| it.wanted()), [None, None]);
+    assert_eq!(shared.map(|replica| replica.wanted()), [None, None]);
 
     let last = Replica { has_other_in_isr: false, ..own(Leader::This) };
     let mut mixed = [own(Leader::This), own(Leader::Other), last];
     assert!(!withdraw(&mut mixed));
-    assert_eq!(mixed.map(|it| it.wanted()), [Some(Directory::Lost), Some(Directory::Lost), None]);
+    assert_eq!(
+        mixed.map(|replica| replica.wanted()),
+        [Some(Directory::Lost), Some(Directory::Lost), None]
+    );
 }

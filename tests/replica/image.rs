@@ -44,8 +44,9 @@ fn whole(version: &str) -> Replay {
 
 fn newest_snapshot(version: &str) -> (SnapshotId, Snapshot) {
     let folder = sample(version).join("data/__cluster_metadata-0");
-    let names = fs::read_dir(&folder).expect("it is there").flatten().map(|it| it.file_name());
-    let id = names.filter_map(|it| SnapshotId::parse(it.to_str()?)).max().expect("it has one");
+    let names =
+        fs::read_dir(&folder).expect("it is there").flatten().map(|entry| entry.file_name());
+    let id = names.filter_map(|name| SnapshotId::parse(name.to_str()?)).max().expect("it has one");
     let bytes = fs::read(folder.join(id.to_string())).expect("it is there");
     (id, Snapshot::decode(&bytes).expect("Kafka wrote it"))
 }
@@ -64,19 +65,19 @@ fn described(image: &Image) -> BTreeSet<String> {
     let list = |ids: &[BrokerId]| Vec::from_iter(ids.iter().map(BrokerId::to_string)).join(",");
     let mut lines = BTreeSet::new();
     for topic in image.topics() {
-        for (number, it) in topic.registrations.iter().enumerate() {
-            let leader = it.leader().map_or("none".to_owned(), |it| it.to_string());
+        for (number, partition) in topic.registrations.iter().enumerate() {
+            let leader = partition.leader().map_or("none".to_owned(), |id| id.to_string());
             let name = &topic.name;
-            let replicas = list(it.replicas());
-            let isr = list(it.isr());
-            let moving = match (list(it.adding()), list(it.removing())) {
+            let replicas = list(partition.replicas());
+            let isr = list(partition.isr());
+            let moving = match (list(partition.adding()), list(partition.removing())) {
                 (adding, removing) if adding.is_empty() && removing.is_empty() => String::new(),
                 (adding, removing) => {
                     format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
                 }
             };
-            let eligible = list(it.eligible());
-            let last_known = list(it.last_known_eligible());
+            let eligible = list(partition.eligible());
+            let last_known = list(partition.last_known_eligible());
             lines.insert(format!(
                 "\tTopic: {name}\tPartition: {number}\tLeader: {leader}\tReplicas: {replicas}\
                  \tIsr: {isr}{moving}\tElr: {eligible}\tLastKnownElr: {last_known}"
@@ -93,9 +94,10 @@ fn it_says_what_kafkas_tools_say() {
         let image = replay.image();
         let topics = sample(version).join("topics.txt");
         let topics = fs::read_to_string(topics).expect("it is there");
-        let partitions = topics.lines().filter(|it| it.starts_with('\t')).map(str::to_owned);
+        let partitions = topics.lines().filter(|line| line.starts_with('\t')).map(str::to_owned);
         assert_eq!(described(image), BTreeSet::from_iter(partitions), "{version}");
-        let brokers = image.brokers().map(|it| (it.id.0, it.rack.as_deref(), it.is_fenced));
+        let brokers =
+            image.brokers().map(|broker| (broker.id.0, broker.rack.as_deref(), broker.is_fenced));
         assert_eq!(
             Vec::from_iter(brokers),
             [(1, Some("rack-1"), false), (2, Some("rack-2"), true)]
@@ -105,10 +107,13 @@ fn it_says_what_kafkas_tools_say() {
         assert_eq!(image.feature(features::METADATA_VERSION), Some(level));
         assert_eq!(image.features().len(), features::SUPPORTED.len());
         for (name, min, max) in features::SUPPORTED {
-            assert!(image.feature(name).is_some_and(|it| (min..=max).contains(&it)), "{name}");
+            assert!(
+                image.feature(name).is_some_and(|level| (min..=max).contains(&level)),
+                "{name}"
+            );
         }
         let orders = image.topic("orders").expect("it was created");
-        let roles = [1, 2, 3].map(|it| image.role(orders, PartitionId(0), BrokerId(it)));
+        let roles = [1, 2, 3].map(|id| image.role(orders, PartitionId(0), BrokerId(id)));
         assert_eq!(roles, [Role::Leader, Role::Follower, Role::None]);
     }
 }
@@ -161,8 +166,8 @@ fn only_a_change_is_a_new_version() {
 
 #[test]
 fn records_and_batches_out_of_order_are_faults() {
-    let [begin, end, abort] =
-        [MetadataRecord::Begin, MetadataRecord::End, MetadataRecord::Abort].map(|it| it.encode());
+    let [begin, end, abort] = [MetadataRecord::Begin, MetadataRecord::End, MetadataRecord::Abort]
+        .map(|record| record.encode());
     let fence_a_stranger = [&[1, 7, 0][..], &[9; 12], &[0]].concat();
     assert!(take(&mut Replay::of_cluster(), &[begin.clone(), end.clone()]));
     for wrong in [vec![begin.clone(), begin], vec![end], vec![abort], vec![fence_a_stranger]] {

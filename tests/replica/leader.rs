@@ -59,7 +59,7 @@ fn made(change: &Change) -> Committed {
         leader: BrokerId(1),
         leader_epoch: change.leader_epoch,
         partition_epoch: change.partition_epoch + 1,
-        isr: change.isr(10).map(|it| it.0).collect(),
+        isr: change.isr(10).map(|id| id.0).collect(),
     }
 }
 
@@ -82,7 +82,7 @@ impl Image {
 
     fn set_isr(&mut self, isr: &[i32]) {
         self.isr = ids(isr);
-        self.partition_epoch = self.partition_epoch + 1;
+        self.partition_epoch += 1;
     }
 }
 
@@ -120,7 +120,7 @@ impl Scene {
             next,
             last_epoch: LeaderEpoch(EPOCH),
         };
-        let leadership = image.with_facts(|it| Leadership::new(SETTINGS, it, next, now));
+        let leadership = image.with_facts(|facts| Leadership::new(SETTINGS, facts, next, now));
         let mut scene = Scene { leadership, image, ends, epochs, now };
         scene.advance();
         scene
@@ -131,7 +131,7 @@ impl Scene {
         self.epochs.assign(LeaderEpoch(self.image.leader_epoch), self.ends.next);
         let next = self.ends.next;
         let now = self.now;
-        let moves = self.image.with_facts(|it| self.leadership.update(it, next, now));
+        let moves = self.image.with_facts(|facts| self.leadership.update(facts, next, now));
         self.advance();
         moves
     }
@@ -144,13 +144,14 @@ impl Scene {
 
     /// The fetch of a follower whose log is a prefix of the leader's.
     fn request(&self, broker: i32, offset: u64) -> FollowerFetch {
-        let last_epoch = [(START, EPOCH), (50, 3), (10, 1)].into_iter().find(|it| it.0 < offset);
+        let last_epoch =
+            [(START, EPOCH), (50, 3), (10, 1)].into_iter().find(|entry| entry.0 < offset);
         FollowerFetch {
             broker: BrokerId(broker),
             broker_epoch: self.image.peers[&BrokerId(broker)].broker_epoch,
             leader_epoch: LeaderEpoch(self.image.leader_epoch),
             offset: Offset(offset),
-            last_epoch: LeaderEpoch(last_epoch.map_or(-1, |it| it.1)),
+            last_epoch: LeaderEpoch(last_epoch.map_or(-1, |entry| entry.1)),
             log_start: Some(Offset(10)),
         }
     }
@@ -189,8 +190,8 @@ impl Scene {
 
     /// The ISR and the maximal ISR.
     fn isrs(&self) -> (Vec<i32>, Vec<i32>) {
-        let maximal = self.leadership.maximal_isr().map(|it| it.0).collect();
-        (self.leadership.isr().map(|it| it.0).collect(), maximal)
+        let maximal = self.leadership.maximal_isr().map(|id| id.0).collect();
+        (self.leadership.isr().map(|id| id.0).collect(), maximal)
     }
 
     /// What the log does with the limit.

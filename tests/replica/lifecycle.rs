@@ -35,12 +35,13 @@ impl Controller {
         let incarnation = (process, request.incarnation);
         match self.registered {
             Some((known, epoch)) if known == incarnation => RegistrationOutcome::Accepted(epoch),
-            _ if self.heard_ms.is_some_and(|it| now < it + SESSION_MS) => {
+            _ if self.heard_ms.is_some_and(|heard_ms| now < heard_ms + SESSION_MS) => {
                 RegistrationOutcome::Deferred
             }
             before => {
                 let epoch = self.log_end;
-                self.trusts_logs = before.is_some_and(|it| it.1 == request.previous_epoch);
+                self.trusts_logs =
+                    before.is_some_and(|registration| registration.1 == request.previous_epoch);
                 self.registered = Some((incarnation, epoch));
                 self.is_unfenced = false;
                 self.log_end += 1;
@@ -63,7 +64,7 @@ impl Controller {
     }
 
     fn epoch(&self) -> Option<i64> {
-        self.registered.map(|it| it.1)
+        self.registered.map(|registration| registration.1)
     }
 
     fn end(&self) -> Offset {
@@ -101,11 +102,13 @@ impl World {
     fn step(&mut self, process: &mut Process) {
         self.now += STEP_MS;
         let now = self.now;
-        match process.in_flight.take_if(|it| it.1 <= now) {
-            Some((Outcome::Registration(it), _)) => {
-                process.lifecycle.complete_registration(it, now)
+        match process.in_flight.take_if(|request| request.1 <= now) {
+            Some((Outcome::Registration(outcome), _)) => {
+                process.lifecycle.complete_registration(outcome, now)
             }
-            Some((Outcome::Heartbeat(it), _)) => process.lifecycle.complete_heartbeat(it, now),
+            Some((Outcome::Heartbeat(outcome), _)) => {
+                process.lifecycle.complete_heartbeat(outcome, now)
+            }
             None => {}
         }
         if self.random.one_in(5) {
@@ -131,15 +134,14 @@ impl World {
             Action::Register(request) => {
                 let response =
                     arrives.then(|| self.controller.register(process.number, request, now));
-                let response = response.filter(|_| !is_lost);
+                let response = if is_lost { None } else { response };
                 Outcome::Registration(response.unwrap_or(RegistrationOutcome::Unknown))
             }
             Action::Heartbeat(request) => {
                 process.heartbeat_ms = Some(now);
                 let response = arrives.then(|| self.controller.heartbeat(request, now));
-                Outcome::Heartbeat(
-                    response.filter(|_| !is_lost).unwrap_or(HeartbeatOutcome::Failed),
-                )
+                let response = if is_lost { None } else { response };
+                Outcome::Heartbeat(response.unwrap_or(HeartbeatOutcome::Failed))
             }
         };
         assert!(process.in_flight.is_none(), "two requests are in flight");
@@ -148,7 +150,10 @@ impl World {
     }
 
     fn check(&mut self, process: &Process) {
-        let is_ours = self.controller.registered.is_some_and(|it| it.0.0 == process.number);
+        let is_ours = self
+            .controller
+            .registered
+            .is_some_and(|registration| registration.0.0 == process.number);
         if is_ours && self.controller.is_unfenced {
             assert!(process.is_recovered, "unfenced before the logs are open");
             assert!(!(self.has_loss && self.controller.trusts_logs), "a false clean stop");
@@ -180,7 +185,7 @@ impl World {
         let mut process =
             Process { number, lifecycle, in_flight: None, heartbeat_ms: None, is_recovered: false };
         if self.random.one_in(2) {
-            self.run_until(&mut process, |it| it == State::Running);
+            self.run_until(&mut process, |state| state == State::Running);
         }
         for _ in 0..self.random.below(400) {
             self.step(&mut process);
@@ -190,7 +195,7 @@ impl World {
             return;
         }
         process.lifecycle.stop(self.now);
-        self.run_until(&mut process, |it| matches!(it, State::Ended(_)));
+        self.run_until(&mut process, |state| matches!(state, State::Ended(_)));
         assert!(self.controller.epochs_given <= epochs + 1 + retractions, "a needless new epoch");
         let loses_running = self.random.one_in(5);
         self.marker = process.lifecycle.clean_epoch(loses_running);
@@ -214,7 +219,7 @@ const UNFENCED: HeartbeatOutcome =
 
 fn heartbeat(lifecycle: &mut Lifecycle, now: u64) -> Heartbeat {
     match lifecycle.poll(now) {
-        Action::Heartbeat(it) => it,
+        Action::Heartbeat(request) => request,
         other => panic!("no heartbeat at {now}: {other:?}"),
     }
 }

@@ -35,17 +35,24 @@ fn deletions_and_an_unregistration_during_a_long_stop_are_no_new_log() {
     assert!(continues(|_, _| {}));
     assert!(continues(|_, found| found.topics.clear()));
     assert!(continues(|_, found| unregister_and_delete(found)));
-    assert!(
-        continues(|it, found| (it.last_batch, *found) = (LastBatch::Confirmed, formatted(900)))
-    );
+    assert!(continues(|followed, found| {
+        followed.last_batch = LastBatch::Confirmed;
+        *found = formatted(900);
+    }));
 }
 
 #[test]
 fn a_new_log_is_found_at_any_length_and_without_a_copy() {
     assert!(!continues(|_, found| *found = formatted(50)));
     assert!(!continues(|_, found| *found = formatted(900)));
-    assert!(!continues(|it, found| (it.copy, *found) = (None, formatted(900))));
-    assert!(continues(|it, found| (*it, *found) = (Followed::default(), formatted(50))));
+    assert!(!continues(|followed, found| {
+        followed.copy = None;
+        *found = formatted(900);
+    }));
+    assert!(continues(|followed, found| {
+        *followed = Followed::default();
+        *found = formatted(50);
+    }));
 }
 
 #[test]
@@ -55,23 +62,23 @@ fn a_log_from_a_backup_is_found() {
     assert!(!continues(|_, found| found.topics.extend([(OWN, vec![5])])));
     let earlier = Incarnation { epoch: 3, id: [2; 16] };
     assert!(!continues(|_, found| found.brokers.extend([(BrokerId(1), earlier)])));
-    assert!(!continues(|it, found| {
-        it.last_batch = LastBatch::Contradicted;
+    assert!(!continues(|followed, found| {
+        followed.last_batch = LastBatch::Contradicted;
         found.topics.remove(&OWN);
     }));
 }
 
 #[test]
 fn a_mark_holds_until_the_log_has_the_nodes_registration_and_topics() {
-    assert!(continues(|it, _| it.is_marked = true));
-    assert!(!continues(|it, found| {
-        it.is_marked = true;
+    assert!(continues(|followed, _| followed.is_marked = true));
+    assert!(!continues(|followed, found| {
+        followed.is_marked = true;
         unregister_and_delete(found);
     }));
 }
 
 #[test]
 fn a_damaged_or_foreign_copy_alone_refuses_nothing() {
-    assert!(continues(|it, _| it.last_batch = LastBatch::Contradicted));
-    assert!(continues(|it, _| it.copy = Some(formatted(5000))));
+    assert!(continues(|followed, _| followed.last_batch = LastBatch::Contradicted));
+    assert!(continues(|followed, _| followed.copy = Some(formatted(5000))));
 }

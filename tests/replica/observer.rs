@@ -45,7 +45,7 @@ impl Node {
     fn resumed(log: &[Entry]) -> Node {
         let (last, earlier) = log.split_last().expect("not empty");
         let mut applier = Applier::default();
-        earlier.iter().for_each(|it| applier.apply(&it.batch()).expect("a valid log"));
+        earlier.iter().for_each(|entry| applier.apply(&entry.batch()).expect("a valid log"));
         let observer = Observer::resume(SETTINGS, applier.end(), *last.batch().header());
         Node { observer, applier, ..Node::new() }
     }
@@ -81,7 +81,10 @@ impl Node {
             }
             Action::Apply(batch) => {
                 let entry = committed.get(batch.header().base_offset as usize);
-                assert!(entry.is_some_and(|it| it.bytes == batch.as_bytes()), "not committed");
+                assert!(
+                    entry.is_some_and(|entry| entry.bytes == batch.as_bytes()),
+                    "not committed"
+                );
                 self.applier.apply(&batch).expect("it follows the one before");
                 "apply"
             }
@@ -130,12 +133,12 @@ impl Node {
     }
 
     fn end(&self) -> Option<Offset> {
-        self.published.as_ref().map(|it| it.end)
+        self.published.as_ref().map(|snapshot| snapshot.end)
     }
 
     fn topics(&self) -> Topics {
         let image = &self.published.as_ref().expect("it has been published").image;
-        image.topics().map(|it| it.name.as_str().parse().expect("a number")).collect()
+        image.topics().map(|topic| topic.name.as_str().parse().expect("a number")).collect()
     }
 }
 
@@ -156,10 +159,10 @@ fn spoil(response: &mut ObserverResponse, random: &mut Random) {
         _ => return,
     };
     let at = random.size_below(bytes.len() + 1);
-    match bytes.last_mut().filter(|_| random.one_in(2)) {
+    match bytes.last_mut() {
         // No checksum covers the first bytes of a batch.
-        Some(last) => *last ^= 1,
-        None => bytes.truncate(at),
+        Some(last) if random.one_in(2) => *last ^= 1,
+        _ => bytes.truncate(at),
     }
 }
 

@@ -15,7 +15,8 @@ type Upload = (&'static [(i32, u64)], u64);
 /// Covers a log with epoch 1 from offset 0, epoch 3 from 15 and epoch 4 from 40. The segments are
 /// given in the order of their upload.
 fn spans(uploads: &[Upload], offsets: Range<u64>) -> Vec<Span> {
-    let entry = |it: &(i32, u64)| EpochStart { epoch: LeaderEpoch(it.0), start: Offset(it.1) };
+    let entry =
+        |pair: &(i32, u64)| EpochStart { epoch: LeaderEpoch(pair.0), start: Offset(pair.1) };
     let manifest = |(time, (epochs, end)): (i64, &Upload)| Manifest {
         partition: RemotePartition {
             topic: TopicName::new("topic").expect("a valid name"),
@@ -40,7 +41,7 @@ fn spans(uploads: &[Upload], offsets: Range<u64>) -> Vec<Span> {
 }
 
 fn ends(spans: &[Span]) -> Vec<(u64, u64)> {
-    spans.iter().map(|it| (it.segment.base.0, it.end.0)).collect()
+    spans.iter().map(|span| (span.segment.base.0, span.end.0)).collect()
 }
 
 #[test]
@@ -80,7 +81,10 @@ fn a_gap_ends_an_adoption_and_gets_a_placeholder_in_a_restart() {
     assert_eq!(ends(&before_gap(spans(uploads, 5..50), Offset(5))), [(5, 10)]);
     let all = spans(uploads, 2..50);
     let placeholders =
-        with_placeholders(&all, Offset(2)).filter(|it| it.id == SegmentId::default());
-    assert_eq!(Vec::from_iter(placeholders.map(|it| (it.base.0, it.end.0))), [(2, 5), (15, 20)]);
+        with_placeholders(&all, Offset(2)).filter(|segment| segment.id == SegmentId::default());
+    assert_eq!(
+        Vec::from_iter(placeholders.map(|segment| (segment.base.0, segment.end.0))),
+        [(2, 5), (15, 20)]
+    );
     assert!(before_gap(all, Offset(2)).is_empty());
 }

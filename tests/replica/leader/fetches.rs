@@ -54,7 +54,7 @@ fn a_late_fetch_of_a_replaced_process_is_refused_before_the_image_tells() {
     let mut scene = Scene::new(&[1, 2], 2);
     let late = scene.request(2, START);
     let restarted = FollowerFetch { broker_epoch: 21, ..scene.request(2, 90) };
-    assert_eq!([restarted, late].map(|it| scene.send(it)), [Ok(FetchDecision::Read), Err(6)]);
+    assert_eq!([restarted, late].map(|fetch| scene.send(fetch)), [Ok(FetchDecision::Read), Err(6)]);
     assert_eq!(scene.high_watermark(), 90);
 }
 
@@ -69,9 +69,9 @@ fn a_follower_is_not_truncated_to_what_a_new_leader_has_stored_so_far() {
 fn a_replica_is_served_only_while_the_image_has_it() {
     let mut scene = Scene::new(&[1, 2], 2);
     for (replicas, expected) in [(&[1, 2, 4][..], Ok(FetchDecision::Read)), (&[1, 2], Err(75))] {
-        scene.publish(|it| {
-            it.replicas = ids(replicas);
-            it.set_isr(&[1, 2]);
+        scene.publish(|image| {
+            image.replicas = ids(replicas);
+            image.set_isr(&[1, 2]);
         });
         assert_eq!(scene.send(scene.request(4, 10)), expected);
     }

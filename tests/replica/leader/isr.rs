@@ -8,7 +8,7 @@ use super::{LAG_MS, START, Scene, ids, made, members};
 /// The ISR is 1 and 2, and 3 is proposed.
 fn expanding() -> (Scene, Change) {
     let mut scene = Scene::new(&[1, 2], 2);
-    [2, 3].into_iter().for_each(|it| scene.fetch(it, START));
+    [2, 3].into_iter().for_each(|follower| scene.fetch(follower, START));
     let change = scene.change();
     (scene, change)
 }
@@ -26,21 +26,24 @@ fn a_follower_joins_with_the_high_watermark_and_the_start_of_the_epoch() {
     assert_eq!((members(&change), change.partition_epoch), (vec![(1, 10), (2, 20), (3, 30)], 7));
     let moves = scene.respond(&change, Ok(made(&change)));
     assert_eq!(moves, IsrMoves { has_expanded: true, has_shrunk: false });
-    assert_eq!(scene.publish(|it| it.set_isr(&[1, 2, 3])), IsrMoves::default());
+    assert_eq!(scene.publish(|image| image.set_isr(&[1, 2, 3])), IsrMoves::default());
     assert!(!scene.leadership.is_under_replicated());
 }
 
 #[test]
 fn a_follower_joins_only_as_the_active_process_that_has_fetched() {
     let mut scene = Scene::new(&[1, 2], 2);
-    scene.publish(|it| it.peer(3).is_fenced = true);
+    scene.publish(|image| image.peer(3).is_fenced = true);
     scene.fetch(3, START);
-    scene.publish(|it| (it.peer(3).is_fenced, it.peer(3).is_shutting_down) = (false, true));
+    scene.publish(|image| {
+        image.peer(3).is_fenced = false;
+        image.peer(3).is_shutting_down = true;
+    });
     scene.fetch(3, START);
-    scene.publish(|it| it.peer(3).is_shutting_down = false);
+    scene.publish(|image| image.peer(3).is_shutting_down = false);
     assert!(scene.send(FollowerFetch { broker_epoch: 31, ..scene.request(3, START) }).is_ok());
     assert_eq!(scene.leadership.pop_change(), None);
-    scene.publish(|it| it.peer(3).broker_epoch = 31);
+    scene.publish(|image| image.peer(3).broker_epoch = 31);
     scene.fetch(3, START);
     assert_eq!(members(&scene.change()), [(1, 10), (2, -1), (3, 31)]);
 }
@@ -48,7 +51,7 @@ fn a_follower_joins_only_as_the_active_process_that_has_fetched() {
 #[test]
 fn an_offline_replica_that_has_caught_up_joins() {
     let mut scene = Scene::new(&[1], 2);
-    scene.publish(|it| it.peer(2).is_offline = true);
+    scene.publish(|image| image.peer(2).is_offline = true);
     scene.fetch(2, START);
     assert_eq!(members(&scene.change()), [(1, 10), (2, 20)]);
 }
@@ -79,7 +82,7 @@ fn a_silent_member_stays_while_it_lacks_nothing() {
 #[test]
 fn there_is_one_change_at_a_time() {
     let mut scene = Scene::new(&[1], 1);
-    [2, 3].into_iter().for_each(|it| scene.fetch(it, START));
+    [2, 3].into_iter().for_each(|follower| scene.fetch(follower, START));
     let first = scene.change();
     assert_eq!((members(&first).len(), scene.isrs().1), (2, vec![1, 2]));
     scene.store_up_to(130);
@@ -111,7 +114,7 @@ fn other_errors_leave_the_change_pending_until_the_image_decides() {
         assert_eq!((scene.isrs().1, scene.leadership.pop_change()), (vec![1, 2, 3], None));
         scene.tick_after(LAG_MS / 2);
         assert_eq!(scene.change(), change, "the controller may have been a deposed one");
-        scene.publish(|it| it.set_isr(&[1, 2]));
+        scene.publish(|image| image.set_isr(&[1, 2]));
         assert_eq!((scene.isrs().1, scene.leadership.is_changing_isr()), (vec![1, 2], false));
     }
 }
@@ -129,7 +132,7 @@ fn an_image_without_news_of_the_partition_changes_no_isr() {
 #[test]
 fn an_answer_that_the_image_has_overtaken_is_ignored() {
     let (mut scene, first) = expanding();
-    scene.publish(|it| it.set_isr(&[1, 2]));
+    scene.publish(|image| image.set_isr(&[1, 2]));
     scene.fetch(3, START);
     scene.change();
     for result in [Ok(made(&first)), Err(107)] {
@@ -141,11 +144,11 @@ fn an_answer_that_the_image_has_overtaken_is_ignored() {
 #[test]
 fn an_answer_that_is_no_state_of_this_leadership_is_ignored() {
     let flaws: [fn(&mut Committed); 5] = [
-        |it| it.leader = BrokerId(2),
-        |it| it.leader_epoch = LeaderEpoch(6),
-        |it| it.partition_epoch = 6,
-        |it| it.isr = ids(&[1, 2, 4]),
-        |it| it.isr = ids(&[1, 2, 3, 4]),
+        |changed| changed.leader = BrokerId(2),
+        |changed| changed.leader_epoch = LeaderEpoch(6),
+        |changed| changed.partition_epoch = 6,
+        |changed| changed.isr = ids(&[1, 2, 4]),
+        |changed| changed.isr = ids(&[1, 2, 3, 4]),
     ];
     for flaw in flaws {
         let (mut scene, change) = expanding();
@@ -161,9 +164,9 @@ fn a_new_epoch_has_its_own_start_and_gives_the_members_time() {
     let mut scene = Scene::new(&[1, 2], 2);
     scene.store_up_to(130);
     scene.now.0 += LAG_MS;
-    scene.publish(|it| {
-        it.leader_epoch += 1;
-        it.set_isr(&[1, 2]);
+    scene.publish(|image| {
+        image.leader_epoch += 1;
+        image.set_isr(&[1, 2]);
     });
     scene.fetch(3, 129);
     scene.tick_after(LAG_MS);

@@ -21,9 +21,9 @@ fn in_flight(change: &Change) -> IsrQueue {
 
 #[test]
 fn one_request_is_in_flight_and_the_next_takes_all_that_waits() {
-    let [first, second, third] = [0, 1, 2].map(|it| change(it, 2));
+    let [first, second, third] = [0, 1, 2].map(|partition| change(partition, 2));
     let mut queue = in_flight(&first);
-    [&third, &second].into_iter().for_each(|it| queue.push(it.clone()));
+    [&third, &second].into_iter().for_each(|change| queue.push(change.clone()));
     assert_eq!((queue.due_ms(), queue.request(60_000)), (None, None));
     let result = Ok(made(&first));
     let rows = [(first.key, result.clone()), (first.key, Err(107)), (second.key, Err(107))];
@@ -76,9 +76,9 @@ fn a_newer_change_replaces_one_that_has_failed() {
 #[test]
 fn a_request_has_a_limit() {
     let mut queue = IsrQueue::default();
-    (0..).take(CHANGES_PER_REQUEST_MAX + 1).for_each(|it| queue.push(change(it, 2)));
+    (0..).take(CHANGES_PER_REQUEST_MAX + 1).for_each(|partition| queue.push(change(partition, 2)));
     let request = queue.request(0).expect("it is due");
     assert_eq!(request.len(), CHANGES_PER_REQUEST_MAX);
-    queue.answered(request.iter().map(|it| (it.key, Ok(made(it)))), 0);
-    assert_eq!(queue.request(0).map(|it| it.len()), Some(1));
+    queue.answered(request.iter().map(|change| (change.key, Ok(made(change)))), 0);
+    assert_eq!(queue.request(0).map(|request| request.len()), Some(1));
 }

@@ -22,9 +22,9 @@ fn it_stands_still_below_the_min_isr_of_the_newest_image() {
     scene.store_up_to(130);
     scene.fetch(2, 130);
     assert_eq!(scene.high_watermark(), 80);
-    scene.publish(|it| it.min_isr = 2);
+    scene.publish(|image| image.min_isr = 2);
     assert_eq!(scene.high_watermark(), 130);
-    scene.publish(|it| it.min_isr = 3);
+    scene.publish(|image| image.min_isr = 3);
     scene.store_up_to(140);
     scene.fetch(2, 140);
     assert_eq!(scene.high_watermark(), 130);
@@ -43,7 +43,7 @@ fn a_proposed_member_does_not_fill_the_min_isr() {
 #[test]
 fn the_min_isr_is_at_most_the_number_of_replicas() {
     let mut scene = Scene::new(&[1, 2, 3], 5);
-    [2, 3].into_iter().for_each(|it| scene.fetch(it, START));
+    [2, 3].into_iter().for_each(|follower| scene.fetch(follower, START));
     assert_eq!((scene.leadership.min_isr(), scene.high_watermark()), (3, START));
 }
 
@@ -53,7 +53,7 @@ fn a_sole_member_waits_for_a_proposed_one_however_long_the_controller_takes() {
     assert_eq!(scene.leadership.limit(scene.now), None);
     scene.fetch(2, START);
     scene.store_up_to(130);
-    scene.publish(|it| it.peer(2).is_fenced = true);
+    scene.publish(|image| image.peer(2).is_fenced = true);
     scene.tick_after(100 * LAG_MS);
     assert_eq!((scene.isrs(), scene.high_watermark()), ((vec![1], vec![1, 2]), START));
 }
@@ -74,18 +74,18 @@ fn it_waits_for_a_follower_that_keeps_up_until_that_can_join() {
 #[test]
 fn it_does_not_wait_for_a_follower_that_has_left() {
     let hindrances: [fn(&mut Peer); 4] = [
-        |it| it.is_shutting_down = true,
-        |it| it.is_fenced = true,
-        |it| it.is_offline = true,
-        |it| it.broker_epoch += 1,
+        |peer| peer.is_shutting_down = true,
+        |peer| peer.is_fenced = true,
+        |peer| peer.is_offline = true,
+        |peer| peer.broker_epoch += 1,
     ];
     for hinder in hindrances {
         let mut scene = Scene::new(&[1, 2], 1);
         scene.fetch(2, START);
         scene.store_up_to(130);
-        scene.publish(|it| {
-            hinder(it.peer(2));
-            it.set_isr(&[1]);
+        scene.publish(|image| {
+            hinder(image.peer(2));
+            image.set_isr(&[1]);
         });
         assert_eq!(scene.high_watermark(), 130);
     }
@@ -95,9 +95,9 @@ fn it_does_not_wait_for_a_follower_that_has_left() {
 fn it_does_not_wait_for_a_follower_that_has_begun_anew() {
     let mut scene = Scene::new(&[1, 2], 1);
     scene.fetch(2, START);
-    scene.publish(|it| {
-        it.peer(2).broker_epoch += 1;
-        it.set_isr(&[1]);
+    scene.publish(|image| {
+        image.peer(2).broker_epoch += 1;
+        image.set_isr(&[1]);
     });
     scene.fetch(2, 10);
     scene.store_up_to(130);
@@ -113,7 +113,7 @@ fn it_moves_when_the_image_shows_a_smaller_isr_and_not_before() {
     let change = scene.change();
     scene.respond(&change, Ok(made(&change)));
     assert_eq!(scene.high_watermark(), START);
-    assert!(scene.publish(|it| it.set_isr(&[1])).has_shrunk);
+    assert!(scene.publish(|image| image.set_isr(&[1])).has_shrunk);
     assert_eq!(scene.high_watermark(), 130);
 }
 
@@ -132,10 +132,10 @@ fn the_next_epoch_keeps_the_offsets_and_a_later_one_does_not() {
     for (epochs, expected) in [(1, START), (2, 80)] {
         let mut scene = Scene::new(&[1, 2, 3], 2);
         scene.fetch(2, START);
-        scene.publish(|it| {
-            it.leader_epoch = it.leader_epoch + epochs;
-            it.replicas = ids(&[1, 2]);
-            it.set_isr(&[1, 2]);
+        scene.publish(|image| {
+            image.leader_epoch += epochs;
+            image.replicas = ids(&[1, 2]);
+            image.set_isr(&[1, 2]);
         });
         assert_eq!(scene.high_watermark(), expected);
     }

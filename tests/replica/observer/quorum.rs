@@ -98,7 +98,7 @@ impl Quorum {
                 open.as_mut().unwrap_or(topics).insert(name.as_str().parse().expect("a number"));
             }
             MetadataRecord::RemoveTopic { topic_id: id } => {
-                open.as_mut().unwrap_or(topics).retain(|it| topic_id(*it) != *id);
+                open.as_mut().unwrap_or(topics).retain(|number| topic_id(*number) != *id);
             }
             _ => {}
         }
@@ -118,7 +118,9 @@ impl Quorum {
             (0, _) if is_open => self.append(&MetadataRecord::Abort),
             (1 | 2, _) if is_open => self.append(&MetadataRecord::End),
             (0, _) => self.append(&MetadataRecord::Begin),
-            (3, Some(it)) => self.append(&MetadataRecord::RemoveTopic { topic_id: topic_id(it) }),
+            (3, Some(number)) => {
+                self.append(&MetadataRecord::RemoveTopic { topic_id: topic_id(number) })
+            }
             (4, _) => self.append(&MetadataRecord::NoOp),
             _ => _ = self.create_topic(),
         }
@@ -142,8 +144,8 @@ impl Quorum {
         let leader = &mut self.leader;
         leader.log.truncate(kept.max(leader.committed));
         leader.place = (leader.place + 1) % ADDRESSES.len();
-        leader.epoch.0 = leader.epoch.0 + 1;
-        let is_open = leader.log.last().is_some_and(|it| it.open.is_some());
+        leader.epoch.0 += 1;
+        let is_open = leader.log.last().is_some_and(|entry| entry.open.is_some());
         self.append(if is_open { &MetadataRecord::Abort } else { &MetadataRecord::NoOp });
     }
 
@@ -159,7 +161,7 @@ impl Quorum {
     /// snapshot.
     pub fn respond(&self, request: &Request, batches_max: usize) -> ObserverResponse {
         let mut leaders = [Some(&self.leader), self.deposed.as_ref()].into_iter().flatten();
-        match leaders.find(|it| ADDRESSES[it.place] == request.address) {
+        match leaders.find(|leader| ADDRESSES[leader.place] == request.address) {
             Some(leader) if leader.epoch == request.epoch => leader.serve(request, batches_max),
             other => {
                 let leader = other.unwrap_or(&self.leader);
@@ -183,8 +185,8 @@ impl Leader {
 
     fn snapshot(&self) -> Vec<u8> {
         let Entry { end, topics, .. } = &self.log[self.deleted - 1];
-        let records = [level()].into_iter().chain(topics.iter().map(|it| topic(*it)));
-        let values = records.map(|it| it.encode()).collect();
+        let records = [level()].into_iter().chain(topics.iter().map(|number| topic(*number)));
+        let values = records.map(|record| record.encode()).collect();
         Snapshot { values, ..Snapshot::default() }.encode(end.epoch, Timestamp(0))
     }
 
@@ -212,15 +214,17 @@ impl Leader {
     /// Every entry has one offset.
     fn fetch(&self, from: LogEnd, batches_max: usize) -> ObserverResponse {
         let snapshot = self.snapshot_id();
-        if let Some(id) = snapshot.filter(|it| from.offset < it.end || from.epoch < it.epoch) {
+        if let Some(id) =
+            snapshot.filter(|snapshot| from.offset < snapshot.end || from.epoch < snapshot.epoch)
+        {
             return ObserverResponse::Snapshot(id);
         }
         let first = from.offset.0 as usize;
-        if 0 < first && self.log.get(first - 1).is_none_or(|it| it.end != from) {
+        if 0 < first && self.log.get(first - 1).is_none_or(|entry| entry.end != from) {
             return ObserverResponse::Diverging;
         }
         let entries = self.log[first..].iter().take(batches_max);
-        let records = entries.flat_map(|it| it.bytes.iter().copied()).collect();
+        let records = entries.flat_map(|entry| entry.bytes.iter().copied()).collect();
         ObserverResponse::Records { records, high_watermark: self.high_watermark() }
     }
 }

@@ -60,10 +60,13 @@ impl Broker for Apache {
     }
 
     fn apply(&mut self, image: Rc<Image>, _: Timestamp) {
-        let held = || image.partitions.iter().filter(|it| it.1.replicas.contains(&self.id));
-        self.logs.retain(|key, _| held().any(|it| it.0 == key));
+        let held = || image.partitions.iter().filter(|entry| entry.1.replicas.contains(&self.id));
+        self.logs.retain(|key, _| held().any(|entry| entry.0 == key));
         self.leading.retain(|key, leadership| {
-            image.partitions.get(key).is_some_and(|it| it.leader_epoch == leadership.epoch)
+            image
+                .partitions
+                .get(key)
+                .is_some_and(|partition| partition.leader_epoch == leadership.epoch)
         });
         for (key, partition) in held() {
             let log = self.logs.entry(*key).or_default();
@@ -76,25 +79,29 @@ impl Broker for Apache {
                     Leadership { epoch, start, partition_epoch: 0, pending: None, followers }
                 });
                 leadership.partition_epoch = partition.partition_epoch;
-                leadership.pending.take_if(|it| it.partition_epoch < partition.partition_epoch);
+                leadership
+                    .pending
+                    .take_if(|proposal| proposal.partition_epoch < partition.partition_epoch);
                 leadership.followers.retain(|id, _| partition.replicas.contains(id));
             }
         }
         self.image = image;
-        Vec::from_iter(self.leading.keys().copied()).into_iter().for_each(|it| self.advance(it));
+        Vec::from_iter(self.leading.keys().copied()).into_iter().for_each(|key| self.advance(key));
     }
 
     fn produce(&mut self, key: Key, id: u32, records: u64) {
         if let Some((leadership, log)) = self.leading.get(&key).zip(self.logs.get_mut(&key)) {
             let base = log.end;
-            let previous = log.batches.last().map_or(0, |it| it.id);
+            let previous = log.batches.last().map_or(0, |batch| batch.id);
             log.append(Batch { base, next: base + records, epoch: leadership.epoch, id, previous });
             self.advance(key);
         }
     }
 
     fn delete_records(&mut self, key: Key, before: Offset) {
-        if let Some(log) = self.logs.get_mut(&key).filter(|_| self.leading.contains_key(&key)) {
+        if let Some(log) = self.logs.get_mut(&key)
+            && self.leading.contains_key(&key)
+        {
             log.raise_start(before);
         }
     }
@@ -120,8 +127,14 @@ impl Broker for Apache {
 
 impl Apache {
     pub fn new(id: BrokerId) -> Apache {
-        let (image, logs, leading) = Default::default();
-        Apache { id, broker_epoch: None, was_stop_clean: false, image, logs, leading }
+        Apache {
+            id,
+            broker_epoch: None,
+            was_stop_clean: false,
+            image: Default::default(),
+            logs: Default::default(),
+            leading: Default::default(),
+        }
     }
 
     /// With `lost`, so many offsets at the end of each log were only in the page cache.
@@ -136,9 +149,14 @@ impl Apache {
 
     /// Asks for an ISR without a follower, as after `replica.lag.time.max.ms`.
     pub fn shrink(&mut self, key: Key, follower: BrokerId) {
-        let isr = self.image.partitions.get(&key).map(|it| it.isr.clone()).unwrap_or_default();
+        let isr = self
+            .image
+            .partitions
+            .get(&key)
+            .map(|partition| partition.isr.clone())
+            .unwrap_or_default();
         if follower != self.id && isr.contains(&follower) {
-            self.propose(key, isr.into_iter().filter(|it| *it != follower).collect());
+            self.propose(key, isr.into_iter().filter(|member| *member != follower).collect());
         }
     }
 
@@ -146,7 +164,7 @@ impl Apache {
     pub fn send_proposal(&mut self, key: Key, controller: &mut Controller) {
         if let Some(leadership) = self.leading.get_mut(&key) {
             let refusal = Err(code::INELIGIBLE_REPLICA);
-            leadership.pending.take_if(|it| controller.alter(self.id, it) == refusal);
+            leadership.pending.take_if(|proposal| controller.alter(self.id, proposal) == refusal);
         }
     }
 
@@ -168,7 +186,7 @@ impl Apache {
                 (_, end) => log.truncate(end.unwrap_or(offset).min(theirs.end)),
             },
             (0, None, _) => {
-                if let Some(first) = reading.batches.first().filter(|it| it.base < offset) {
+                if let Some(first) = reading.batches.first().filter(|batch| batch.base < offset) {
                     log.restart(first.base);
                 }
                 reading.batches.into_iter().for_each(|batch| log.append(batch));
@@ -234,7 +252,7 @@ impl Apache {
 
     fn propose(&mut self, key: Key, isr: Vec<BrokerId>) {
         if let Some(leadership) = self.leading.get_mut(&key) {
-            let epoch = |id| leadership.followers.get(&id).map_or(-1, |it| it.1);
+            let epoch = |id| leadership.followers.get(&id).map_or(-1, |follower| follower.1);
             let isr = isr.into_iter().map(|id| (id, epoch(id))).collect();
             let leader_epoch = leadership.epoch;
             let partition_epoch = leadership.partition_epoch;
@@ -243,14 +261,19 @@ impl Apache {
     }
 
     fn maximal_isr(&self, key: Key) -> impl Iterator<Item = BrokerId> {
-        let proposed = self.leading[&key].pending.iter().flat_map(|it| &it.isr).map(|it| it.0);
+        let proposed = self.leading[&key]
+            .pending
+            .iter()
+            .flat_map(|proposal| &proposal.isr)
+            .map(|member| member.0);
         self.image.partitions[&key].isr.iter().copied().chain(proposed)
     }
 
     /// The high watermark is the least end in the maximal ISR, and stands still below min ISR.
     fn advance(&mut self, key: Key) {
-        let end_of = |id| self.leading[&key].followers.get(&id).map_or(Offset(0), |it| it.0);
-        let ends = self.maximal_isr(key).filter(|it| *it != self.id).map(end_of);
+        let end_of =
+            |id| self.leading[&key].followers.get(&id).map_or(Offset(0), |follower| follower.0);
+        let ends = self.maximal_isr(key).filter(|member| *member != self.id).map(end_of);
         let least = ends.fold(self.logs[&key].end, Offset::min);
         if self.image.min_isr_of(key) <= self.image.partitions[&key].isr.len() {
             let log = self.logs.get_mut(&key).expect("a leader has one");

@@ -83,7 +83,7 @@ impl Registration {
     /// Those among whom an election chooses.
     pub fn successors(&self) -> &[BrokerId] {
         let ranks = [&self.isr[..], &self.elr, self.last_leader.as_slice()];
-        ranks.into_iter().find(|it| !it.is_empty()).unwrap_or_default()
+        ranks.into_iter().find(|rank| !rank.is_empty()).unwrap_or_default()
     }
 
     pub fn set_leader(&mut self, leader: Option<BrokerId>) {
@@ -94,38 +94,44 @@ impl Registration {
 
     /// `Image::settle` decides whether those who leave stay eligible.
     fn set_isr(&mut self, isr: Vec<BrokerId>) {
-        self.elr = self.candidates().filter(|it| !isr.contains(it)).collect();
+        self.elr = self.candidates().filter(|replica| !isr.contains(replica)).collect();
         self.isr = isr;
     }
 
     fn leave_isr(&mut self, broker: BrokerId) {
-        self.set_isr(self.isr.iter().copied().filter(|it| *it != broker).collect());
+        self.set_isr(self.isr.iter().copied().filter(|replica| *replica != broker).collect());
     }
 
     fn end_reassignment(&mut self) {
-        let Some(target) = self.target.take_if(|it| it.iter().all(|it| self.isr.contains(it)))
+        let Some(target) =
+            self.target.take_if(|target| target.iter().all(|replica| self.isr.contains(replica)))
         else {
             return;
         };
         let has_removed = target.len() < self.replicas.len();
-        self.lost.retain(|it| target.contains(it));
+        self.lost.retain(|replica| target.contains(replica));
         self.isr = target.clone();
         self.elr = Vec::new();
         self.replicas = target;
-        if has_removed && self.leader.is_some_and(|it| self.isr.contains(&it)) {
+        if has_removed && self.leader.is_some_and(|replica| self.isr.contains(&replica)) {
             self.set_leader(self.leader);
         }
     }
 
     /// Returns the new leader if it was neither in the ISR nor in the ELR.
     fn elect(&mut self, brokers: &BTreeMap<BrokerId, Member>) -> Option<BrokerId> {
-        if self.leader.is_some_and(|it| self.isr.contains(&it)) {
+        if self.leader.is_some_and(|leader| self.isr.contains(&leader)) {
             return None;
         }
         let among = self.successors();
-        let is_online = |it: &BrokerId| brokers[it].is_active() && !self.lost.contains(it);
-        let elected = self.replicas.iter().copied().find(|it| among.contains(it) && is_online(it));
-        let unproven = elected.filter(|_| self.candidates().next().is_none());
+        let is_online =
+            |replica: &BrokerId| brokers[replica].is_active() && !self.lost.contains(replica);
+        let elected = self
+            .replicas
+            .iter()
+            .copied()
+            .find(|replica| among.contains(replica) && is_online(replica));
+        let unproven = if self.candidates().next().is_none() { elected } else { None };
         if elected != self.leader {
             self.set_leader(elected);
         }
@@ -152,7 +158,7 @@ impl Image {
             (proposal.partition_epoch < partition.partition_epoch, code::INVALID_UPDATE_VERSION),
             (!proposal.isr.iter().all(is_eligible), code::INELIGIBLE_REPLICA),
         ];
-        failures.into_iter().find(|it| it.0).map_or(Ok(()), |it| Err(it.1))
+        failures.into_iter().find(|failure| failure.0).map_or(Ok(()), |failure| Err(failure.1))
     }
 
     /// What follows from a change, in the same record.
@@ -161,7 +167,7 @@ impl Image {
             partition.end_reassignment();
             let unproven = partition.elect(&self.brokers);
             partition.had_unclean_election |=
-                unproven.is_some_and(|it| lossy.contains(&(*key, it)));
+                unproven.is_some_and(|replica| lossy.contains(&(*key, replica)));
             // Only below min ISR does the high watermark stand still for those who have left.
             if self.min_isr.min(partition.replicas.len()) <= partition.isr.len() {
                 partition.elr.clear();
@@ -209,7 +215,7 @@ impl Controller {
             image.brokers.insert(id, Member { epoch, is_fenced: true, is_shutting_down: false });
             for partition in image.partitions.values_mut() {
                 partition.leave_isr(id);
-                partition.elr.retain(|it| was_clean || *it != id);
+                partition.elr.retain(|replica| was_clean || *replica != id);
             }
         });
         epoch
@@ -217,55 +223,58 @@ impl Controller {
 
     pub fn set_fenced(&mut self, id: BrokerId, is_fenced: bool) {
         if self.image().brokers[&id].is_fenced != is_fenced {
-            self.change_member(id, |it| it.is_fenced = is_fenced);
+            self.change_member(id, |member| member.is_fenced = is_fenced);
         }
     }
 
     pub fn begin_shutdown(&mut self, id: BrokerId) {
-        self.change_member(id, |it| it.is_shutting_down = true);
+        self.change_member(id, |member| member.is_shutting_down = true);
     }
 
     pub fn alter(&mut self, by: BrokerId, proposal: &Proposal) -> Result<Committed, i16> {
         self.image().check(by, proposal)?;
         let key = proposal.key;
-        let isr = Vec::from_iter(proposal.isr.iter().map(|it| it.0));
+        let isr = Vec::from_iter(proposal.isr.iter().map(|replica| replica.0));
         let before = self.image().clone();
-        for id in isr.iter().filter(|it| !before.partitions[&key].isr.contains(it)) {
+        for id in isr.iter().filter(|replica| !before.partitions[&key].isr.contains(replica)) {
             self.lossy.remove(&(key, *id));
         }
-        self.change_partition(key, |it| it.set_isr(isr));
+        self.change_partition(key, |partition| partition.set_isr(isr));
         let Registration { leader, leader_epoch, partition_epoch, isr, .. } =
             self.image().partitions[&key].clone();
-        let leader = leader.filter(|it| *it == by).ok_or(code::NEW_LEADER_ELECTED)?;
+        let leader = leader.filter(|leader| *leader == by).ok_or(code::NEW_LEADER_ELECTED)?;
         Ok(Committed { leader, leader_epoch, partition_epoch, isr })
     }
 
     /// One partition of AssignReplicasToDirs. A replica that is given up may stay in the ELR.
     pub fn assign(&mut self, key: Key, id: BrokerId, is_lost: bool) {
-        self.change_partition(key, |it| {
-            it.lost.remove(&id);
-            if is_lost && it.replicas.contains(&id) {
-                it.lost.insert(id);
-                it.leave_isr(id);
+        self.change_partition(key, |partition| {
+            partition.lost.remove(&id);
+            if is_lost && partition.replicas.contains(&id) {
+                partition.lost.insert(id);
+                partition.leave_isr(id);
             }
         });
     }
 
     pub fn elect_uncleanly(&mut self, key: Key, leader: BrokerId) {
         let is_active = self.image().brokers[&leader].is_active();
-        self.change_partition(key, |it| {
-            if is_active && it.replicas.contains(&leader) && !it.lost.contains(&leader) {
-                it.isr = vec![leader];
-                it.elr = Vec::new();
-                it.had_unclean_election = true;
-                it.set_leader(Some(leader));
+        self.change_partition(key, |partition| {
+            if is_active
+                && partition.replicas.contains(&leader)
+                && !partition.lost.contains(&leader)
+            {
+                partition.isr = vec![leader];
+                partition.elr = Vec::new();
+                partition.had_unclean_election = true;
+                partition.set_leader(Some(leader));
             }
         });
     }
 
     pub fn create(&mut self, key: Key, replicas: Vec<BrokerId>) {
         self.change(|image| {
-            let is_active = |it: &BrokerId| image.brokers[it].is_active();
+            let is_active = |replica: &BrokerId| image.brokers[replica].is_active();
             let (isr, elr) = replicas.iter().copied().partition(is_active);
             let new = Registration { isr, elr, replicas, ..Default::default() };
             image.partitions.insert(key, Registration { leader_epoch: LeaderEpoch::NONE, ..new });
@@ -273,10 +282,10 @@ impl Controller {
     }
 
     pub fn reassign(&mut self, key: Key, target: Vec<BrokerId>) {
-        self.change_partition(key, |it| {
-            it.replicas.retain(|it| !target.contains(it));
-            it.replicas.splice(..0, target.iter().copied());
-            it.target = Some(target);
+        self.change_partition(key, |partition| {
+            partition.replicas.retain(|replica| !target.contains(replica));
+            partition.replicas.splice(..0, target.iter().copied());
+            partition.target = Some(target);
         });
     }
 
@@ -284,7 +293,7 @@ impl Controller {
     pub fn set_min_isr(&mut self, min_isr: usize) {
         self.change(|image| {
             image.min_isr = min_isr;
-            image.partitions.values_mut().for_each(|it| it.elr.clear());
+            image.partitions.values_mut().for_each(|partition| partition.elr.clear());
         });
     }
 
@@ -293,7 +302,7 @@ impl Controller {
             let member = image.brokers.get_mut(&id).expect("registered");
             change(member);
             if !member.is_active() {
-                image.partitions.values_mut().for_each(|it| it.leave_isr(id));
+                image.partitions.values_mut().for_each(|partition| partition.leave_isr(id));
             }
         });
     }

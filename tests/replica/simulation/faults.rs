@@ -91,7 +91,7 @@ pub fn inject(world: &mut World, fault: Fault) {
             let link = world.random.of(&[(id, other), (other, id)]);
             world.network.cuts.insert(link, until);
         }
-        Fault::ShrinkIsr => world.apaches.values_mut().for_each(|it| it.shrink(key, id)),
+        Fault::ShrinkIsr => world.apaches.values_mut().for_each(|apache| apache.shrink(key, id)),
         Fault::ChangeMinIsr => world.controller.set_min_isr(world.random.of(&[1, 2, 2, 3])),
         Fault::PauseImages => _ = world.images_paused.insert(id, until),
         Fault::PauseWork => _ = world.work_paused.insert(id, until),
@@ -109,7 +109,9 @@ pub fn inject(world: &mut World, fault: Fault) {
             sessions.evict();
             sessions.is_full = world.random.one_in(3);
         }
-        Fault::Throttle => world.controller.change_partition(key, |it| it.is_throttled ^= true),
+        Fault::Throttle => {
+            world.controller.change_partition(key, |partition| partition.is_throttled ^= true)
+        }
         Fault::FailReplica(failure) => fail_replica(world, key, id, failure),
         Fault::Checkpoint => checkpoint(world, id),
     }
@@ -118,8 +120,8 @@ pub fn inject(world: &mut World, fault: Fault) {
 /// Mends one broker.
 pub fn repair(world: &mut World, id: BrokerId) {
     if world.is_up(id) && world.controller.image().brokers[&id].is_shutting_down {
-        world.nodes.get_mut(&id).into_iter().for_each(|it| it.stop(true));
-        world.apaches.get_mut(&id).into_iter().for_each(|it| it.stop(None));
+        world.nodes.get_mut(&id).into_iter().for_each(|node| node.stop(true));
+        world.apaches.get_mut(&id).into_iter().for_each(|apache| apache.stop(None));
     }
     world.revive(id);
     let Some(node) = world.nodes.get_mut(&id) else { return };
@@ -134,9 +136,9 @@ pub fn repair(world: &mut World, id: BrokerId) {
 pub fn elect_the_leaderless(world: &mut World) {
     for (key, partition) in world.controller.image().partitions.clone() {
         if partition.leader.is_none()
-            && !partition.successors().iter().any(|it| is_sound(world, key, *it))
+            && !partition.successors().iter().any(|other| is_sound(world, key, *other))
         {
-            let mut sound = partition.replicas.iter().filter(|it| is_sound(world, key, **it));
+            let mut sound = partition.replicas.iter().filter(|other| is_sound(world, key, **other));
             match sound.next() {
                 Some(id) => world.controller.elect_uncleanly(key, *id),
                 None => world.controller.change(|image| _ = image.partitions.remove(&key)),
@@ -150,16 +152,20 @@ pub fn elect_the_leaderless(world: &mut World) {
 
 /// Whether a replica would lead if it were elected.
 pub fn is_sound(world: &World, key: Key, id: BrokerId) -> bool {
-    world.nodes.get(&id).is_none_or(|it| it.health(key) == Health::Sound)
+    world.nodes.get(&id).is_none_or(|node| node.health(key) == Health::Sound)
 }
 
 /// Whether another candidate has all committed records. That is so at least while fewer than min
 /// ISR replicas have lost theirs.
 fn is_redundant(world: &World, key: Key, id: BrokerId) -> bool {
-    let is_complete = |it| {
-        world.is_up(it) && is_sound(world, key, it) && !world.controller.lossy.contains(&(key, it))
+    let is_complete = |other| {
+        world.is_up(other)
+            && is_sound(world, key, other)
+            && !world.controller.lossy.contains(&(key, other))
     };
-    world.controller.image().partitions[&key].candidates().any(|it| it != id && is_complete(it))
+    world.controller.image().partitions[&key]
+        .candidates()
+        .any(|other| other != id && is_complete(other))
 }
 
 fn shut_down(world: &mut World, id: BrokerId) {
@@ -180,7 +186,9 @@ fn crash(world: &mut World, id: BrokerId, fault: Fault) {
     if !world.is_up(id) || is_lossy && !keys.iter().all(|key| is_redundant(world, *key, id)) {
         return;
     }
-    world.controller.lossy.extend(keys.iter().filter(|_| is_lossy).map(|key| (*key, id)));
+    if is_lossy {
+        world.controller.lossy.extend(keys.iter().map(|key| (*key, id)));
+    }
     if let Some(node) = world.nodes.get_mut(&id) {
         node.stores.0.retain(|_, _| fault != Fault::Wipe);
         node.stop(false);
@@ -205,9 +213,9 @@ fn cut_power(world: &mut World) {
 
 /// The leader may be the same again, with a new epoch.
 fn elect(world: &mut World, key: Key, id: BrokerId) {
-    world.controller.change_partition(key, |it| {
-        if it.isr.contains(&id) && !it.lost.contains(&id) {
-            it.set_leader(Some(id));
+    world.controller.change_partition(key, |partition| {
+        if partition.isr.contains(&id) && !partition.lost.contains(&id) {
+            partition.set_leader(Some(id));
         }
     });
 }
@@ -227,7 +235,8 @@ fn fail_over(world: &mut World) {
 
 fn delete_records(world: &mut World, key: Key) {
     for id in BROKERS {
-        let high_watermark = world.broker(id).replica(key).map_or(0, |it| it.high_watermark.0);
+        let high_watermark =
+            world.broker(id).replica(key).map_or(0, |replica| replica.high_watermark.0);
         let before = Offset(high_watermark.saturating_sub(world.random.below(5)));
         world.broker_mut(id).delete_records(key, before);
     }
@@ -235,11 +244,11 @@ fn delete_records(world: &mut World, key: Key) {
 
 fn fail_replica(world: &mut World, key: Key, id: BrokerId, failure: LogFault) {
     let may_fail = world.is_up(id) && is_redundant(world, key, id);
-    let node = world.nodes.get_mut(&id).filter(|it| may_fail && it.stores.0.contains_key(&key));
-    node.into_iter().for_each(|it| it.fail(key, failure, world.now));
+    let node = world.nodes.get_mut(&id).filter(|node| may_fail && node.stores.0.contains_key(&key));
+    node.into_iter().for_each(|node| node.fail(key, failure, world.now));
 }
 
 fn checkpoint(world: &mut World, id: BrokerId) {
-    let stores = world.nodes.get_mut(&id).into_iter().flat_map(|it| it.stores.0.values_mut());
-    stores.for_each(|it| it.checkpoint());
+    let stores = world.nodes.get_mut(&id).into_iter().flat_map(|node| node.stores.0.values_mut());
+    stores.for_each(|store| store.checkpoint());
 }

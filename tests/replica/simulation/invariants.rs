@@ -24,7 +24,7 @@ pub struct Truth {
 
 impl Truth {
     fn end(&self) -> Offset {
-        self.committed.last().map_or(Offset(0), |it| it.next)
+        self.committed.last().map_or(Offset(0), |batch| batch.next)
     }
 }
 
@@ -72,8 +72,8 @@ pub fn describe(world: &World, key: Key) -> String {
     let mut text = format!("{:?}", world.controller.image().partitions[&key]);
     for id in BROKERS {
         let broker = world.broker(id);
-        let ends = broker.replica(key).map(|it| (it.start.0, it.high_watermark.0, it.end.0));
-        let node = world.nodes.get(&id).map(|it| (it.health(key), it.follower.status(key)));
+        let ends = broker.replica(key).map(|log| (log.start.0, log.high_watermark.0, log.end.0));
+        let node = world.nodes.get(&id).map(|node| (node.health(key), node.follower.status(key)));
         let epoch = broker.broker_epoch();
         let presumed = broker.presumed(key);
         write!(text, "\nbroker {id}, epoch {epoch:?}: {ends:?} {presumed:?} {node:?}")
@@ -107,7 +107,10 @@ fn is_settled(world: &World, key: Key) -> Option<bool> {
 
 fn observe(world: &World, key: Key, partition: &Registration, truth: &mut Truth) {
     let leaders = BROKERS.map(|id| world.broker(id)).into_iter();
-    for log in leaders.filter(|it| it.presumed(key).is_some()).filter_map(|it| it.replica(key)) {
+    for log in leaders
+        .filter(|broker| broker.presumed(key).is_some())
+        .filter_map(|broker| broker.replica(key))
+    {
         truth.deleted = truth.deleted.max(log.start);
         if !partition.had_unclean_election {
             let visible = log::before(log.batches, log.high_watermark);
@@ -119,9 +122,9 @@ fn observe(world: &World, key: Key, partition: &Registration, truth: &mut Truth)
 
 /// The current leader waits for every member of the controller's ISR.
 fn replication_quorum_superset(world: &World, key: Key, partition: &Registration) {
-    let presumed = partition.leader.and_then(|it| world.broker(it).presumed(key));
-    if let Some(presumed) = presumed.filter(|it| it.epoch == partition.leader_epoch) {
-        let is_superset = partition.isr.iter().all(|it| presumed.maximal_isr.contains(it));
+    let presumed = partition.leader.and_then(|id| world.broker(id).presumed(key));
+    if let Some(presumed) = presumed.filter(|presumed| presumed.epoch == partition.leader_epoch) {
+        let is_superset = partition.isr.iter().all(|id| presumed.maximal_isr.contains(id));
         assert!(is_superset, "ReplicationQuorumSuperset: {}", describe(world, key));
     }
 }
@@ -140,7 +143,7 @@ fn log_matching(node: &mut Node, key: Key, truth: &Truth) {
 /// Also StrongIsr: every running member of the ISR or the ELR has stored all that is committed,
 /// unless it knows that it has not and would refuse to lead.
 fn leader_candidate_completeness(world: &World, key: Key, partition: &Registration, truth: &Truth) {
-    for id in partition.candidates().filter(|it| world.is_up(*it) && is_sound(world, key, *it)) {
+    for id in partition.candidates().filter(|id| world.is_up(*id) && is_sound(world, key, *id)) {
         let is_complete = is_complete(world.broker(id), key, truth);
         assert!(is_complete, "LeaderCandidateCompleteness of {id}: {}", describe(world, key));
     }
@@ -148,8 +151,10 @@ fn leader_candidate_completeness(world: &World, key: Key, partition: &Registrati
 
 /// The current leader has all that is committed, and never names an earlier offset as the latest.
 fn leader_completeness(world: &World, key: Key, partition: &Registration, truth: &Truth) {
-    let Some(leader) = partition.leader.map(|it| world.broker(it)) else { return };
-    if let Some(presumed) = leader.presumed(key).filter(|it| it.epoch == partition.leader_epoch) {
+    let Some(leader) = partition.leader.map(|id| world.broker(id)) else { return };
+    if let Some(presumed) =
+        leader.presumed(key).filter(|presumed| presumed.epoch == partition.leader_epoch)
+    {
         assert!(is_complete(leader, key, truth), "LeaderCompleteness: {}", describe(world, key));
         let latest = leader.replica(key).expect("a leader has one").high_watermark;
         let has_fallen = presumed.tells_latest && latest < truth.end();
@@ -160,8 +165,8 @@ fn leader_completeness(world: &World, key: Key, partition: &Registration, truth:
 /// With LogMatching the last batch stands for all.
 fn is_complete(broker: &dyn Broker, key: Key, truth: &Truth) -> bool {
     truth.committed.last().is_none_or(|last| {
-        broker.replica(key).is_some_and(|it| {
-            last.next <= it.start || log::from(it.batches, last.base).first() == Some(last)
+        broker.replica(key).is_some_and(|log| {
+            last.next <= log.start || log::from(log.batches, last.base).first() == Some(last)
         })
     })
 }
@@ -179,7 +184,7 @@ fn consistent_read(node: &Node, key: Key, truth: &Truth) {
 /// A candidate never decides to cut a committed record, unless a leader has deleted it. Another
 /// replica may obey a leader whose successor has committed the record meanwhile.
 fn no_committed_record_lost(node: &Node, key: Key, truth: &Truth) {
-    for (_, action) in node.tasks.iter().filter(|it| it.0.key == key) {
+    for (_, action) in node.tasks.iter().filter(|task| task.0.key == key) {
         let from = match action {
             Some(Action::Truncate(to)) => *to,
             Some(Action::Restart(_) | Action::RestartFromBucket(_) | Action::Append(_)) => {
@@ -188,7 +193,7 @@ fn no_committed_record_lost(node: &Node, key: Key, truth: &Truth) {
             None => continue,
         };
         let cut = log::from(&node.stores.0[&key].batches, from.max(truth.deleted)).first();
-        let committed = cut.and_then(|it| log::from(&truth.committed, it.base).first());
+        let committed = cut.and_then(|batch| log::from(&truth.committed, batch.base).first());
         assert!(cut.is_none() || cut != committed, "NoCommittedRecordLost: {cut:?}");
     }
 }

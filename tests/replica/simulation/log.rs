@@ -52,12 +52,12 @@ impl Batch {
 
 /// The batches from the one that holds `offset` on.
 pub fn from(batches: &[Batch], offset: Offset) -> &[Batch] {
-    &batches[batches.partition_point(|it| it.next <= offset)..]
+    &batches[batches.partition_point(|batch| batch.next <= offset)..]
 }
 
 /// The batches that end at or before `offset`.
 pub fn before(batches: &[Batch], offset: Offset) -> &[Batch] {
-    &batches[..batches.partition_point(|it| it.next <= offset)]
+    &batches[..batches.partition_point(|batch| batch.next <= offset)]
 }
 
 /// An Apache broker's log. Batches below its start stay in the list.
@@ -79,8 +79,9 @@ impl Log {
     }
 
     pub fn truncate(&mut self, to: Offset) {
-        let to = from(&self.batches, to).first().map_or(to, |it| it.base.min(to)).min(self.end);
-        self.batches.retain(|it| it.next <= to);
+        let to =
+            from(&self.batches, to).first().map_or(to, |batch| batch.base.min(to)).min(self.end);
+        self.batches.retain(|batch| batch.next <= to);
         self.epochs.truncate_from_end(to);
         self.start = self.start.min(to);
         self.high_watermark = self.high_watermark.min(to);
@@ -97,6 +98,6 @@ impl Log {
     }
 
     pub fn last_epoch(&self) -> LeaderEpoch {
-        self.epochs.latest().map_or(LeaderEpoch::NONE, |it| it.epoch)
+        self.epochs.latest().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
     }
 }

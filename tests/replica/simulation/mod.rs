@@ -52,12 +52,13 @@ fn a_cluster_in_the_page_cache_tier_with_unclean_elections() {
 }
 
 fn histories(durability: Durability, is_unclean: bool) {
-    let variable = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
+    let variable =
+        |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let count = (HISTORIES * variable("REPLICA_PERCENT").unwrap_or(PERCENT_DEFAULT)).div_ceil(100);
     let first =
         1_000_000 * (2 * u64::from(is_unclean) + u64::from(durability == Durability::Device));
     let mut failed = Vec::new();
-    for seed in variable("REPLICA_SEED").map_or(first..first + count, |it| it..it + 1) {
+    for seed in variable("REPLICA_SEED").map_or(first..first + count, |seed| seed..seed + 1) {
         let nodes = [1, 2, BROKERS.len()][usize::try_from(seed % 3).expect("small")];
         let mut world = World::new(seed, durability, nodes);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -95,13 +96,13 @@ fn suffer(world: &mut World, is_unclean: bool) {
 /// Nothing is produced any more, so nothing but the protocol can bring the replicas up to date.
 fn settle(world: &mut World) {
     world.network.faults_one_in = 0;
-    world.nodes.values_mut().for_each(|it| it.deposed = None);
+    world.nodes.values_mut().for_each(|node| node.deposed = None);
     for _ in 0..SETTLING.0 {
         BROKERS.into_iter().for_each(|id| faults::repair(world, id));
         faults::elect_the_leaderless(world);
         (0..SETTLING.1).for_each(|_| world.step(false));
         if invariants::unsettled(world).is_none() {
-            let stores = world.nodes.values_mut().flat_map(|it| it.stores.0.values_mut());
+            let stores = world.nodes.values_mut().flat_map(|node| node.stores.0.values_mut());
             return stores.for_each(store::Store::verify);
         }
     }

@@ -71,7 +71,8 @@ impl Network {
     }
 
     pub fn receive(&mut self, now: Timestamp, random: &mut Random) -> Option<Packet> {
-        let due = Vec::from_iter((0..self.packets.len()).filter(|it| self.packets[*it].0 <= now));
+        let due =
+            Vec::from_iter((0..self.packets.len()).filter(|index| self.packets[*index].0 <= now));
         (!due.is_empty()).then(|| self.packets.remove(random.of(&due)).1)
     }
 
@@ -87,7 +88,7 @@ impl Network {
             let Reading { error, high_watermark, log_start, diverging, batches } = reading;
             let (batches, is_torn) = read_again(batches, leader, key, ask);
             let mut records = BytesMut::new();
-            batches.iter().for_each(|it| records.extend_from_slice(it.encode().as_bytes()));
+            batches.iter().for_each(|batch| records.extend_from_slice(batch.encode().as_bytes()));
             if !records.is_empty() && (is_torn || self.is_faulty(random)) {
                 let at = CHECKED_FROM + random.size_below(HEADER_BYTES - CHECKED_FROM);
                 records[at] ^= 1 << random.below(8);
@@ -111,7 +112,7 @@ fn read_again(sent: Vec<Batch>, leader: &dyn Broker, key: Key, ask: Ask) -> (Vec
     let Some(log) = leader.replica(key) else { return (sent, false) };
     let present =
         Vec::from_iter(log::from(log.batches, ask.offset).iter().take(sent.len()).copied());
-    let is_told_apart = |it: &Batch| sent.contains(it) || ask.leader_epoch < it.epoch;
+    let is_told_apart = |batch: &Batch| sent.contains(batch) || ask.leader_epoch < batch.epoch;
     match !present.is_empty() && present.iter().all(is_told_apart) {
         true => (present, false),
         false => (sent, true),

@@ -62,12 +62,12 @@ impl Session {
     fn update(&mut self, fetch: &Fetch) {
         self.next_epoch += 1;
         for &(key, ask) in &fetch.partitions {
-            match self.partitions.iter_mut().find(|it| it.key == key) {
+            match self.partitions.iter_mut().find(|partition| partition.key == key) {
                 Some(cached) => cached.ask = ask,
                 None => self.partitions.push(Cached { key, ask, sent: (None, None) }),
             }
         }
-        self.partitions.retain(|it| !fetch.forgotten.contains(&it.key));
+        self.partitions.retain(|partition| !fetch.forgotten.contains(&partition.key));
     }
 }
 
@@ -95,8 +95,9 @@ pub fn serve(
             response.rows.push((*key, *ask, reading));
         }
     }
-    let was_served = |key| response.rows.iter().any(|it| it.0 == key && !it.2.batches.is_empty());
-    session.partitions.sort_by_key(|it| was_served(it.key));
+    let was_served =
+        |key| response.rows.iter().any(|row| row.0 == key && !row.2.batches.is_empty());
+    session.partitions.sort_by_key(|partition| was_served(partition.key));
     sessions.all.insert(session_id, session);
     Fetched { session_id, ..response }
 }

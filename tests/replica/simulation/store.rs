@@ -68,7 +68,7 @@ impl Store {
     /// Stages a producer's batch, if the log takes it.
     pub fn produce(&mut self, id: u32, records: u64) {
         let base = self.log().cursors().next;
-        let previous = self.batches.last().map_or(0, |it| it.id);
+        let previous = self.batches.last().map_or(0, |batch| batch.id);
         let epoch = self.log().leadership().unwrap_or(LeaderEpoch::NONE);
         let batch = Batch { base, next: base + records, epoch, id, previous };
         match self.logs.append(NUMBER, batch.unassigned(), AppendOrigin::Unverified, TIME) {
@@ -140,9 +140,11 @@ impl Store {
     pub fn verify(&mut self) {
         self.run_plans();
         let files = self.disk.tree(Path::new(DIRECTORY)).expect("it is there");
-        let segments = files.iter().filter(|it| it.0.extension().is_some_and(|it| it == "log"));
+        let segments = files
+            .iter()
+            .filter(|file| file.0.extension().is_some_and(|extension| extension == "log"));
         let mut bytes =
-            BytesMut::from(&segments.map(|it| &it.1[..]).collect::<Vec<_>>().concat()[..]);
+            BytesMut::from(&segments.map(|file| &file.1[..]).collect::<Vec<_>>().concat()[..]);
         let mut found = Vec::new();
         while !bytes.is_empty() {
             let size = BatchHeader::decode(&bytes).expect("a header").size;
@@ -160,8 +162,15 @@ impl Store {
     fn of(log: PartitionLog, disk: SimDisk, spec: LogSpec) -> Store {
         let mut logs = Logs::new(None);
         logs.insert(log);
-        let (batches, checked, checkpoint, log_start) = Default::default();
-        Store { batches, checked, logs, disk, spec, checkpoint, log_start }
+        Store {
+            batches: Default::default(),
+            checked: Default::default(),
+            logs,
+            disk,
+            spec,
+            checkpoint: Default::default(),
+            log_start: Default::default(),
+        }
     }
 
     fn run_plans(&mut self) {
@@ -193,7 +202,7 @@ impl Store {
     /// The log has lost its end, or all of its batches.
     fn follow_cut(&mut self) {
         let cursors = self.log().cursors();
-        self.batches.retain(|it| it.next <= cursors.next && cursors.log_start < cursors.next);
+        self.batches.retain(|batch| batch.next <= cursors.next && cursors.log_start < cursors.next);
         self.checked = self.checked.min(self.batches.len());
         self.log_start = Offset(0);
         self.note_checkpoint();

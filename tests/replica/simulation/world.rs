@@ -134,7 +134,7 @@ impl World {
 
     fn apply_image(&mut self, id: BrokerId) {
         let later = &self.controller.images[self.broker(id).image().offset + 1..];
-        let is_paused = self.images_paused.get(&id).is_some_and(|it| self.now < *it);
+        let is_paused = self.images_paused.get(&id).is_some_and(|until| self.now < *until);
         if later.is_empty() || is_paused || !self.is_up(id) {
             return;
         }
@@ -150,12 +150,13 @@ impl World {
             if !self.network.is_cut(id, CONTROLLER, now) {
                 apache.send_proposal(key, &mut self.controller);
             }
-        } else if let Some(node) = self.nodes.get_mut(&id).filter(|it| it.broker_epoch().is_some())
+        } else if let Some(node) =
+            self.nodes.get_mut(&id).filter(|node| node.broker_epoch().is_some())
         {
             node.settle_outcome(now);
             node.tick(now);
             let requests = [node.poll_isr_changes(now), node.poll_assignments(now)];
-            requests.into_iter().flatten().for_each(|it| self.ask(id, CONTROLLER, it));
+            requests.into_iter().flatten().for_each(|request| self.ask(id, CONTROLLER, request));
         }
     }
 
@@ -184,8 +185,8 @@ impl World {
     fn follow_as_apache(&mut self, id: BrokerId, key: Key) {
         let apache = &self.apaches[&id];
         let now = self.now;
-        let leader = apache.image().partitions.get(&key).and_then(|it| it.leader);
-        let leader = leader.filter(|it| *it != id && self.is_up(*it));
+        let leader = apache.image().partitions.get(&key).and_then(|partition| partition.leader);
+        let leader = leader.filter(|leader| *leader != id && self.is_up(*leader));
         let Some((leader, ask)) = leader.zip(apache.ask(key)) else { return };
         if self.is_paused(id) || self.network.is_cut(id, leader, now) {
             return;
@@ -228,9 +229,10 @@ impl World {
                 let limit = 1 + self.random.size_below(12);
                 Some(Message::Fetched(sessions::serve(leader, cache, fetch, by, limit)))
             }
-            Message::Lookup(it) => {
-                Some(Message::Listed(it.id, leader.list(it.key, it.leader_epoch, it.bound)))
-            }
+            Message::Lookup(lookup) => Some(Message::Listed(
+                lookup.id,
+                leader.list(lookup.key, lookup.leader_epoch, lookup.bound),
+            )),
             _ => None,
         }
     }
@@ -261,9 +263,9 @@ impl World {
     /// A deposed controller refuses by what it knows, and can commit nothing.
     fn alter(&mut self, by: BrokerId, proposals: &[Proposal]) -> Option<Altered> {
         let deposed = self.nodes[&by].deposed.clone();
-        let row = |it: &Proposal| match &deposed {
-            Some(image) => Some((it.key, Err(image.check(by, it).err()?))),
-            None => Some((it.key, self.controller.alter(by, it))),
+        let row = |proposal: &Proposal| match &deposed {
+            Some(image) => Some((proposal.key, Err(image.check(by, proposal).err()?))),
+            None => Some((proposal.key, self.controller.alter(by, proposal))),
         };
         proposals.iter().map(row).collect()
     }
@@ -286,7 +288,10 @@ impl World {
 
     fn work(&mut self, id: BrokerId, key: Key) {
         let works = !self.is_paused(id) && self.random.one_in(2);
-        let Some(node) = self.nodes.get_mut(&id).filter(|_| works) else { return };
+        if !works {
+            return;
+        }
+        let Some(node) = self.nodes.get_mut(&id) else { return };
         node.store_produced(key);
         if !node.tasks.is_empty() {
             let index = self.random.size_below(node.tasks.len());
@@ -295,7 +300,7 @@ impl World {
     }
 
     fn is_paused(&self, id: BrokerId) -> bool {
-        self.work_paused.get(&id).is_some_and(|it| self.now < *it)
+        self.work_paused.get(&id).is_some_and(|until| self.now < *until)
     }
 }
 

@@ -41,7 +41,7 @@ impl Node {
         match link.state {
             State::Ready => {}
             State::InFlight(_, deadline) if deadline <= now => self.follower.lost(leader, now),
-            State::Waiting(until) if link.is_woken || until.is_some_and(|it| it <= now) => {
+            State::Waiting(until) if link.is_woken || until.is_some_and(|time| time <= now) => {
                 link.is_woken = false;
             }
             State::InFlight(..) | State::Waiting(_) => return None,
@@ -56,7 +56,7 @@ impl Node {
             Next::Wait(until) => State::Waiting(*until),
         };
         self.start_tasks(now);
-        Some(next).filter(|it| !matches!(it, Next::Wait(_)))
+        Some(next).filter(|next| !matches!(next, Next::Wait(_)))
     }
 
     pub fn fetched(&mut self, response: LeaderResponse<Vec<Row>>, now: Timestamp) {
@@ -93,7 +93,7 @@ impl Node {
     fn answered(&mut self, request: RequestId) {
         let link = self.links.get_mut(&request.leader);
         if let Some(link) =
-            link.filter(|it| matches!(it.state, State::InFlight(id, _) if id == request))
+            link.filter(|link| matches!(link.state, State::InFlight(id, _) if id == request))
         {
             link.state = State::Ready;
         }

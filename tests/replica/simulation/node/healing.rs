@@ -65,7 +65,7 @@ impl Node {
 
     /// The AssignReplicasToDirs request that is due.
     pub fn poll_assignments(&mut self, now: Timestamp) -> Option<Message> {
-        if self.assigning.take_if(|it| it.deadline <= now).is_some() {
+        if self.assigning.take_if(|assigning| assigning.deadline <= now).is_some() {
             self.assignments.back_off(ms(now));
         }
         let request = self.assignments.request(ms(now));
@@ -79,7 +79,7 @@ impl Node {
     }
 
     pub fn assigned(&mut self, serial: u64, now: Timestamp) {
-        if let Some(assigning) = self.assigning.take_if(|it| it.serial == serial) {
+        if let Some(assigning) = self.assigning.take_if(|assigning| assigning.serial == serial) {
             self.assignments.complete(&assigning.request, ms(now));
         }
     }

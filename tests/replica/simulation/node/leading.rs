@@ -19,7 +19,7 @@ impl Node {
         }
         for key in Vec::from_iter(self.leaderships.keys().copied()) {
             let stored_end = self.stores.0[&key].log().stored_end();
-            self.change_leadership(key, now, |it| it.tick(stored_end, now));
+            self.change_leadership(key, now, |leadership| leadership.tick(stored_end, now));
         }
     }
 
@@ -42,21 +42,23 @@ impl Node {
     }
 
     pub fn altered(&mut self, serial: u64, rows: Option<Altered>, now: Timestamp) {
-        if self.altering.take_if(|it| it.0 == serial).is_none() {
+        if self.altering.take_if(|request| request.0 == serial).is_none() {
             return;
         }
         let Some(rows) = rows else {
             self.deposed = None;
             return self.isr_changes.failed(ms(now));
         };
-        self.deposed.take_if(|_| rows.iter().any(|it| it.1 == Err(code::NOT_CONTROLLER)));
+        self.deposed.take_if(|_| rows.iter().any(|row| row.1 == Err(code::NOT_CONTROLLER)));
         self.outcomes.extend(self.isr_changes.answered(rows, ms(now)));
     }
 
     /// The shard takes one response of the controller.
     pub fn settle_outcome(&mut self, now: Timestamp) {
         if let Some(outcome) = self.outcomes.pop_front() {
-            self.change_leadership(outcome.change.key, now, |it| it.settle(&outcome, now));
+            self.change_leadership(outcome.change.key, now, |leadership| {
+                leadership.settle(&outcome, now)
+            });
         }
     }
 
@@ -64,10 +66,10 @@ impl Node {
         let image = self.image.clone();
         let partition = &image.partitions[&key];
         let peer = |id: BrokerId| {
-            image.brokers.get(&id).map(|it| Peer {
-                broker_epoch: it.epoch,
-                is_fenced: it.is_fenced,
-                is_shutting_down: it.is_shutting_down,
+            image.brokers.get(&id).map(|member| Peer {
+                broker_epoch: member.epoch,
+                is_fenced: member.is_fenced,
+                is_shutting_down: member.is_shutting_down,
                 is_offline: partition.lost.contains(&id),
             })
         };
@@ -85,7 +87,7 @@ impl Node {
         let next = store.log().cursors().next;
         let settings = Settings { broker: self.id, lag_ms_max: LAG_MS_MAX };
         self.leaderships.entry(key).or_insert_with(|| Leadership::new(settings, &facts, next, now));
-        self.change_leadership(key, now, |it| it.update(&facts, next, now));
+        self.change_leadership(key, now, |leadership| leadership.update(&facts, next, now));
     }
 
     pub(super) fn note_fetch(
@@ -104,7 +106,9 @@ impl Node {
             log_start: Some(ask.log_start),
         };
         let log = LogView::of(store.log(), &fetch);
-        let noted = self.change_leadership(key, by.now, |it| it.note_fetch(&fetch, &log, by.now));
+        let noted = self.change_leadership(key, by.now, |leadership| {
+            leadership.note_fetch(&fetch, &log, by.now)
+        });
         match noted.ok_or(code::NOT_LEADER_OR_FOLLOWER)?? {
             FetchDecision::Read => Ok(None),
             FetchDecision::Diverging(at) => Ok(Some(at)),
@@ -121,7 +125,7 @@ impl Node {
         let outcome = change(leadership);
         let log = self.stores.0.get_mut(&key).expect("a leader has one").log_mut();
         let set_limit = |limit| _ = log.limit_high_watermark(limit);
-        leadership.carry_out(now, set_limit, |it| self.isr_changes.push(it));
+        leadership.carry_out(now, set_limit, |change| self.isr_changes.push(change));
         Some(outcome)
     }
 }

@@ -121,8 +121,9 @@ impl Broker for Node {
     }
 
     fn apply(&mut self, image: Rc<Image>, now: Timestamp) {
-        let is_held =
-            |key: &Key| image.partitions.get(key).is_some_and(|it| it.replicas.contains(&self.id));
+        let is_held = |key: &Key| {
+            image.partitions.get(key).is_some_and(|partition| partition.replicas.contains(&self.id))
+        };
         for (key, _) in self.stores.0.extract_if(.., |key, _| !is_held(key)) {
             self.follower.remove(key);
         }
@@ -139,14 +140,16 @@ impl Broker for Node {
     }
 
     fn produce(&mut self, key: Key, id: u32, records: u64) {
-        if let Some(store) = self.stores.0.get_mut(&key).filter(|_| self.broker_epoch.is_some()) {
+        if let Some(store) = self.stores.0.get_mut(&key)
+            && self.broker_epoch.is_some()
+        {
             store.produce(id, records);
         }
     }
 
     fn delete_records(&mut self, key: Key, before: Offset) {
-        if let Some(store) =
-            self.stores.0.get_mut(&key).filter(|_| self.leaderships.contains_key(&key))
+        if let Some(store) = self.stores.0.get_mut(&key)
+            && self.leaderships.contains_key(&key)
         {
             store.log_mut().advance_log_start(before).expect("it is committed");
         }
@@ -163,7 +166,8 @@ impl Broker for Node {
     }
 
     fn list(&self, key: Key, epoch: LeaderEpoch, bound: Bound) -> Result<Offset, i16> {
-        let led = self.leaderships.get(&key).filter(|it| it.leader_epoch() == epoch);
+        let led =
+            self.leaderships.get(&key).filter(|leadership| leadership.leader_epoch() == epoch);
         let log = led.and_then(|_| self.replica(key)).ok_or(code::NOT_LEADER_OR_FOLLOWER)?;
         Ok(if bound == Bound::Latest { log.end } else { log.start })
     }
@@ -207,9 +211,9 @@ impl Node {
     /// The logs are recovered at once; nothing looks at them before the next start.
     pub fn stop(&mut self, is_clean: bool) {
         let stores = mem::take(&mut self.stores.0).into_iter();
-        let stores = Stores(stores.map(|(key, it)| (key, it.restart(is_clean))).collect());
+        let stores = Stores(stores.map(|(key, store)| (key, store.restart(is_clean))).collect());
         let mut failed = mem::take(&mut self.failed);
-        failed.retain(|key, it| *it == LogFault::Damaged && stores.0.contains_key(key));
+        failed.retain(|key, fault| *fault == LogFault::Damaged && stores.0.contains_key(key));
         let was_stop_clean = is_clean && !self.has_loss;
         let has_loss = !failed.is_empty();
         let new = Node::new(self.id, self.durability);
@@ -237,14 +241,16 @@ impl Node {
             self.assume_role(key, now);
         }
         self.update_links(now);
-        let replicas = Vec::from_iter(self.stores.0.keys().map(|it| self.describe(*it)));
+        let replicas = Vec::from_iter(self.stores.0.keys().map(|key| self.describe(*key)));
         self.assignments.follow(replicas);
     }
 
     /// The disk stores what producers have appended to a log, also to one that has resigned since.
     pub fn store_produced(&mut self, key: Key) {
-        let has_task = self.tasks.iter().any(|it| it.0.key == key);
-        if let Some(store) = self.stores.0.get_mut(&key).filter(|_| !has_task) {
+        let has_task = self.tasks.iter().any(|task| task.0.key == key);
+        if let Some(store) = self.stores.0.get_mut(&key)
+            && !has_task
+        {
             store.settle();
         }
     }

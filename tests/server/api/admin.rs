@@ -111,7 +111,7 @@ fn value(client: &mut Client, of: Resource<'_>, config: &str) -> (String, i8, Ve
     let found = described(client, of, config);
     assert!(found.documentation.is_some_and(|text| !text.is_empty()), "{config} is explained");
     let value = found.value.map_or_else(String::new, |value| value.to_string());
-    (value, found.config_source, found.synonyms.iter().map(|it| it.source).collect())
+    (value, found.config_source, found.synonyms.iter().map(|synonym| synonym.source).collect())
 }
 
 /// A client that leaves in the middle of a frame, which is worth a line of level INFO; its address.
@@ -252,7 +252,8 @@ fn what_has_configs_is_listed() {
         let request = ListConfigResourcesRequest::default().with_resource_types(types);
         let response = client.call(&request, 1);
         let resources = response.config_resources.iter();
-        let pair = resources.map(|it| (it.resource_type, it.resource_name.to_string()));
+        let pair =
+            resources.map(|resource| (resource.resource_type, resource.resource_name.to_string()));
         (response.error_code, pair.collect::<Vec<_>>())
     };
     assert_eq!(listed(vec![OF_TOPIC]), (0, vec![(OF_TOPIC, "topic".to_owned())]));
@@ -346,8 +347,11 @@ fn log_directories_tell_sizes_in_every_version() {
         let [directory] = &response.results[..] else { panic!("one directory: {response:?}") };
         assert_eq!(directory.error_code, 0);
         let [topic] = &directory.topics[..] else { panic!("one topic: {directory:?}") };
-        let sizes: Vec<_> =
-            topic.partitions.iter().map(|it| (it.partition_index, 0 < it.partition_size)).collect();
+        let sizes: Vec<_> = topic
+            .partitions
+            .iter()
+            .map(|partition| (partition.partition_index, 0 < partition.partition_size))
+            .collect();
         assert_eq!(sizes, [(0, false), (1, true)]);
         assert_eq!(0 < directory.total_bytes, 4 <= version);
     }
@@ -392,7 +396,7 @@ fn special_times_mean_what_they_mean_in_kafka() {
         .with_name(name("topic"))
         .with_partitions(vec![twice.clone(), twice]);
     let response = client.call(&ListOffsetsRequest::default().with_topics(vec![topic]), 10);
-    let errors = response.topics[0].partitions.iter().map(|it| it.error_code);
+    let errors = response.topics[0].partitions.iter().map(|partition| partition.error_code);
     assert_eq!(errors.collect::<Vec<_>>(), [INVALID_REQUEST; 2]);
 }
 
@@ -411,12 +415,14 @@ fn topics_are_described_page_by_page() {
         let response = client.call(&request, 0);
         for topic in &response.topics {
             let name = topic.name.as_ref().expect("topics have names").to_string();
-            seen.extend(topic.partitions.iter().map(|it| (name.clone(), it.partition_index)));
+            seen.extend(
+                topic.partitions.iter().map(|partition| (name.clone(), partition.partition_index)),
+            );
         }
-        cursor = response.next_cursor.map(|it| {
+        cursor = response.next_cursor.map(|next| {
             Cursor::default()
-                .with_topic_name(it.topic_name)
-                .with_partition_index(it.partition_index)
+                .with_topic_name(next.topic_name)
+                .with_partition_index(next.partition_index)
         });
     }
     assert_eq!(cursor, None);
@@ -438,7 +444,7 @@ fn one_broker_has_nothing_to_elect_or_move() {
     let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
     let response = client.call(&request, 2);
     let results = &response.replica_election_results[0].partition_result;
-    let errors: Vec<_> = results.iter().map(|it| it.error_code).collect();
+    let errors: Vec<_> = results.iter().map(|result| result.error_code).collect();
     assert_eq!(errors, [ELECTION_NOT_NEEDED, UNKNOWN_TOPIC_OR_PARTITION]);
     let listed = ListPartitionReassignmentsRequest::default().with_topics(None);
     assert_eq!(client.call(&listed, 0).topics.len(), 0);

@@ -213,7 +213,8 @@ fn a_deleted_topic_is_gone_and_its_name_free() {
         });
         let names = || std::fs::read_dir(directory.path()).expect("listed");
         let names = names().map(|entry| entry.expect("an entry").file_name().into_string());
-        let deleted = names.filter(|name| name.as_ref().is_ok_and(|it| it.ends_with("-delete")));
+        let deleted =
+            names.filter(|name| name.as_ref().is_ok_and(|name| name.ends_with("-delete")));
         assert_eq!(deleted.count(), 2);
         server.stop().expect("a clean stop");
     }

@@ -47,7 +47,10 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
     let response = client.call(&request, 8);
     let outcomes = &response.topics[0].partitions;
     assert_eq!(outcomes.len(), 300);
-    assert!(outcomes.iter().all(|it| it.error_code == outcomes[0].error_code), "all or nothing");
+    assert!(
+        outcomes.iter().all(|outcome| outcome.error_code == outcomes[0].error_code),
+        "all or nothing"
+    );
     outcomes[0].error_code
 }
 
@@ -57,7 +60,7 @@ fn committed(client: &mut Client) -> i64 {
     let response = client.call(&request, 7);
     let offsets = &response.topics[0].partitions;
     assert_eq!(offsets.len(), 300);
-    assert!(offsets.iter().all(|it| it.committed_offset == offsets[0].committed_offset));
+    assert!(offsets.iter().all(|offset| offset.committed_offset == offsets[0].committed_offset));
     offsets[0].committed_offset
 }
 

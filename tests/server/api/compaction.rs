@@ -107,9 +107,12 @@ fn records(batch: &RecordBatch, from: i64) -> Vec<(String, String)> {
     let payload = codec::decompress(codec, batch.payload(), ByteCount(1 << 20)).expect("packed");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let records = RecordsIter::new(header, &payload).map(|record| record.expect("a record"));
-    let wanted = records.filter(|it| from <= header.base_offset + i64::from(it.offset_delta));
+    let wanted =
+        records.filter(|record| from <= header.base_offset + i64::from(record.offset_delta));
     let nothing = || NOTHING.to_owned();
-    wanted.map(|it| (text(it.key.expect("keyed")), it.value.map_or_else(nothing, text))).collect()
+    wanted
+        .map(|record| (text(record.key.expect("keyed")), record.value.map_or_else(nothing, text)))
+        .collect()
 }
 
 fn eager(launch: Launch) -> Launch {
@@ -223,7 +226,7 @@ fn deleted(delete_retention_ms: &str, rounds: u64, is_enough: fn(&[String]) -> b
     wait::until("enough is cleaned", || {
         sent.round(&mut client);
         let found = consume(&mut client);
-        let of_key = found.into_iter().filter(|(key, _)| key == "gone").map(|it| it.1);
+        let of_key = found.into_iter().filter(|(key, _)| key == "gone").map(|record| record.1);
         let of_key: Vec<String> = of_key.collect();
         rounds <= broker.count("cleaner_rounds") && is_enough(&of_key)
     });
@@ -258,7 +261,7 @@ fn a_log_is_left_alone_below_its_dirty_ratio() {
 
 /// Number of the first line that says that a partition was cleaned.
 fn cleaned(output: &str, partition: &str) -> Option<usize> {
-    output.lines().position(|it| it.contains("cleaned from") && it.contains(partition))
+    output.lines().position(|line| line.contains("cleaned from") && line.contains(partition))
 }
 
 /// Item 102: of two dirty logs the one with the larger dirty part comes first.
@@ -288,7 +291,7 @@ fn item_102_the_filthiest_log_is_cleaned_first() {
     let broker = talkative(launch).set("log.cleaner.enable=true").start();
     wait::until("both are cleaned", || {
         let output = broker.output();
-        ["very-0", "a-little-0"].iter().all(|it| cleaned(&output, it).is_some())
+        ["very-0", "a-little-0"].iter().all(|partition| cleaned(&output, partition).is_some())
     });
     let output = broker.output();
     assert!(cleaned(&output, "very-0") < cleaned(&output, "a-little-0"), "{output}");

@@ -97,7 +97,7 @@ fn who_is_turned_away_is_named_in_the_log_with_the_reason() {
         let reason = "request of API 11 version 5: protocols";
         wait::until("the log names it", || {
             let output = broker.output();
-            output.lines().any(|it| it.contains(&name) && it.contains(reason))
+            output.lines().any(|line| line.contains(&name) && line.contains(reason))
         });
         assert_closes(&broker, &(-1_i32).to_be_bytes(), host);
         wait::until("the log names it", || {

@@ -228,7 +228,8 @@ fn bounds_of_consumer_groups_are_the_servers_settings() {
         .with_configuration_keys(Some(vec![text(bound)]));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let told = client.call(&request, 4).results.remove(0).configs;
-    let told: Vec<_> = told.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
+    let told: Vec<_> =
+        told.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect();
     assert_eq!(told, [(bound, Some("1000"))]);
 }
 

@@ -93,15 +93,15 @@ fn commits_and_fetches_of_offsets_above_1_and_10_mib_are_served() {
         let response = client.call(&request, 9);
         let outcomes = &response.topics[0].partitions;
         assert_eq!(outcomes.len(), request.topics[0].partitions.len());
-        assert!(outcomes.iter().all(|it| it.error_code == 0), "{:?}", outcomes[0]);
+        assert!(outcomes.iter().all(|outcome| outcome.error_code == 0), "{:?}", outcomes[0]);
         let request = fetch(strangers);
         assert!(bytes_min < encode(&request, 8, 1).len());
         let groups = client.call(&request, 8).groups;
         let topics = &groups[0].topics;
         assert_eq!((groups[0].error_code, topics.len()), (0, strangers + 1));
         let known = &topics[0].partitions;
-        assert!(known.iter().all(|it| it.committed_offset == 1_000 * rounds));
-        assert!(topics[1..].iter().all(|it| it.partitions[0].committed_offset == -1));
+        assert!(known.iter().all(|partition| partition.committed_offset == 1_000 * rounds));
+        assert!(topics[1..].iter().all(|topic| topic.partitions[0].committed_offset == -1));
     }
 }
 
@@ -111,7 +111,7 @@ fn a_commit_that_fits_no_batch_is_refused_and_its_connection_lives() {
     client.create("topic", PARTITIONS, &[]);
     let response = client.call(&commit(9), 9);
     let outcomes = &response.topics[0].partitions;
-    assert!(outcomes.iter().all(|it| it.error_code == UNKNOWN_SERVER_ERROR));
+    assert!(outcomes.iter().all(|outcome| outcome.error_code == UNKNOWN_SERVER_ERROR));
     assert!(client.call(&commit(0), 9).topics[0].partitions.is_empty());
 }
 
@@ -215,7 +215,7 @@ fn topics_of_more_than_1_mib_are_created() {
     assert!(MIB < encode(&request, 5, 1).len());
     let response = client.call(&request, 5);
     assert_eq!(response.topics.len(), 9_000);
-    assert_eq!(response.topics.iter().filter(|it| it.error_code == 0).count(), 9);
+    assert_eq!(response.topics.iter().filter(|topic| topic.error_code == 0).count(), 9);
     let created = client.try_metadata(None).expect("it answers").topics;
     assert_eq!(created.iter().filter(|topic| !topic.is_internal).count(), 9);
 }

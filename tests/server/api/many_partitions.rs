@@ -23,8 +23,9 @@ fn created(launch: &Launch) -> Broker {
 }
 
 fn folders(launch: &Launch) -> i32 {
-    let is_made =
-        |it: &i32| launch.place().join(format!("{TOPIC}-{it}/partition.metadata")).is_file();
+    let is_made = |partition: &i32| {
+        launch.place().join(format!("{TOPIC}-{partition}/partition.metadata")).is_file()
+    };
     (0..PARTITIONS).filter(is_made).map(|_| 1).sum()
 }
 

@@ -72,7 +72,10 @@ fn printed(launch: &Launch, broker: &Broker) -> Vec<i64> {
     let ran = launch.command(&["consume", "old"]).env("URINGLOG_BOOTSTRAP", address).output();
     let ran = ran.expect("it runs");
     assert!(ran.status.success(), "{ran:?}");
-    String::from_utf8_lossy(&ran.stdout).lines().map(|it| it.parse().expect("a number")).collect()
+    String::from_utf8_lossy(&ran.stdout)
+        .lines()
+        .map(|line| line.parse().expect("a number"))
+        .collect()
 }
 
 #[test]

@@ -27,7 +27,8 @@ const TIMED_OUT: i16 = 7;
 fn produce_all(partitions: i32, batch: impl Fn(i32) -> Vec<u8>) -> ProduceRequest {
     let one = |partition| produce_request(TOPIC, partition, batch(partition).into(), -1);
     let mut request = one(0);
-    let others = (1..partitions).flat_map(|it| one(it).topic_data.remove(0).partition_data);
+    let others =
+        (1..partitions).flat_map(|partition| one(partition).topic_data.remove(0).partition_data);
     request.topic_data[0].partition_data.extend(others);
     request
 }
@@ -36,23 +37,28 @@ fn produce_all(partitions: i32, batch: impl Fn(i32) -> Vec<u8>) -> ProduceReques
 fn produced(client: &mut Client) -> Vec<(i16, i64)> {
     let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
     let partitions = &response.responses[0].partition_responses;
-    assert!(partitions.iter().zip(0..).all(|(it, index)| it.index == index), "{partitions:?}");
-    partitions.iter().map(|it| (it.error_code, it.base_offset)).collect()
+    assert!(
+        partitions.iter().zip(0..).all(|(partition, index)| partition.index == index),
+        "{partitions:?}"
+    );
+    partitions.iter().map(|partition| (partition.error_code, partition.base_offset)).collect()
 }
 
 /// So many batches for each partition.
 fn fill(client: &mut Client, partitions: i32, batches: i64, bytes: usize) {
     for offset in 0..batches {
-        let seed = |it: i32| (offset * 1000 + i64::from(it)).unsigned_abs();
-        let request = produce_all(partitions, |it| batch::large(seed(it), bytes));
+        let seed = |partition: i32| (offset * 1000 + i64::from(partition)).unsigned_abs();
+        let request = produce_all(partitions, |partition| batch::large(seed(partition), bytes));
         client.post(&request, PRODUCE).expect("sent");
-        assert!(produced(client).iter().all(|it| *it == (0, offset)));
+        assert!(produced(client).iter().all(|outcome| *outcome == (0, offset)));
     }
 }
 
 /// One request for partitions and their offsets, each with this limit.
 fn fetch_all(wanted: impl IntoIterator<Item = (i32, i64)>, bytes_max: i32) -> FetchRequest {
-    let one = |(it, at)| fetch_request(TOPIC, it, at, bytes_max).topics.remove(0).partitions;
+    let one = |(partition, at)| {
+        fetch_request(TOPIC, partition, at, bytes_max).topics.remove(0).partitions
+    };
     let mut request = fetch_request(TOPIC, 0, 0, i32::MAX);
     request.topics[0].partitions = wanted.into_iter().flat_map(one).collect();
     request
@@ -70,7 +76,8 @@ fn fetched(client: &mut Client) -> Vec<PartitionData> {
 }
 
 fn counts(partitions: &[PartitionData]) -> Vec<usize> {
-    let records = partitions.iter().map(|it| it.records.as_deref().unwrap_or_default());
+    let records =
+        partitions.iter().map(|partition| partition.records.as_deref().unwrap_or_default());
     records.map(|records| batch::records(records).len()).collect()
 }
 
@@ -89,7 +96,8 @@ fn every_door_shows_the_one_broker_and_connections_are_spread() {
     });
     let opened = || -> Vec<u64> {
         let text = broker.get("/metrics");
-        let lines = text.lines().filter(|it| it.starts_with("uringlog_connections_opened_total"));
+        let lines =
+            text.lines().filter(|line| line.starts_with("uringlog_connections_opened_total"));
         lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect()
     };
     let before = opened();
@@ -98,10 +106,10 @@ fn every_door_shows_the_one_broker_and_connections_are_spread() {
     for client in &mut clients {
         assert_eq!(client.leaders(TOPIC), [broker.ports()[0]; 4]);
     }
-    assert_eq!(opened(), Vec::from_iter(before.iter().map(|it| it + 2)));
+    assert_eq!(opened(), Vec::from_iter(before.iter().map(|count| count + 2)));
     for port in broker.ports() {
         let brokers = Client::open(*port).try_metadata(None).expect("an answer").brokers;
-        let shown: Vec<_> = brokers.iter().map(|it| (it.node_id.0, it.port)).collect();
+        let shown: Vec<_> = brokers.iter().map(|broker| (broker.node_id.0, broker.port)).collect();
         assert_eq!(shown, [(1, i32::from(broker.ports()[0]))]);
     }
     assert_eq!(broker.output().matches("ready: broker").count(), 1);
@@ -125,7 +133,8 @@ fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() 
         let mut client = broker.connect();
         client.create(TOPIC, 16, &[]);
         for number in 0..100 {
-            let request = produce_all(16, |it| batch::of(&[format!("{it} {number}")]));
+            let request =
+                produce_all(16, |partition| batch::of(&[format!("{partition} {number}")]));
             client.post(&request, PRODUCE).expect("sent");
         }
         for number in 0..100 {
@@ -135,9 +144,10 @@ fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() 
         let messages = broker.count("handover_messages");
         assert_eq!(errands, 2 * 3 * 100, "{host}: to each other shard and back, once a request");
         assert!(messages < errands, "{host}: {messages}");
-        for it in 0..16 {
-            let expected = (0..100).map(|number| (number, format!("{it} {number}").into_bytes()));
-            assert_eq!(batch::consume(&mut client, TOPIC, it, 0), Vec::from_iter(expected));
+        for partition in 0..16 {
+            let expected =
+                (0..100).map(|number| (number, format!("{partition} {number}").into_bytes()));
+            assert_eq!(batch::consume(&mut client, TOPIC, partition, 0), Vec::from_iter(expected));
         }
     }
 }
@@ -158,7 +168,8 @@ fn four_shards_answer_a_fetch_as_one_does() {
                 let first = below(10);
                 let count = 1 + below(10);
                 let bytes_max = below(25_000);
-                let wanted = (first..first + count).map(|it| (it % 10, i64::from(below(22))));
+                let wanted =
+                    (first..first + count).map(|partition| (partition % 10, i64::from(below(22))));
                 let request = fetch_all(wanted, bytes_max).with_max_bytes(below(60_000));
                 request.with_min_bytes(below(9_000)).with_max_wait_ms(below(2))
             });
@@ -168,7 +179,8 @@ fn four_shards_answer_a_fetch_as_one_does() {
         assert_eq!(broker.count("handovers"), 0);
         let broker = broker.stop().1.shards(4).start();
         for ((found, request), (expected, _)) in responses(&broker).into_iter().zip(expected) {
-            let [one, other] = [&found, &expected].map(|it| counts(&it.responses[0].partitions));
+            let [one, other] =
+                [&found, &expected].map(|response| counts(&response.responses[0].partitions));
             assert!(found == expected, "{engine}: {one:?}, not {other:?}, for {request:?}");
         }
         assert!(0 < broker.count("slices_spliced"));
@@ -186,7 +198,10 @@ fn a_long_poll_wakes_on_any_shard_and_counts_the_sum() {
     for (place, partition) in (0..4).enumerate() {
         park(&broker, &mut reader, &long_poll(&ends, 1));
         writer.accepted(TOPIC, partition, batch::large(1, 1000));
-        assert_eq!(counts(&fetched(&mut reader)), [0, 1, 2, 3].map(|it| usize::from(it == place)));
+        assert_eq!(
+            counts(&fetched(&mut reader)),
+            [0, 1, 2, 3].map(|partition| usize::from(partition == place))
+        );
         ends[place] += 1;
     }
     park(&broker, &mut reader, &long_poll(&ends, 4000));
@@ -196,7 +211,7 @@ fn a_long_poll_wakes_on_any_shard_and_counts_the_sum() {
     assert_eq!(counts(&fetched(&mut reader)), [1; 4]);
     park(&broker, &mut reader, &long_poll(&[2; 4], 1));
     writer.delete(TOPIC);
-    assert!(fetched(&mut reader).iter().any(|it| it.error_code == UNKNOWN_TOPIC));
+    assert!(fetched(&mut reader).iter().any(|partition| partition.error_code == UNKNOWN_TOPIC));
 }
 
 /// One of the three partitions is on the connection's shard, so both local and cross-shard reads
@@ -335,11 +350,17 @@ fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
     wait::until("only the batches that wait for a sync time out", || {
         sent += 1;
         let topics = client.call(&request, PRODUCE).responses;
-        let errors = topics.iter().flat_map(|it| &it.partition_responses).map(|it| it.error_code);
+        let errors = topics
+            .iter()
+            .flat_map(|topic| &topic.partition_responses)
+            .map(|partition| partition.error_code);
         errors.eq([TIMED_OUT, TIMED_OUT, 0, 0])
     });
     faults.release_syncs();
-    assert_eq!([0, 1].map(|it| client.accepted(TOPIC, it, batch::of(&["b"]))), [sent; 2]);
+    assert_eq!(
+        [0, 1].map(|partition| client.accepted(TOPIC, partition, batch::of(&["b"]))),
+        [sent; 2]
+    );
     drop(client);
     server.stop().expect("in order");
 }
@@ -371,7 +392,10 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
         assert_eq!(client.produce(TOPIC, other, batch::of(&["refused"])).error_code, TIMED_OUT);
         assert_eq!(client.list_offset(TOPIC, other, -1).0, NOT_LEADER);
         client.post(&fetch_all([(other, 0), (own, 0)], 1000), FETCH).expect("sent");
-        assert_eq!(Vec::from_iter(fetched(client).iter().map(|it| it.error_code)), [NOT_LEADER, 0]);
+        assert_eq!(
+            Vec::from_iter(fetched(client).iter().map(|partition| partition.error_code)),
+            [NOT_LEADER, 0]
+        );
     }
     let [first, second] = [0, 1].map(|at| batch::sequenced((0, 0), at, &[at.to_string()]));
     assert_eq!(client.produce(TOPIC, other, first.clone()).error_code, TIMED_OUT);
@@ -382,7 +406,7 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
     // The second was on its way when the first was refused. Other producers may begin anywhere.
     assert_eq!(client.accepted(TOPIC, other, batch::sequenced((1, 0), 7, &["resumes".into()])), 2);
     assert_eq!(client.produce(TOPIC, other, second.clone()).error_code, TIMED_OUT);
-    assert_eq!([first, second].map(|it| client.accepted(TOPIC, other, it)), [3, 4]);
+    assert_eq!([first, second].map(|batch| client.accepted(TOPIC, other, batch)), [3, 4]);
     assert!([0, TIMED_OUT].contains(&creation.join().expect("it is answered")));
     client.create("late", 1, &[]);
     server.stop().expect("in order");
@@ -400,7 +424,9 @@ fn thousands_of_batches_cross_in_one_message_and_arrive_in_order() {
     let responses = (0..2).map(|_| client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
     let partitions =
         responses.flat_map(|mut response| response.responses.remove(0).partition_responses);
-    assert!(partitions.map(|it| it.base_offset).eq((0..20_000).map(|it| it / 2)));
+    assert!(
+        partitions.map(|partition| partition.base_offset).eq((0..20_000).map(|number| number / 2))
+    );
     assert_eq!(broker.count("handovers"), 2 * 2);
 }
 
@@ -415,10 +441,12 @@ fn one_connection_asks_for_thousands_of_partitions_of_sixteen_shards() {
     let mut client = broker.connect();
     client.create(TOPIC, count.into(), &[]);
     client
-        .post(&produce_all(count.into(), |it| batch::of(&[it.to_string()])), PRODUCE)
+        .post(&produce_all(count.into(), |partition| batch::of(&[partition.to_string()])), PRODUCE)
         .expect("sent");
     assert_eq!(produced(&mut client), vec![(0, 0); count.into()]);
-    client.post(&fetch_all((0..i32::from(count)).map(|it| (it, 0)), 1 << 20), FETCH).expect("sent");
+    client
+        .post(&fetch_all((0..i32::from(count)).map(|partition| (partition, 0)), 1 << 20), FETCH)
+        .expect("sent");
     let partitions = fetched(&mut client);
     assert_eq!(partitions.len(), usize::from(count));
     for (number, partition) in partitions.iter().enumerate() {
@@ -433,11 +461,16 @@ fn what_the_limit_cuts_off_does_not_count_as_sent() {
     let mut client = broker.connect();
     client.create(TOPIC, 32, &[]);
     fill(&mut client, 32, 1, 2_000);
-    let request = fetch_all((0..32).map(|it| (it, 0)), 1 << 20).with_max_bytes(11_000);
+    let request =
+        fetch_all((0..32).map(|partition| (partition, 0)), 1 << 20).with_max_bytes(11_000);
     client.post(&request, FETCH).expect("sent");
     let partitions = fetched(&mut client);
     assert_eq!(counts(&partitions).iter().sum::<usize>(), 5);
-    let bytes: usize = partitions.iter().flat_map(|it| &it.records).map(|it| it.len()).sum();
+    let bytes: usize = partitions
+        .iter()
+        .flat_map(|partition| &partition.records)
+        .map(|records| records.len())
+        .sum();
     assert_eq!(usize::try_from(broker.count("bytes_out")), Ok(bytes));
     assert!(broker.count("slices_copied") <= 5 + 3, "one too many for each other shard");
 }
@@ -452,12 +485,15 @@ fn readers_go_on_when_no_more_files_can_be_lent() {
     let mut client = Client::open(broker.ports()[1]);
     client.create(TOPIC, 36, &[]);
     let shards = (0..).zip(client.shards(TOPIC, 2));
-    let others: Vec<i32> = shards.filter(|(_, shard)| *shard == 0).map(|(it, _)| it).collect();
+    let others: Vec<i32> =
+        shards.filter(|(_, shard)| *shard == 0).map(|(partition, _)| partition).collect();
     let large = batch::large(1, 900_000);
     for partition in others.repeat(3) {
         client.accepted(TOPIC, partition, large.clone());
     }
-    client.post(&fetch_all(others.iter().map(|it| (*it, 0)), i32::MAX), FETCH).expect("sent");
+    client
+        .post(&fetch_all(others.iter().map(|partition| (*partition, 0)), i32::MAX), FETCH)
+        .expect("sent");
     // Ten are lent, and 16 MiB are enough for copies of six.
     assert_eq!(counts(&fetched(&mut client)), [[3; 16].as_slice(), &[0; 2]].concat());
 }

@@ -125,9 +125,11 @@ fn a_transactional_id_whose_epochs_are_used_up_goes_on_with_another_producer_id(
             seen.push(next);
         }
     }
-    let of_first: Vec<i16> = seen.iter().filter(|it| it.0 == start.0).map(|it| it.1).collect();
+    let of_first: Vec<i16> =
+        seen.iter().filter(|producer| producer.0 == start.0).map(|producer| producer.1).collect();
     assert_eq!(of_first, (start.1..=EPOCH_LAST).collect::<Vec<_>>());
-    let of_second: Vec<i16> = seen.iter().filter(|it| it.0 == next.0).map(|it| it.1).collect();
+    let of_second: Vec<i16> =
+        seen.iter().filter(|producer| producer.0 == next.0).map(|producer| producer.1).collect();
     assert_eq!(of_second, (0..=next.1).collect::<Vec<_>>());
     // Who had the old id is out, and the newest may begin.
     let cluster = Cluster::new(cluster.broker.kill().start());

@@ -81,7 +81,8 @@ fn an_emptied_time_index_is_rebuilt_where_times_begin_within_the_segment() {
 #[test]
 fn the_largest_time_is_that_of_a_record_that_is_left() {
     // They fall by and large, with ties within batches and across segments.
-    let times: Vec<i64> = (0..60).map(|it| 1_000 - it / 7 * 2 + it * it % 11).collect();
+    let times: Vec<i64> =
+        (0..60).map(|number| 1_000 - number / 7 * 2 + number * number % 11).collect();
     for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).set("log.initial.task.delay.ms=3600000").start();
         let mut client = broker.connect();
@@ -96,7 +97,7 @@ fn the_largest_time_is_that_of_a_record_that_is_left() {
         for start in 0..=60 {
             assert_eq!(delete_records(&mut client, "t", start), (0, start));
             let left = (0..).zip(&times).filter(|(offset, _)| start <= *offset);
-            let newest = left.min_by_key(|(_, time)| -**time).map_or(-1, |it| it.0);
+            let newest = left.min_by_key(|(_, time)| -**time).map_or(-1, |record| record.0);
             assert_eq!(offsets(&broker, [-3]), [newest], "from {start} on");
         }
     }

@@ -45,7 +45,7 @@ fn by_id(id: Uuid, session: i32, epoch: i32) -> FetchRequest {
 fn fetch(client: &mut Client, id: Uuid) -> (i16, usize) {
     let mut response = client.call(&by_id(id, 0, -1), FETCH_BY_ID);
     let found = response.responses.remove(0).partitions.remove(0);
-    (found.error_code, found.records.map_or(0, |it| it.len()))
+    (found.error_code, found.records.map_or(0, |records| records.len()))
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_id_of_a_deleted_topic_is_unknown_though_its_name_is_there_again() {
         let response = client.call(&next, FETCH_BY_ID);
         assert_eq!(response.error_code, 0);
         let codes: Vec<i16> =
-            response.responses.iter().map(|it| it.partitions[0].error_code).collect();
+            response.responses.iter().map(|topic| topic.partitions[0].error_code).collect();
         assert_eq!(codes, [UNKNOWN_TOPIC_ID]);
         let wanted = MetadataRequestTopic::default().with_name(None).with_topic_id(old);
         let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
@@ -101,6 +101,9 @@ fn a_request_that_names_a_topic_twice_is_invalid_whether_it_exists_or_not() {
     let topics = ["topic", "missing", "topic", "missing"].map(named);
     let request = DeleteTopicsRequest::default().with_topics(topics.into());
     let responses = client.call(&request, DELETE_BY_ID).responses;
-    assert_eq!(Vec::from_iter(responses.iter().map(|it| it.error_code)), [INVALID_REQUEST; 4]);
+    assert_eq!(
+        Vec::from_iter(responses.iter().map(|topic| topic.error_code)),
+        [INVALID_REQUEST; 4]
+    );
     assert_eq!(client.end("topic", 0), 0);
 }

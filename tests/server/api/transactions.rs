@@ -213,7 +213,7 @@ fn batches_that_follow_one_another_wait_for_the_first_ones_word() {
         // The next one may begin while this one is still being ended: the server waits a little.
         cluster.settled("topic", 0);
     }
-    let expected = (0..3).flat_map(|round| (0..5).map(move |it| format!("{round} {it}")));
+    let expected = (0..3).flat_map(|round| (0..5).map(move |number| format!("{round} {number}")));
     assert_eq!(cluster.committed("topic", 0), expected.collect::<Vec<_>>());
 }
 

@@ -8,9 +8,9 @@ use crate::support::wait;
 
 /// The `name=value` words of the line that has `marker`.
 fn advised_configs<'a>(output: &'a str, marker: &str) -> Vec<(&'a str, &'a str)> {
-    let advice = output.lines().find_map(|it| Some(it.split_once(marker)?.1));
+    let advice = output.lines().find_map(|line| Some(line.split_once(marker)?.1));
     let words = advice.unwrap_or_else(|| panic!("no advice:\n{output}")).split_whitespace();
-    words.filter_map(|it| it.trim_end_matches([',', '.']).split_once('=')).collect()
+    words.filter_map(|word| word.trim_end_matches([',', '.']).split_once('=')).collect()
 }
 
 #[test]

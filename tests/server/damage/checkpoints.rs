@@ -38,7 +38,7 @@ fn trimmed() -> Broker {
 /// In the data directory.
 pub fn shell(launch: &Launch, script: &str) {
     let ran = Command::new("sh").args(["-ec", script]).current_dir(launch.place()).output();
-    assert!(ran.as_ref().is_ok_and(|it| it.status.success()), "{script}: {ran:?}");
+    assert!(ran.as_ref().is_ok_and(|output| output.status.success()), "{script}: {ran:?}");
 }
 
 fn text(launch: &Launch, name: &str) -> String {
@@ -139,7 +139,7 @@ fn a_restored_folder_starts_where_it_did() {
         shell(&launch, "tar cf backup topic-0");
         let broker = launch.start();
         delete_records(&mut broker.connect(), "topic", 0, 35);
-        let deleted = || names(&folder(&launch), |it| it.ends_with(".timeindex.deleted"));
+        let deleted = || names(&folder(&launch), |name| name.ends_with(".timeindex.deleted"));
         wait::until("retention", || deleted().len() == 3);
         broker.stop();
         shell(&launch, restore);

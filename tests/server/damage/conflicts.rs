@@ -51,7 +51,7 @@ impl Cut {
         broker.kill();
         for (folder, length) in synced {
             let file = fs::File::options().write(true).open(cut.log(&folder));
-            file.and_then(|it| it.set_len(length)).expect("it is ours");
+            file.and_then(|file| file.set_len(length)).expect("it is ours");
         }
         reboot(&cut.launch);
         cut
@@ -72,7 +72,7 @@ impl Cut {
         let mut at = 0;
         let mut next = Offset(0);
         while let Ok(header) = BatchHeader::decode(&bytes[at..]) {
-            at = at + usize_of(header.size.0);
+            at += usize_of(header.size.0);
             next = header.last_offset().expect("stored") + 1;
         }
         let epochs = format!("0\n2\n0 0\n1 {next}\n");
@@ -92,7 +92,7 @@ impl Cut {
             let mut batch = builder.build();
             batch.assign(next, LeaderEpoch(1));
             bytes.extend(batch.as_bytes());
-            next = next + 1;
+            next += 1;
         }
         fs::write(path, bytes).expect("it is ours");
     }
@@ -116,7 +116,7 @@ impl Cut {
     }
 
     fn kept(&self) -> Vec<String> {
-        names(self.launch.place(), |it| it.starts_with("conflict-"))
+        names(self.launch.place(), |name| name.starts_with("conflict-"))
     }
 }
 
@@ -127,7 +127,10 @@ fn values(broker: &Broker, topic: &str, from: i64) -> Vec<String> {
 
 fn assert_whole(broker: &Broker, topics: &[&str]) {
     for topic in topics {
-        assert_eq!(values(broker, topic, 0), [0, 1, 2, 3].map(|it| format!("{topic} {it}")));
+        assert_eq!(
+            values(broker, topic, 0),
+            [0, 1, 2, 3].map(|number| format!("{topic} {number}"))
+        );
     }
 }
 
@@ -260,7 +263,10 @@ fn swapped_folders_lose_nothing_when_they_are_swapped_back() {
     assert_says(&launch.refusal(), &["may have been swapped"]);
     swap();
     let broker = launch.start();
-    assert_eq!([0, 1].map(|it| consume(&mut broker.connect(), "t", it, 0).len()), [5, 2]);
+    assert_eq!(
+        [0, 1].map(|partition| consume(&mut broker.connect(), "t", partition, 0).len()),
+        [5, 2]
+    );
 }
 
 /// The sample has a data directory with the wrong folder in place, and the right one beside it.
@@ -307,7 +313,7 @@ fn damage_to_the_last_kept_record_is_not_taken_for_a_torn_write() {
     cut.launch.start().kill();
     let path = cut.path(&cut.kept()[0]);
     let mut bytes = fs::read(&path).expect("it is there");
-    let at = bytes.windows(5).position(|it| it == b"one 3").expect("it is kept");
+    let at = bytes.windows(5).position(|window| window == b"one 3").expect("it is kept");
     bytes[at] ^= 0xff;
     fs::write(&path, bytes).expect("it is ours");
     assert_says(&cut.launch.refusal(), &[&cut.kept()[0], "damaged", "drops them"]);

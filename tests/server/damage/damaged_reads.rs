@@ -66,11 +66,11 @@ fn flip(folder: &Path, flips: &[(i64, Flip)]) {
 }
 
 fn all_but(end: i64, lost: &[i64]) -> Vec<i64> {
-    (0..end).filter(|it| !lost.contains(it)).collect()
+    (0..end).filter(|offset| !lost.contains(offset)).collect()
 }
 
 fn lines(lost: &[i64]) -> Vec<String> {
-    lost.iter().map(|it| format!("damaged {it} {}", it + 1)).collect()
+    lost.iter().map(|offset| format!("damaged {offset} {}", offset + 1)).collect()
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_fetch_reports_damage_and_goes_on_also_after_growth_a_roll_and_restarts() {
         (50, MAGIC),
         (140, RECORD),
     ];
-    let lost = flips.map(|it| it.0);
+    let lost = flips.map(|flip| flip.0);
     for (engine, shards) in ENGINES.into_iter().zip([1, 2]) {
         let launch = filled(&unscrubbed(engine).shards(shards), false).stop().1;
         flip(&folder(&launch), &flips);
@@ -100,7 +100,8 @@ fn a_fetch_reports_damage_and_goes_on_also_after_growth_a_roll_and_restarts() {
         // The second round rolls the segment.
         for end in [COUNT + 6, COUNT + 12] {
             let mut client = broker.connect();
-            (end - 6..end).for_each(|it| assert_eq!(client.accepted("topic", 0, record(it)), it));
+            (end - 6..end)
+                .for_each(|offset| assert_eq!(client.accepted("topic", 0, record(offset)), offset));
             assert_eq!(offsets(&broker, 0), all_but(end, &lost));
             broker.stop().1.start().kill();
             broker = launch.start();
@@ -210,10 +211,12 @@ fn a_flipped_marker_type_hides_no_later_transaction() {
         let request = fetch_request("topic", 0, from, 1 << 20).with_isolation_level(1);
         let found = broker.connect().call(&request, FETCH).responses.remove(0).partitions.remove(0);
         let aborted = found.aborted_transactions.iter().flatten();
-        let aborted = Vec::from_iter(aborted.map(|it| (it.producer_id.0, it.first_offset)));
+        let aborted = Vec::from_iter(
+            aborted.map(|transaction| (transaction.producer_id.0, transaction.first_offset)),
+        );
         batch::committed(&found.records.unwrap_or_default(), &aborted)
     });
-    assert!(seen.iter().flatten().all(|it| it == b"committed"), "{seen:?}");
+    assert!(seen.iter().flatten().all(|value| value == b"committed"), "{seen:?}");
     assert_eq!(seen[2].len(), 1);
     assert_eq!(reported(&folder(&launch)), lines(&[1]));
 }
@@ -235,16 +238,17 @@ fn coordinators_load_what_follows_damage_and_end_transactions_as_the_log_did() {
     }
     cluster.broker.stop();
     let folders =
-        ["__transaction_state-0", "__consumer_offsets-0"].map(|it| launch.place().join(it));
+        ["__transaction_state-0", "__consumer_offsets-0"].map(|name| launch.place().join(name));
     flip(&folders[0], &[(1, RECORD)]);
     flip(&folders[1], &[(1, RECORD), (3, LENGTH)]);
     let cluster = Cluster::new(launch.start());
     let (id, producer_epoch) = cluster.init("id", 600_000);
     assert!(id == producer.0 && producer.1 < producer_epoch);
     wait::until("all are loaded", || cluster.broker.gauge("coordinators_loading") == 0);
-    let committed = [0, 1, 2, 3].map(|it| cluster.offset(("group", "topic", it), true));
+    let committed =
+        [0, 1, 2, 3].map(|partition| cluster.offset(("group", "topic", partition), true));
     assert_eq!(committed, [(0, -1), (0, 7), (0, -1), (0, 7)]);
-    assert_eq!(folders.map(|it| reported(&it)), [lines(&[1]), lines(&[1, 3])]);
+    assert_eq!(folders.map(|folder| reported(&folder)), [lines(&[1]), lines(&[1, 3])]);
     assert_eq!(cluster.broker.gauge("damaged_partitions"), 2);
 }
 
@@ -294,7 +298,7 @@ fn the_librarys_readers_go_on_after_damage() {
         }
         flip(partition.directory(), &[(4, LENGTH)]);
         let mut replayed = Vec::new();
-        let take = |it: RecordBatch| replayed.push(it.header().base_offset);
+        let take = |batch: RecordBatch| replayed.push(batch.header().base_offset);
         assert_eq!(partition.replay(Offset(0), ByteCount(1 << 20), take).await, Ok(Offset(6)));
         assert_eq!(replayed, [0, 1, 3, 5]);
         assert_eq!(reported(partition.directory()), lines(&[2, 4]));

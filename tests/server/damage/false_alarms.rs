@@ -70,7 +70,7 @@ fn a_restart_brings_back_a_partition_whose_write_has_failed() {
         assert!(broker.stop().0.status.success(), "{engine}");
         disk.remount();
         let found = consume(&mut launch.start().connect(), "topic", 0, 0);
-        assert_eq!(Vec::from_iter(found.iter().map(|it| it.0)), Vec::from_iter(0..=next));
+        assert_eq!(Vec::from_iter(found.iter().map(|record| record.0)), Vec::from_iter(0..=next));
     }
 }
 
@@ -150,7 +150,7 @@ fn verify_finds_no_damage_in_what_a_crash_has_left_of_a_deleted_topic() {
     let broker = filled(&launch);
     broker.connect().delete("topic");
     let deleted = wait::for_some("it is renamed", || {
-        names(launch.place(), |it| it.ends_with("-delete")).pop()
+        names(launch.place(), |name| name.ends_with("-delete")).pop()
     });
     broker.kill().start().stop();
     let verify =

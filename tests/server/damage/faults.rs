@@ -66,7 +66,7 @@ impl Acknowledged {
         for topic in ["plain", "keyed"] {
             let stored = batch::consume(&mut broker.connect(), topic, 0, 0);
             assert!(stored.is_sorted_by(|one, next| one.1 < next.1), "{topic}: once, in order");
-            for (_, record) in self.newest.iter().filter(|it| it.0.0 == topic) {
+            for (_, record) in self.newest.iter().filter(|entry| entry.0.0 == topic) {
                 assert!(stored.contains(record), "{topic}: offset {} is gone", record.0);
             }
         }
@@ -183,7 +183,9 @@ fn a_failed_sync_of_acknowledged_records_is_reported_and_ends_the_epoch() {
         ("stop later", 50, of_all),
         ("resume", 0, "ENOSPC write,sync topic-0/.*log$ 1"),
     ];
-    for (engine, (end, ms, rule)) in ENGINES.into_iter().flat_map(|it| cases.map(|how| (it, how))) {
+    for (engine, (end, ms, rule)) in
+        ENGINES.into_iter().flat_map(|engine| cases.map(|how| (engine, how)))
+    {
         println!("{engine}: {end}");
         let Some(mut disk) = FaultyDisk::mount() else { return };
         let folder = disk.below().join("data/topic-0");
@@ -225,7 +227,9 @@ fn renames_that_fail_while_compacting() {
 /// Pitfall C20: an I/O error under a reader ends the process.
 #[test]
 fn reads_that_fail_are_reported_and_no_consumer_skips_their_records() {
-    for (engine, splice_bytes) in ENGINES.into_iter().flat_map(|it| [(it, 0), (it, 1 << 20)]) {
+    for (engine, splice_bytes) in
+        ENGINES.into_iter().flat_map(|engine| [(engine, 0), (engine, 1 << 20)])
+    {
         let Some(mut disk) = FaultyDisk::mount() else { return };
         let splice = format!("uringlog.splice.bytes.min={splice_bytes}");
         let launch = filled(&disk.launch(engine, "data").set(&splice)).stop().1;
@@ -236,7 +240,9 @@ fn reads_that_fail_are_reported_and_no_consumer_skips_their_records() {
         assert_eq!(reported(&folder), ["unreadable 10 20"]);
         for from in [10, 15] {
             match broker.connect().try_call(&fetch_request("topic", 0, from, 1 << 20), FETCH) {
-                Ok(it) => assert_eq!(it.responses[0].partitions[0].error_code, KAFKA_STORAGE_ERROR),
+                Ok(response) => {
+                    assert_eq!(response.responses[0].partitions[0].error_code, KAFKA_STORAGE_ERROR)
+                }
                 // The response had begun.
                 Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof),
             }
@@ -290,7 +296,7 @@ fn a_disk_that_stalls_holds_producers_back_and_loses_nothing() {
                     "nothing shows before it is stored"
                 );
             }
-            assert!(producers.iter().all(|it| !it.is_finished()));
+            assert!(producers.iter().all(|producer| !producer.is_finished()));
         });
         println!("{engine}: {} KiB", broker.memory_kib("VmHWM"));
         assert!(broker.memory_kib("VmHWM") < MEMORY_KIB_MAX);
@@ -337,7 +343,7 @@ fn a_take_over_from_kafka_may_be_killed_or_stopped_at_any_call() {
         let Some((_disk, launch)) = unpacked(folder, "auto") else { return };
         let expected = served(&launch);
         assert!(10 < expected.len());
-        let step = step().map_or(150, |it| 10 * it);
+        let step = step().map_or(150, |step| 10 * step);
         for (spared, engine) in (step / 5..).step_by(step).zip(ENGINES.iter().cycle()) {
             println!("{engine}: {folder}, {signal:?} {spared}");
             let (mut disk, launch) = unpacked(folder, engine).expect("it was mounted before");
@@ -346,7 +352,7 @@ fn a_take_over_from_kafka_may_be_killed_or_stopped_at_any_call() {
             let mut broker = launch.starting();
             let is_stalled = wait::for_some("it stalls or is ready", || {
                 let is_over = broker.output().contains("ready: ") || !broker.is_alive();
-                Some(0 < fault.strikes()).filter(|it| *it || is_over)
+                Some(0 < fault.strikes()).filter(|has_struck| *has_struck || is_over)
             });
             broker.signal(signal);
             drop(fault);

@@ -77,7 +77,7 @@ fn a_wrong_byte_in_a_topic_id_makes_no_stray_and_drops_no_journal_entry() {
         fs::write(launch.place().join(name), bytes).expect("it is ours");
         assert_all_served(&launch, end, &["partition.metadata had a wrong byte"]);
         assert_eq!(read(&launch, name), sound);
-        assert_eq!(names(launch.place(), |it| it.ends_with("-stray")), [""; 0]);
+        assert_eq!(names(launch.place(), |name| name.ends_with("-stray")), [""; 0]);
     }
 }
 
@@ -117,7 +117,7 @@ fn the_journal_is_replayed_despite_a_bit_in_its_count_superblock_or_newest_recor
         let newest = Superblock::newest(&bytes).expect("a journal");
         let has_entries = |at: &usize| {
             Record::parse(&bytes[*at..], newest.generation)
-                .is_some_and(|it| 0 < it.entries().count())
+                .is_some_and(|found| 0 < found.entries().count())
         };
         let record = (0..bytes.len()).step_by(BLOCK_BYTES).rfind(has_entries);
         let (name, at) = match part {
@@ -140,7 +140,7 @@ fn a_flipped_bit_in_a_loss_report_hides_no_sound_batch() {
     let bytes = format!("\"bytes\":{BATCH_BYTES}");
     edit(&launch, "topic-0/lost.jsonl", &bytes, &bytes.replace(":2", ":6"));
     let broker = launch.start();
-    assert_eq!(offsets(&broker, 0), Vec::from_iter((0..45).filter(|it| *it != 13)));
+    assert_eq!(offsets(&broker, 0), Vec::from_iter((0..45).filter(|offset| *offset != 13)));
     assert_says(&broker.stop().0.output, &["lost.jsonl: lines with a flipped bit"]);
 }
 

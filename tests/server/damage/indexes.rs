@@ -55,7 +55,7 @@ fn retention_goes_by_the_batches() {
         await_rebuilt(&broker, &time_index(&launch, 0), &young);
         wait::until("the old one goes", || broker.count("segments_deleted") == 1);
         let mut client = broker.connect();
-        assert_eq!([0, 1].map(|it| client.list_offset("t", it, -2).1), [0, 1]);
+        assert_eq!([0, 1].map(|partition| client.list_offset("t", partition, -2).1), [0, 1]);
         assert_eq!(broker.count("retention_blocked"), 0);
     }
 }
@@ -72,7 +72,9 @@ fn lookups_by_time_are_right_whatever_the_time_index_says() {
     let mut client = broker.connect();
     let configs = [("internal.segment.bytes", "1100"), ("index.interval.bytes", "0")];
     client.create("t", flips.len() as i32, &configs);
-    for (partition, time) in (0..flips.len() as i32).flat_map(|it| TIMES.map(|time| (it, time))) {
+    for (partition, time) in
+        (0..flips.len() as i32).flat_map(|partition| TIMES.map(|time| (partition, time)))
+    {
         client.accepted("t", partition, batch::at(Timestamp(time), &[[0; 100]]));
     }
     broker.stop();
@@ -84,13 +86,15 @@ fn lookups_by_time_are_right_whatever_the_time_index_says() {
     let mut client = broker.connect();
     for (partition, flipped) in (0..).zip(flips) {
         for target in [93, 40, 16, 20, 48, 60, 64, 96, 97, 0] {
-            let expected = TIMES.iter().position(|it| target <= *it).map_or(-1, |it| it as i64);
+            let expected =
+                TIMES.iter().position(|time| target <= *time).map_or(-1, |index| index as i64);
             let found = client.list_offset("t", partition, target);
             assert_eq!(found, (0, expected), "{flipped:?} at {target}");
         }
         assert_eq!(client.list_offset("t", partition, -3), (0, 5), "{flipped:?}");
     }
-    let is_rebuilt = |it| fs::read(time_index(&launch, it)).is_ok_and(|it| it == right);
+    let is_rebuilt =
+        |partition| fs::read(time_index(&launch, partition)).is_ok_and(|bytes| bytes == right);
     wait::until("all are rebuilt", || (0..flips.len() as i32).all(is_rebuilt));
 }
 

@@ -76,14 +76,19 @@ impl Killed {
         for word in [name.as_str(), "damaged from record", "may be missing"] {
             assert!(output.contains(word), "`{word}` is missing in:\n{output}");
         }
-        let kept = names(self.launch.place(), |it| it.starts_with(&format!("{name}.damaged-")));
+        let kept = names(self.launch.place(), |file| file.starts_with(&format!("{name}.damaged-")));
         assert_eq!(kept.len(), 1);
         assert!(output.contains(&kept[0]), "{output}");
         let kept = fs::read(self.launch.place().join(&kept[0])).expect("it is there");
         assert!(kept == damaged, "it is kept as it was");
         assert_eq!(crate::damage::losses::reported(self.launch.place()), ["journal null null"]);
         let topics = broker.connect().try_metadata(None).expect("an answer").topics;
-        assert!(topics.iter().flat_map(|it| &it.partitions).all(|it| 0 < it.leader_epoch));
+        assert!(
+            topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|partition| 0 < partition.leader_epoch)
+        );
         assert_ne!(broker.count("losses"), 0);
         assert!(broker.count("journal_plans") > 0, "a new journal is in use");
         broker.kill();

@@ -34,8 +34,9 @@ pub fn await_pass(broker: &Broker) {
 pub fn reported(folder: &Path) -> Vec<String> {
     let text = fs::read_to_string(folder.join("lost.jsonl")).unwrap_or_default();
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let words = |it: Value| format!("{} {} {}", it["kind"], it["from_offset"], it["to_offset"]);
-    lines.map(|it| words(it).replace('"', "")).collect()
+    let words =
+        |line: Value| format!("{} {} {}", line["kind"], line["from_offset"], line["to_offset"]);
+    lines.map(|line| words(line).replace('"', "")).collect()
 }
 
 /// Offsets 0 to 44, ten to a segment; a record's time is its offset plus 1,000.
@@ -51,7 +52,7 @@ pub fn filled(launch: &Launch) -> Broker {
 }
 
 pub fn offsets(broker: &Broker, from: i64) -> Vec<i64> {
-    batch::consume(&mut broker.connect(), "topic", 0, from).iter().map(|it| it.0).collect()
+    batch::consume(&mut broker.connect(), "topic", 0, from).iter().map(|record| record.0).collect()
 }
 
 pub fn folder(launch: &Launch) -> PathBuf {
@@ -88,7 +89,7 @@ fn resume(broker: &Broker, believed: i32) -> PartitionData {
 fn assert_all_served_but(broker: &Broker, lost: &[i64]) {
     let mut client = broker.connect();
     for from in 0..45 {
-        let expected: Vec<i64> = (from..45).filter(|it| !lost.contains(it)).collect();
+        let expected: Vec<i64> = (from..45).filter(|offset| !lost.contains(offset)).collect();
         assert_eq!(offsets(broker, from), expected);
         let one = client.fetch("topic", 0, from, 1).records.unwrap_or_default();
         assert_eq!(batch::records(&one)[0].0, expected[0]);
@@ -110,18 +111,21 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
         for from in [lost, 39] {
             let bytes = fetched(from).unwrap_or_default();
             let header = *RecordBatch::decode(bytes.into()).expect("a batch").header();
-            assert_eq!((header.last_offset().map(|it| it.0), header.record_count), (Some(39), 0));
+            assert_eq!(
+                (header.last_offset().map(|offset| offset.0), header.record_count),
+                (Some(39), 0)
+            );
         }
         let behind_another = |from| {
             let mut request = fetch_request("other", 0, 0, 1 << 20);
             request.topics.extend(fetch_request("topic", 0, from, 100).topics);
             let response = broker.connect().call(&request, FETCH).responses.remove(1);
-            response.partitions[0].records.as_ref().map_or(0, |it| it.len())
+            response.partitions[0].records.as_ref().map_or(0, |records| records.len())
         };
         broker.connect().create("other", 1, &[]);
         broker.connect().accepted("other", 0, batch::of(&["first"]));
         assert_eq!([lost - 1, lost].map(behind_another), [0, 61], "too large is not lost");
-        assert!(fetched(40).is_none_or(|it| it.is_empty()));
+        assert!(fetched(40).is_none_or(|records| records.is_empty()));
         assert_eq!(broker.connect().accepted("topic", 0, batch::of(&["new"])), 40);
         assert_eq!(offsets(&broker, lost), [40]);
     }
@@ -163,7 +167,10 @@ fn a_consumer_at_a_lost_first_batch_is_not_out_of_range() {
     segment(&launch, 0).set_modified(written).expect("it is ours");
     for _ in 0..2 {
         assert_all_served_but(&launch.start(), &[0]);
-        assert_eq!(segment(&launch, 0).metadata().and_then(|it| it.modified()).ok(), Some(written));
+        assert_eq!(
+            segment(&launch, 0).metadata().and_then(|metadata| metadata.modified()).ok(),
+            Some(written)
+        );
         assert_eq!(reported(&folder(&launch)), ["quarantined 0 1"]);
     }
 }
@@ -184,7 +191,9 @@ fn what_the_scrubber_finds_is_reported_once_never_served_and_left_in_place() {
         await_pass(&broker);
         let lost = flips.map(|(offset, _)| offset.cast_signed());
         let mut lines = reported(&folder(&launch));
-        lines.retain(|line| lost.iter().all(|it| *line != format!("damaged {it} {}", it + 1)));
+        lines.retain(|line| {
+            lost.iter().all(|offset| *line != format!("damaged {offset} {}", offset + 1))
+        });
         assert_eq!((lines, broker.count("losses"), broker.count("lost_offsets")), (vec![], 5, 5));
         wait::until("it is said", || broker.output().contains("damaged, offsets 11 to before 12"));
         assert_eq!(resume(&broker, 0).error_code, FENCED_LEADER_EPOCH);
@@ -239,7 +248,7 @@ fn a_pass_goes_on_after_a_restart_and_fills_no_page_cache() {
     let advice = rustix::fs::Advice::DontNeed;
     rustix::fs::fadvise(segment(&launch, 10), 0, None, advice).expect("a file");
     let path = folder(&launch).join("00000000000000000010.log");
-    let cached = || Command::new("fincore").arg(&path).output().ok().map(|it| it.stdout);
+    let cached = || Command::new("fincore").arg(&path).output().ok().map(|output| output.stdout);
     let before = cached();
     if before.is_none() {
         crate::skip::skip("the check of the page cache needs fincore");
@@ -262,7 +271,9 @@ fn what_compaction_and_retention_take_away_is_no_loss() {
         for (key, topic) in (0..8).zip(["keyed", "brief"].iter().cycle()) {
             client.accepted(topic, 0, batch::keyed(&[key], &[0; 300]));
         }
-        ["scrub_passes", "cleaner_rounds", "segments_deleted"].iter().all(|it| 5 < broker.count(it))
+        ["scrub_passes", "cleaner_rounds", "segments_deleted"]
+            .iter()
+            .all(|counter| 5 < broker.count(counter))
     });
     assert_eq!(broker.count("losses"), 0);
 }
@@ -337,7 +348,7 @@ fn after_a_power_cut_the_page_cache_tier_has_a_new_epoch_and_after_a_kill_it_has
     let launch = filled(&launch.set("uringlog.sync.interval.ms=0")).kill();
     assert_eq!(epoch(&launch.start()), 0);
     segment(&launch, 40).set_len(2 * BATCH_BYTES).expect("it is ours");
-    assert_eq!(files::names(launch.place(), |it| it == "boot-id").len(), 1);
+    assert_eq!(files::names(launch.place(), |name| name == "boot-id").len(), 1);
     fs::write(launch.place().join("boot-id"), "another\n").expect("it is ours");
     for _ in 0..2 {
         let broker = launch.start();

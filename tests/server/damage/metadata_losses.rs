@@ -37,7 +37,7 @@ fn changed<const N: usize>(launch: &Launch, changes: [(&str, i32); N]) -> (fs::F
 
 fn kinds(launch: &Launch) -> Vec<String> {
     let lines = reported(&folder(launch));
-    lines.iter().filter_map(|it| it.split(' ').next()).map(str::to_owned).collect()
+    lines.iter().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
 }
 
 #[test]
@@ -48,11 +48,11 @@ fn every_flipped_bit_of_a_batch_is_turned_back_and_no_two_are() {
     let sound = &log[usize_of(second)..];
     let base = Offset(u64::from_be_bytes(*sound.first_chunk().expect("a batch")));
     let is_of_epoch = |bit: &usize| (12..16).contains(&(bit / 8));
-    for bit in (0..8 * sound.len()).filter(|it| !is_of_epoch(it)) {
+    for bit in (0..8 * sound.len()).filter(|bit| !is_of_epoch(bit)) {
         let mut bytes = sound.to_vec();
         flip(&mut bytes, bit);
         let whole = flipped_batch::correct(&mut bytes, base);
-        assert_eq!((whole.and_then(|it| it.flipped), &bytes[..]), (Some(bit), sound));
+        assert_eq!((whole.and_then(|batch| batch.flipped), &bytes[..]), (Some(bit), sound));
     }
     let mut bytes = sound.to_vec();
     bytes[70] ^= 3;
@@ -146,13 +146,13 @@ fn no_record_is_removed_during_the_pause() {
         await_pass(&broker);
     }
     let work = ["segments_deleted", "cleaner_rounds"];
-    assert_eq!(work.map(|it| broker.count(it)), [0, 0]);
+    assert_eq!(work.map(|counter| broker.count(counter)), [0, 0]);
     client.accepted("old", 0, batch::at(Timestamp(1 << 40), &["expired, in the next segment"]));
     assert_eq!(delete_records(&mut client, "old", 1), (0, 1));
     wait::until("its space is freed", || broker.count("segments_deleted") == 1);
     broker.stop();
     let broker = launch.set("uringlog.metadata.loss.pause.ms=1").start();
-    wait::until("both go on", || work.iter().all(|it| 0 < broker.count(it)));
+    wait::until("both go on", || work.iter().all(|counter| 0 < broker.count(counter)));
 }
 
 #[test]

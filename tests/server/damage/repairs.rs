@@ -41,7 +41,7 @@ fn what_the_journal_has_is_not_lost() {
         symlink("../data/topic-0", within.path().join("links/topic-0")).expect("it is ours");
         let originals = |name: &str| {
             let names = ["shard-0.journal", "commit-journals", "topic-0/00000000000000000040.log"];
-            names.map(|it| fs::read(within.path().join(name).join(it)).expect("it is there"))
+            names.map(|file| fs::read(within.path().join(name).join(file)).expect("it is there"))
         };
         let before = originals("data");
         let (status, said) = repair(&launch, words);

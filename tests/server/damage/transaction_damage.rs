@@ -170,13 +170,15 @@ fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
         assert!(!bytes.is_empty(), "a consumer waits at {offset}");
         for (header, range) in batches(&bytes) {
             offset = header.base_offset + i64::from(header.last_offset_delta) + 1;
-            let begun = ahead.extract_if(.., |it| it.first_offset < offset);
-            aborted.extend(begun.map(|it| it.producer_id.0));
+            let begun = ahead.extract_if(.., |transaction| transaction.first_offset < offset);
+            aborted.extend(begun.map(|transaction| transaction.producer_id.0));
             if header.is_control() && bytes[range.clone()].get(69) == Some(&0) {
-                aborted.retain(|it| *it != header.producer_id.0);
+                aborted.retain(|producer| *producer != header.producer_id.0);
             } else if !header.is_control() && !aborted.contains(&header.producer_id.0) {
                 let values = batch::records(&bytes[range]).into_iter();
-                words.extend(values.map(|it| String::from_utf8_lossy(&it.1).trim().to_owned()));
+                words.extend(
+                    values.map(|record| String::from_utf8_lossy(&record.1).trim().to_owned()),
+                );
             }
         }
     }
@@ -193,8 +195,8 @@ fn batches(bytes: &[u8]) -> Vec<(BatchHeader, Range<usize>)> {
 }
 
 fn paths(launch: &Launch, extension: &str) -> Vec<PathBuf> {
-    let names = files::names(&folder(launch), |it| it.ends_with(extension));
-    names.into_iter().map(|it| folder(launch).join(it)).collect()
+    let names = files::names(&folder(launch), |name| name.ends_with(extension));
+    names.into_iter().map(|name| folder(launch).join(name)).collect()
 }
 
 /// Returns what the file had.
@@ -211,7 +213,7 @@ fn damage(launch: &Launch, offsets: Range<i64>, change: impl Fn(&mut [u8])) {
     for path in paths(launch, ".log") {
         edit(&path, |bytes| {
             let mut hit = batches(bytes);
-            hit.retain(|it| offsets.contains(&it.0.base_offset));
+            hit.retain(|batch| offsets.contains(&batch.0.base_offset));
             if let Some((first, last)) = hit.first().zip(hit.last()) {
                 change(&mut bytes[first.1.start..last.1.end]);
             }
@@ -220,11 +222,11 @@ fn damage(launch: &Launch, offsets: Range<i64>, change: impl Fn(&mut [u8])) {
 }
 
 fn remove_indexes(launch: &Launch) {
-    paths(launch, ".txnindex").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+    paths(launch, ".txnindex").iter().for_each(|path| fs::remove_file(path).expect("it is ours"));
 }
 
 fn remove_coordinator(launch: &Launch) {
-    for name in files::names(launch.place(), |it| it.starts_with("__transaction_state")) {
+    for name in files::names(launch.place(), |name| name.starts_with("__transaction_state")) {
         fs::remove_dir_all(launch.place().join(name)).expect("it is ours");
     }
 }
@@ -240,7 +242,7 @@ fn every_flipped_bit_of_an_index_is_noticed_and_changes_no_entry() {
     let launch = interleaved("delete").copy(within.path());
     let logs = paths(&launch, ".log");
     let base = |path: &Path| {
-        Offset(path.file_stem().and_then(|it| it.to_str()?.parse().ok()).expect("a segment"))
+        Offset(path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).expect("a segment"))
     };
     assert_eq!((logs.len(), paths(&launch, ".txnindex").len()), (4, 4));
     for pair in logs.windows(2) {
@@ -255,8 +257,9 @@ fn every_flipped_bit_of_an_index_is_noticed_and_changes_no_entry() {
         let run = || check.run(&mut PlainDisk::new(4, None), None).expect("it can be read");
         let right = run();
         let path = pair[0].with_extension("txnindex");
-        let entries: Vec<u8> = right.aborted.iter().flat_map(|it| it.entry().encode()).collect();
-        assert!(right.is_index_right && fs::read(&path).is_ok_and(|it| it == entries));
+        let entries: Vec<u8> =
+            right.aborted.iter().flat_map(|transaction| transaction.entry().encode()).collect();
+        assert!(right.is_index_right && fs::read(&path).is_ok_and(|bytes| bytes == entries));
         for bit in 0..8 * entries.len() {
             edit(&path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let found = run();
@@ -271,17 +274,17 @@ fn a_damaged_index_is_rebuilt_before_a_consumer_depends_on_it() {
     let original = interleaved("delete");
     // A producer, a first offset, a last stable offset, the last entry, and all of it.
     let faults: [fn(&mut Vec<u8>); 5] = [
-        |it| it[9] ^= 4,
-        |it| it[17] = 0,
-        |it| it[33] ^= 64,
-        |it| it.truncate(it.len() - 34),
+        |bytes| bytes[9] ^= 4,
+        |bytes| bytes[17] = 0,
+        |bytes| bytes[33] ^= 64,
+        |bytes| bytes.truncate(bytes.len() - 34),
         Vec::clear,
     ];
     for (number, fault) in faults.into_iter().enumerate() {
         let within = directory();
         let launch = original.copy(within.path());
         let indexes = paths(&launch, ".txnindex");
-        let right: Vec<Vec<u8>> = indexes.iter().map(|it| edit(it, fault)).collect();
+        let right: Vec<Vec<u8>> = indexes.iter().map(|path| edit(path, fault)).collect();
         if number == faults.len() - 1 {
             remove_indexes(&launch);
         }
@@ -299,10 +302,10 @@ fn a_fetch_trusts_no_later_index_and_confirms_only_those_that_it_needs() {
     let indexes = paths(&launch, ".txnindex");
     // The abort that ends the long transaction is gone, and a later one claims all records.
     fs::remove_file(&indexes[1]).expect("it is ours");
-    let right = edit(&indexes[2], |it| it[17] = 0);
+    let right = edit(&indexes[2], |bytes| bytes[17] = 0);
     let cluster = Cluster::new(launch.start());
-    assert_eq!(cluster.committed("topic", 0), ["commit-1"].map(|it| format!("{it:150}")));
-    assert!(indexes[1].exists() && fs::read(&indexes[2]).is_ok_and(|it| it != right));
+    assert_eq!(cluster.committed("topic", 0), ["commit-1"].map(|value| format!("{value:150}")));
+    assert!(indexes[1].exists() && fs::read(&indexes[2]).is_ok_and(|bytes| bytes != right));
 }
 
 #[test]
@@ -340,18 +343,18 @@ fn a_fetch_without_transactions_needs_no_further_descriptor() {
 fn the_next_index_is_confirmed_ahead_of_a_reader_and_without_a_listing() {
     let Some(mut disk) = FaultyDisk::mount() else { return };
     let path = &paths(&interleaved("delete").copy(disk.below()), ".txnindex")[2];
-    let right = edit(path, |it| it[9] ^= 4);
+    let right = edit(path, |bytes| bytes[9] ^= 4);
     let broker = disk.launch("auto", "data").shards(1).journal(false).start();
     let mut client = broker.connect();
     assert_eq!(client.end("topic", 0), 22);
     let _fault = disk.fail("EIO readdir topic-0 0");
     // The second segment's base, then its middle.
     for offset in [5, 7] {
-        assert!(fs::read(path).is_ok_and(|it| it != right));
+        assert!(fs::read(path).is_ok_and(|bytes| bytes != right));
         let request = fetch_request("topic", 0, offset, 1).with_isolation_level(1);
         assert_eq!(client.call(&request, FETCH).responses[0].partitions[0].error_code, 0);
     }
-    wait::until("it is rebuilt", || fs::read(path).is_ok_and(|it| it == right));
+    wait::until("it is rebuilt", || fs::read(path).is_ok_and(|bytes| bytes == right));
 }
 
 #[test]
@@ -370,7 +373,7 @@ fn a_slow_confirmation_keeps_the_cleaner_from_no_other_log() {
         client.accepted("new", 0, batch::keyed(b"key", &[0; 600]));
     }
     let is_cleaned = |folder| {
-        broker.output().lines().any(|it| it.contains("cleaned from") && it.contains(folder))
+        broker.output().lines().any(|line| line.contains("cleaned from") && line.contains(folder))
     };
     wait::until("the new log is cleaned", || is_cleaned("new-0"));
     assert!(!is_cleaned("topic-0"));
@@ -386,7 +389,7 @@ fn the_cleaner_removes_nothing_on_the_word_of_a_damaged_index() {
         let launch = original.copy(within.path()).set("log.cleaner.backoff.ms=50");
         match is_missing {
             true => remove_indexes(&launch),
-            false => drop(edit(&paths(&launch, ".txnindex")[0], |it| it[17] = 0)),
+            false => drop(edit(&paths(&launch, ".txnindex")[0], |bytes| bytes[17] = 0)),
         }
         let broker = launch.start();
         wait::until("a round is done", || 0 < broker.count("cleaner_rounds"));
@@ -438,7 +441,7 @@ fn the_scrubber_rebuilds_an_index_that_nobody_reads() {
     await_pass(&broker);
     assert!(!broker.output().contains(".txnindex"), "{}", broker.output());
     let path = &paths(&launch, ".txnindex")[1];
-    let right = edit(path, |it| it[9] ^= 4);
+    let right = edit(path, |bytes| bytes[9] ^= 4);
     wait::until("it is told", || broker.output().contains(REBUILT));
     assert_eq!(fs::read(path).expect("it is there"), right);
 }
@@ -479,7 +482,7 @@ fn a_destroyed_marker_is_restored_from_the_index_or_the_coordinators_log() {
         ] {
             let within = directory();
             let launch = original.copy(within.path());
-            damage(&launch, offsets.clone(), |it| it.fill(0xee));
+            damage(&launch, offsets.clone(), |bytes| bytes.fill(0xee));
             let remove = if witness == by_index { remove_coordinator } else { remove_indexes };
             remove(&launch);
             let said = repair(&launch);
@@ -499,7 +502,7 @@ fn without_a_witness_a_transaction_counts_as_aborted_and_is_named() {
         let log = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
         let producer = batches(&log)[0].0.producer_id;
         let first = offset - 1;
-        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        damage(&launch, offset..offset + 1, |bytes| bytes.fill(0));
         remove_indexes(&launch);
         remove_coordinator(&launch);
         let said = repair(&launch);
@@ -519,7 +522,7 @@ fn a_destroyed_marker_ends_only_its_own_of_two_open_transactions() {
     {
         let within = directory();
         let launch = original.copy(within.path());
-        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        damage(&launch, offset..offset + 1, |bytes| bytes.fill(0));
         if !has_index {
             remove_indexes(&launch);
         }
@@ -529,7 +532,7 @@ fn a_destroyed_marker_ends_only_its_own_of_two_open_transactions() {
         let said = repair(&launch);
         let is_known = has_index || has_coordinator;
         assert_eq!(said.contains("in doubt"), !is_known, "{said}");
-        let expected = COMMITTED.into_iter().filter(|it| is_known || *it != "commit-3");
+        let expected = COMMITTED.into_iter().filter(|value| is_known || *value != "commit-3");
         assert_eq!(committed(&launch.start(), 0), Vec::from_iter(expected), "{said}");
     }
 }
@@ -559,7 +562,7 @@ fn damaged_records_end_no_transaction() {
     for is_destroyed in [false, true] {
         let within = directory();
         let launch = original.copy(within.path());
-        damage(&launch, 1..2, |it| if is_destroyed { it.fill(0) } else { it[10] ^= 4 });
+        damage(&launch, 1..2, |bytes| if is_destroyed { bytes.fill(0) } else { bytes[10] ^= 4 });
         if !is_destroyed {
             remove_coordinator(&launch);
         }
@@ -576,9 +579,9 @@ fn a_start_restores_the_markers_that_it_misses() {
         let within = directory();
         let launch = original.copy(within.path());
         if is_cut {
-            edit(&paths(&launch, ".log")[0], |it| it.truncate(it.len() - 78));
+            edit(&paths(&launch, ".log")[0], |bytes| bytes.truncate(bytes.len() - 78));
         } else {
-            damage(&launch, 3..4, |it| it[69] ^= 1);
+            damage(&launch, 3..4, |bytes| bytes[69] ^= 1);
             for name in [".kafka_cleanshutdown", "durable-points"] {
                 fs::remove_file(launch.place().join(name)).expect("it is ours");
             }
@@ -593,14 +596,16 @@ fn a_restored_marker_is_no_fault_of_the_time_index() {
     let write = |cluster: &Cluster| Writer::new(cluster, "one", false).transact(1..2);
     let launch = Original::written(&[], write).copy(within.path());
     // As in a backup from before the marker, whose only batch is of the time 1.
-    edit(&paths(&launch, ".log")[0], |it| {
-        let length = u32::from_be_bytes(it[8..12].try_into().expect("four bytes"));
-        it.truncate(12 + usize_of(length.into()));
-        it[27..43].copy_from_slice(&[1_i64.to_be_bytes(); 2].concat());
-        let crc = crc32c::crc32c(&it[21..]);
-        it[17..21].copy_from_slice(&crc.to_be_bytes());
+    edit(&paths(&launch, ".log")[0], |bytes| {
+        let length = u32::from_be_bytes(bytes[8..12].try_into().expect("four bytes"));
+        bytes.truncate(12 + usize_of(length.into()));
+        bytes[27..43].copy_from_slice(&[1_i64.to_be_bytes(); 2].concat());
+        let crc = crc32c::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     });
-    edit(&paths(&launch, ".timeindex")[0], |it| *it = vec![0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]);
+    edit(&paths(&launch, ".timeindex")[0], |bytes| {
+        *bytes = vec![0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]
+    });
     let broker = launch.start();
     assert_eq!(committed(&broker, 0), ODD[..1]);
     wait::until("the marker is restored", || broker.output().contains("is restored from"));
@@ -614,7 +619,7 @@ fn a_hidden_marker_changes_the_end_of_no_transaction() {
     for (offset, has_index) in [(1, true), (3, true), (3, false)] {
         let within = directory();
         let launch = original.copy(within.path());
-        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        damage(&launch, offset..offset + 1, |bytes| bytes.fill(0));
         if !has_index {
             remove_indexes(&launch);
         }
@@ -637,10 +642,11 @@ fn records_that_are_torn_at_the_length_of_a_marker_end_no_transaction() {
     edit(&paths(&launch, ".log")[0], |bytes| {
         let at = batches(bytes)[1].1.start;
         // The last offset delta and the count of a batch of three records.
-        (bytes[at + 26], bytes[at + 60]) = (2, 3);
+        bytes[at + 26] = 2;
+        bytes[at + 60] = 3;
         bytes.truncate(at + 78);
     });
-    paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+    paths(&launch, ".snapshot").iter().for_each(|path| fs::remove_file(path).expect("it is ours"));
     remove_coordinator(&launch);
     let said = repair(&launch);
     let left = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
@@ -651,12 +657,12 @@ fn records_that_are_torn_at_the_length_of_a_marker_end_no_transaction() {
 fn a_torn_marker_that_the_coordinator_will_write_again_is_not_taken_for_an_abort() {
     let within = directory();
     let launch = five(false).copy(within.path());
-    damage(&launch, 9..10, |it| it[61..].fill(0));
+    damage(&launch, 9..10, |bytes| bytes[61..].fill(0));
     // The coordinator has decided the commit, and not heard of its marker.
-    for name in files::names(launch.place(), |it| it.starts_with("__transaction_state")) {
+    for name in files::names(launch.place(), |name| name.starts_with("__transaction_state")) {
         let log = launch.place().join(name).join("00000000000000000000.log");
         edit(&log, |bytes| {
-            let at = batches(bytes).last().map_or(0, |it| it.1.start);
+            let at = batches(bytes).last().map_or(0, |batch| batch.1.start);
             bytes.truncate(at);
         });
     }
@@ -670,14 +676,14 @@ fn a_restored_marker_without_a_time_places_no_decision() {
     let within = directory();
     let launch = original.copy(within.path());
     // The marker of commit-3 comes back from the index alone.
-    damage(&launch, 5..6, |it| it.fill(0xee));
+    damage(&launch, 5..6, |bytes| bytes.fill(0xee));
     remove_coordinator(&launch);
     repair(&launch);
     let mended = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
     let within = directory();
     let launch = original.copy(within.path());
     fs::write(&paths(&launch, ".log")[0], mended).expect("it is ours");
-    damage(&launch, 7..8, |it| it.fill(0xee));
+    damage(&launch, 7..8, |bytes| bytes.fill(0xee));
     remove_indexes(&launch);
     let said = repair(&launch);
     assert_eq!(committed(&launch.start(), 0), ODD, "{said}");
@@ -690,7 +696,7 @@ fn a_transaction_stays_aborted_when_a_compacted_segment_has_lost_its_last_marker
         let within = directory();
         let launch = original.copy(within.path());
         // The marker of abort-8.
-        edit(&paths(&launch, ".log")[2], |it| it.truncate(it.len() - 78));
+        edit(&paths(&launch, ".log")[2], |bytes| bytes.truncate(bytes.len() - 78));
         let said = if is_repaired { repair(&launch) } else { String::new() };
         assert_eq!(committed(&launch.start(), 0), COMMITTED, "{said}");
     }
@@ -701,7 +707,7 @@ fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
     for goes_on in [true, false] {
         let original = Original::written(&[], |cluster| {
             let mut writers = ["one", "two"].map(|name| Writer::new(cluster, name, false));
-            writers.iter_mut().for_each(|it| it.write("doubt"));
+            writers.iter_mut().for_each(|writer| writer.write("doubt"));
             let [one, two] = &mut writers;
             two.end(false);
             one.write("later");
@@ -714,8 +720,10 @@ fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
         });
         let within = directory();
         let launch = original.copy(within.path());
-        damage(&launch, 2..3, |it| it.fill(0));
-        paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+        damage(&launch, 2..3, |bytes| bytes.fill(0));
+        paths(&launch, ".snapshot")
+            .iter()
+            .for_each(|path| fs::remove_file(path).expect("it is ours"));
         remove_indexes(&launch);
         remove_coordinator(&launch);
         let said = repair(&launch);
@@ -723,7 +731,7 @@ fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
         assert_eq!(committed(&launch.start(), 0), expected, "{said}");
         let lines = reported(&folder(&launch));
         for line in ["in_doubt 0 2", if goes_on { "in_doubt 1 6" } else { "in_doubt 1 5" }] {
-            assert_eq!(lines.iter().filter(|it| *it == line).count(), 1, "{lines:?}");
+            assert_eq!(lines.iter().filter(|other| *other == line).count(), 1, "{lines:?}");
         }
     }
 }
@@ -741,10 +749,10 @@ fn a_marker_that_a_power_cut_takes_with_the_logs_end_is_appended_again() {
     for (end, has_coordinator, expected) in [(6, true, 2), (8, true, 3), (8, false, 2)] {
         let within = directory();
         let launch = original.copy(within.path()).with(&["--durability", "page-cache"]);
-        edit(&paths(&launch, ".log")[0], |it| it.truncate(batches(it)[end].1.start));
+        edit(&paths(&launch, ".log")[0], |bytes| bytes.truncate(batches(bytes)[end].1.start));
         let synced = ["durable-points", "recovery-point-offset-checkpoint", ".kafka_cleanshutdown"];
         let unsynced = paths(&launch, ".snapshot").into_iter().chain(paths(&launch, ".txnindex"));
-        for path in unsynced.chain(synced.map(|it| launch.place().join(it))) {
+        for path in unsynced.chain(synced.map(|name| launch.place().join(name))) {
             fs::remove_file(path).expect("it is ours");
         }
         let _ = fs::remove_file(folder(&launch).join("uringlog-offsets"));
@@ -776,8 +784,8 @@ fn a_transaction_that_is_open_at_a_power_cut_commits_although_its_beginning_is_c
     cluster.broker.stop();
     for partition in 0..2 {
         let folder = launch.place().join(format!("__transaction_state-{partition}"));
-        edit(&folder.join("00000000000000000000.log"), |it| {
-            it.drain(..batches(it).last().map_or(0, |(_, bytes)| bytes.start));
+        edit(&folder.join("00000000000000000000.log"), |content| {
+            content.drain(..batches(content).last().map_or(0, |(_, bytes)| bytes.start));
         });
     }
     for name in ["durable-points", "recovery-point-offset-checkpoint", ".kafka_cleanshutdown"] {
@@ -795,8 +803,8 @@ fn a_transaction_that_is_open_at_a_power_cut_commits_although_its_beginning_is_c
 fn repair_aborts_a_transaction_whose_marker_is_cut_off_without_a_witness() {
     let within = directory();
     let launch = five(false).copy(within.path());
-    edit(&paths(&launch, ".log")[0], |it| it.truncate(batches(it)[7].1.start + 30));
-    paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+    edit(&paths(&launch, ".log")[0], |bytes| bytes.truncate(batches(bytes)[7].1.start + 30));
+    paths(&launch, ".snapshot").iter().for_each(|path| fs::remove_file(path).expect("it is ours"));
     remove_indexes(&launch);
     remove_coordinator(&launch);
     let said = repair(&launch);
@@ -825,7 +833,7 @@ fn the_index_is_a_witness_in_a_part_that_is_split_off() {
     let launch = five(false).copy(within.path());
     // The marker of commit-3, and the record of commit-1.
     for offset in [5, 0] {
-        damage(&launch, offset..offset + 1, |it| it[61..].fill(0xee));
+        damage(&launch, offset..offset + 1, |bytes| bytes[61..].fill(0xee));
     }
     remove_coordinator(&launch);
     let said = repair(&launch);
@@ -846,8 +854,8 @@ fn an_index_proves_no_commit_of_a_transaction_that_may_have_ended_in_a_later_hol
     let within = directory();
     let launch = original.copy(within.path());
     // The marker of the long transaction, in the second segment, and all of commit-1.
-    damage(&launch, 7..8, |it| it.fill(0xee));
-    damage(&launch, 1..3, |it| it.fill(0xee));
+    damage(&launch, 7..8, |bytes| bytes.fill(0xee));
+    damage(&launch, 1..3, |bytes| bytes.fill(0xee));
     remove_coordinator(&launch);
     let said = repair(&launch);
     assert_eq!(committed(&launch.start(), 0), ODD[1..], "{said}");

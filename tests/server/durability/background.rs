@@ -27,7 +27,7 @@ fn producers_that_outrun_the_syncs_are_slowed_and_lose_nothing() {
         assert!(broker.gauge("recovery_tail_bytes") < 2_000_000, "{engine}");
         let broker = broker.kill().start();
         let stored = batch::consume(&mut broker.connect(), "topic", 0, 0);
-        assert!(stored.iter().map(|it| it.0).eq(0..BATCHES), "{engine}");
+        assert!(stored.iter().map(|record| record.0).eq(0..BATCHES), "{engine}");
     }
 }
 

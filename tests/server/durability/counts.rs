@@ -38,7 +38,8 @@ impl Costs {
     }
 
     fn get(&self, name: &str) -> u64 {
-        let at = COUNTED.iter().position(|it| *it == name).expect("a counter of the list");
+        let at =
+            COUNTED.iter().position(|counter| *counter == name).expect("a counter of the list");
         self.0[at]
     }
 }
@@ -144,7 +145,8 @@ fn pipelined_batches_share_plans_syncs_and_system_calls() {
 fn of_shard(broker: &Broker, file: &str, name: &str) -> u64 {
     let threads = fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("it runs").flatten();
     let read = |thread: &Path, file| fs::read_to_string(thread.join(file)).unwrap_or_default();
-    let shard = threads.map(|it| it.path()).find(|it| read(it, "comm") == "shard-0\n");
+    let shard =
+        threads.map(|entry| entry.path()).find(|thread| read(thread, "comm") == "shard-0\n");
     let text = read(&shard.expect("threads have names"), file);
     let number = text.lines().find_map(|line| line.strip_prefix(name)).expect("Linux counts it");
     number.trim().parse().expect("a number")
@@ -166,7 +168,7 @@ fn a_lone_batch_costs_one_wake_up_and_one_write() {
             client.accepted("sparse", 0, of(&["x"]));
         }
         let after = counts();
-        let [wake_ups, writes] = [0, 1].map(|it| after[it] - before[it]);
+        let [wake_ups, writes] = [0, 1].map(|index| after[index] - before[index]);
         // The shard's timers add some.
         assert!(wake_ups < BATCHES * 3 / 2, "{engine}: {wake_ups} wake-ups");
         assert!((BATCHES..BATCHES * 3 / 2).contains(&writes), "{engine}: {writes} writes");
@@ -230,7 +232,8 @@ fn check_spliced(engine: &str, hops: u64) {
     // After a start nothing is in the write cache.
     let broker = broker.stop().1.start();
     let mut client = broker.connect();
-    let counts = || ["slices_spliced", "slices_copied", "ring_splices"].map(|it| broker.count(it));
+    let counts =
+        || ["slices_spliced", "slices_copied", "ring_splices"].map(|counter| broker.count(counter));
     let before = counts();
     for _ in 0..10 {
         let response = client.fetch("topic", 0, 0, 2 << 20);

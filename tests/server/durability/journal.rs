@@ -152,7 +152,8 @@ fn many_kills_lose_nothing_that_was_acknowledged() {
     load.check(&broker);
     let (stopped, _) = broker.stop();
     assert!(stopped.status.success(), "{}", stopped.output);
-    let acknowledged: usize = load.partitions().iter().map(|it| it.acknowledged()).sum();
+    let acknowledged: usize =
+        load.partitions().iter().map(|partition| partition.acknowledged()).sum();
     assert!(5 * kills_min < acknowledged, "{acknowledged} records were tried only");
 }
 
@@ -245,8 +246,8 @@ fn a_clean_stop_leaves_whole_files_and_an_empty_journal() {
 fn assert_whole(launch: &Launch, records: i64) {
     let text = fs::read(launch.place().join("recovery-point-offset-checkpoint"));
     let points = parse_offsets(&text.expect("it is there")).expect("a checkpoint file");
-    let points = points.iter().filter(|it| it.topic.as_str() == "topic");
-    assert!(points.clone().all(|it| it.offset.to_wire() == records));
+    let points = points.iter().filter(|point| point.topic.as_str() == "topic");
+    assert!(points.clone().all(|point| point.offset.to_wire() == records));
     assert_eq!(points.count(), 3);
     for (path, _) in logs(launch.place()) {
         if !path.to_str().expect("text").contains("topic-") {

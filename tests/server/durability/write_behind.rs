@@ -36,8 +36,9 @@ fn started(launch: &Launch, partitions: i32) -> Broker {
 fn pipeline(broker: &Broker, partitions: i32, value_bytes: usize, requests: u64) -> u64 {
     let batch = Bytes::from(large(1, value_bytes));
     let mut request = produce_request("topic", 0, batch.clone(), -1);
-    let data =
-        |it| PartitionProduceData::default().with_index(it).with_records(Some(batch.clone()));
+    let data = |partition| {
+        PartitionProduceData::default().with_index(partition).with_records(Some(batch.clone()))
+    };
     request.topic_data[0].partition_data = (0..partitions).map(data).collect();
     let mut client = broker.connect();
     let mut socket = client.stream().try_clone().expect("a descriptor");
@@ -46,7 +47,12 @@ fn pipeline(broker: &Broker, partitions: i32, value_bytes: usize, requests: u64)
         scope.spawn(|| (0..requests).for_each(|_| socket.write_all(&frame).expect("it reads")));
         for _ in 0..requests {
             let response = client.collect::<ProduceRequest>(PRODUCE).expect("an answer");
-            assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
+            assert!(
+                response.responses[0]
+                    .partition_responses
+                    .iter()
+                    .all(|partition| partition.error_code == 0)
+            );
         }
     });
     u64_of(batch.len() * request.topic_data[0].partition_data.len()) * requests
@@ -162,7 +168,7 @@ fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
         let fetch = |partition| fetch_request("topic", partition, 0, 8 << 20);
         (0..)
             .zip(&mut stalled)
-            .for_each(|(it, client)| client.post(&fetch(it), FETCH).expect("sent"));
+            .for_each(|(partition, client)| client.post(&fetch(partition), FETCH).expect("sent"));
         for _ in 0..4 {
             pipeline(&broker, 2, 99_000, 70);
             assert!(broker.gauge("write_cache_bytes") <= limit);
@@ -171,7 +177,9 @@ fn the_cache_is_bounded_beside_a_stalled_consumer_and_is_returned_when_idle() {
         for client in &mut stalled {
             let mut response = client.collect::<FetchRequest>(FETCH).expect("an answer");
             let found = records(&response.responses[0].partitions.remove(0).records.expect("some"));
-            assert!(70 <= found.len() && found[..70].iter().all(|it| it.1.len() == 100_000));
+            assert!(
+                70 <= found.len() && found[..70].iter().all(|record| record.1.len() == 100_000)
+            );
         }
     }
 }
@@ -317,7 +325,9 @@ fn a_full_disk_after_the_acknowledgement_loses_nothing() {
         return;
     }
     let endings = ["room", "kill", "stop"];
-    for (engine, ending) in ENGINES.into_iter().flat_map(|it| endings.map(|ending| (it, ending))) {
+    for (engine, ending) in
+        ENGINES.into_iter().flat_map(|engine| endings.map(|ending| (engine, ending)))
+    {
         let mount = if ending == "kill" { Mount::xfs(320) } else { Mount::ext4(64) };
         let launch = launch(engine, &mount).set("uringlog.reserve.bytes=2097152");
         let mut broker = started(&launch, 1);
@@ -331,7 +341,7 @@ fn a_full_disk_after_the_acknowledgement_loses_nothing() {
             let found = consume(&mut broker.connect(), "topic", 0, 0);
             let expected = (0..).map(|seed| records(&large(seed, 20_000)).remove(0).1);
             assert!(acknowledged <= found.len(), "{engine} {ending}: {}", found.len());
-            assert!(found.into_iter().zip(expected).all(|(it, value)| it.1 == value));
+            assert!(found.into_iter().zip(expected).all(|(record, value)| record.1 == value));
         };
         let written = fs::metadata(mount.outside(FIRST_LOG)).expect("a log").len();
         assert!(

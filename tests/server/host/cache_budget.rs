@@ -42,7 +42,7 @@ fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget(
         client.create("topic", 1, &[("segment.bytes", "8100000")]);
         let stranger = folder.join("notes.log");
         fs::write(&stranger, vec![1; 1 << 20]).expect("it is ours");
-        File::open(&stranger).and_then(|it| it.sync_all()).expect("a sync");
+        File::open(&stranger).and_then(|file| file.sync_all()).expect("a sync");
         for seed in 0..48 {
             client.accepted("topic", 0, batch::large(seed, 500_000));
         }
@@ -52,7 +52,7 @@ fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget(
 
         let sent = (0..48).map(|seed| batch::records(&batch::large(seed, 500_000)).remove(0).1);
         let stored = batch::consume(&mut client, "topic", 0, 0);
-        assert!(stored.into_iter().map(|it| it.1).eq(sent), "{engine}");
+        assert!(stored.into_iter().map(|record| record.1).eq(sent), "{engine}");
         drop(client);
         wait::until("what was read is dropped", is_within);
 

@@ -69,7 +69,7 @@ fn a_jump_back_holds_up_no_timeout_and_no_deletion() {
     client.create("topic", 1, &[("retention.ms", "1"), ("file.delete.delay.ms", "1000")]);
     client.accepted("topic", 0, batch::of(&["old"]));
     let first = "00000000000000000000.log";
-    let left = || files::names(&launch.place().join("topic-0"), |it| it.starts_with(first));
+    let left = || files::names(&launch.place().join("topic-0"), |name| name.starts_with(first));
     wait::until("the segment is renamed", || left() != [first]);
     assert_eq!(client.call(&beat("m", 0), 1).error_code, 0);
     clock.set(-3);

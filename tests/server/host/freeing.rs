@@ -66,9 +66,11 @@ fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
 fn segment_bytes(mount: &Mount, topic: &str) -> u64 {
     let entries = |path| fs::read_dir(path).into_iter().flatten().flatten();
     let name = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-    let folders = entries(mount.outside("data")).filter(|it| name(it).starts_with(topic));
-    let segments = folders.flat_map(|it| entries(it.path())).filter(|it| name(it).contains(".log"));
-    segments.filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum()
+    let folders = entries(mount.outside("data")).filter(|entry| name(entry).starts_with(topic));
+    let segments = folders
+        .flat_map(|entry| entries(entry.path()))
+        .filter(|entry| name(entry).contains(".log"));
+    segments.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
 fn reserve_bytes(mount: &Mount) -> u64 {
@@ -146,8 +148,10 @@ fn everything_frees_a_disk_that_is_kept_full(engine: &str, mount: &Mount) {
         client.delete("gone");
         wait::until("the segments are removed", || {
             assert_eq!(consume(&mut client, "front", 0, BATCHES - 1).len(), 1);
-            ["size", "front"].iter().all(|it| segment_bytes(mount, it) < 1 << 20)
-                && ["time", "stopped", "all", "gone"].iter().all(|it| segment_bytes(mount, it) == 0)
+            ["size", "front"].iter().all(|topic| segment_bytes(mount, topic) < 1 << 20)
+                && ["time", "stopped", "all", "gone"]
+                    .iter()
+                    .all(|topic| segment_bytes(mount, topic) == 0)
         });
         assert_eq!(consume(&mut client, "size", 0, BATCHES - 2).len(), 2);
     });

@@ -145,7 +145,7 @@ fn fill_by(client: &mut Client, load: &mut Load) {
             assert!([0, KAFKA_STORAGE_ERROR].contains(&error), "{error}");
             *refused = error != 0;
         }
-        if refused.iter().all(|it| *it) {
+        if refused.iter().all(|is_refused| *is_refused) {
             return;
         }
     }
@@ -169,7 +169,8 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
     if !crate::mounting::can_mount() {
         return;
     }
-    for (engine, segment_bytes) in ENGINES.into_iter().flat_map(|it| [(it, 1 << 20), (it, 1 << 30)])
+    for (engine, segment_bytes) in
+        ENGINES.into_iter().flat_map(|engine| [(engine, 1 << 20), (engine, 1 << 30)])
     {
         let mount = Mount::tmpfs("size=8m");
         let broker = Launch::at(engine, &mount.path().join("data"))

@@ -75,9 +75,12 @@ fn reserved_lengths_take_no_blocks() {
         client.accepted("topic", 1, of(&["one"]));
         for (folder, bytes_max) in [("topic-0", 16 << 10), ("topic-1", 128 << 10)] {
             let files = fs::read_dir(launch.place().join(folder)).expect("there");
-            let files = Vec::from_iter(files.filter_map(|it| it.ok()?.metadata().ok()));
-            assert!(1 << 30 <= files.iter().map(|it| it.len()).sum::<u64>());
-            assert!(files.iter().map(|it| it.blocks() * 512).sum::<u64>() <= bytes_max, "{folder}");
+            let files = Vec::from_iter(files.filter_map(|entry| entry.ok()?.metadata().ok()));
+            assert!(1 << 30 <= files.iter().map(|file| file.len()).sum::<u64>());
+            assert!(
+                files.iter().map(|file| file.blocks() * 512).sum::<u64>() <= bytes_max,
+                "{folder}"
+            );
         }
     }
 }
@@ -118,7 +121,11 @@ fn a_wrong_index_costs_readers_nothing_and_is_reported() {
             let bytes =
                 client.fetch("topic", partition, offset, 5 * size).records.unwrap_or_default();
             assert_eq!(bytes.len() as i32 % size, 0, "{shift:?}");
-            assert_eq!(batch::records(&bytes).first().map(|it| it.0), Some(offset), "{shift:?}");
+            assert_eq!(
+                batch::records(&bytes).first().map(|record| record.0),
+                Some(offset),
+                "{shift:?}"
+            );
             assert_eq!(client.list_offset("topic", partition, then + offset), (0, offset));
         }
     }
@@ -150,7 +157,8 @@ fn timestamps_in_other_units_are_refused_replaced_or_named() {
     wait::until("it is counted", || 0 < broker.count("retention_blocked"));
     assert_eq!(client.list_offset("lax", 0, EARLIEST), (0, 0));
     let output = broker.stop().0.output;
-    let names = |it: &str| it.contains("lax-0") && it.contains(&(now * 1_000_000).to_string());
+    let names =
+        |line: &str| line.contains("lax-0") && line.contains(&(now * 1_000_000).to_string());
     assert!(output.lines().any(names), "{output}");
     let explained = launch.command(&["explain"]).arg(launch.place().join("lax-0")).output();
     let explained = String::from_utf8(explained.expect("it runs").stdout).expect("text");
@@ -160,7 +168,8 @@ fn timestamps_in_other_units_are_refused_replaced_or_named() {
 /// Pitfall B10: a topic that inherits its retention from some level of defaults never expires.
 #[test]
 fn retention_is_inherited_through_every_combination_of_levels() {
-    for (name, levels) in (1..16_u32).flat_map(|it| [("retention.ms", it), ("retention.bytes", it)])
+    for (name, levels) in
+        (1..16_u32).flat_map(|levels| [("retention.ms", levels), ("retention.bytes", levels)])
     {
         let [file, all, own, topic] = [0, 1, 2, 3].map(|level| {
             let name = if level == 3 { name.to_owned() } else { format!("log.{name}") };
@@ -169,7 +178,7 @@ fn retention_is_inherited_through_every_combination_of_levels() {
         let set = file.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let server = ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid");
         let config = TopicConfigs::new(&server.changed(&all, &own)).resolve(&topic);
-        let found = config.retention_bytes.map(|it| it.0).or(config.retention_ms);
+        let found = config.retention_bytes.map(|bytes| bytes.0).or(config.retention_ms);
         assert_eq!(found, Some(100 + u64::from(levels.ilog2())), "{name} {levels:04b}");
     }
 }
@@ -189,7 +198,7 @@ fn readers_of_what_retention_takes_get_their_records_or_out_of_range() {
                     left.retain(|offset| {
                         let response = client.fetch("topic", 0, *offset, 1 << 20);
                         let records = batch::records(&response.records.unwrap_or_default());
-                        let found = (response.error_code, records.first().map(|it| it.0));
+                        let found = (response.error_code, records.first().map(|record| record.0));
                         assert!(
                             [(0, Some(*offset)), (OFFSET_OUT_OF_RANGE, None)].contains(&found),
                             "{found:?}"
@@ -218,7 +227,7 @@ fn file_systems_without_direct_or_nonblocking_io_are_served() {
             .args(&wrapper[1..])
             .arg("true")
             .status()
-            .is_ok_and(|it| it.success())
+            .is_ok_and(|status| status.success())
         {
             crate::skip::skip(&format!("this host does not allow `{mount}`"));
             continue;
@@ -298,7 +307,9 @@ fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
     if !crate::mounting::can_mount() {
         return;
     }
-    for (engine, is_killed) in ENGINES.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+    for (engine, is_killed) in
+        ENGINES.into_iter().flat_map(|engine| [(engine, true), (engine, false)])
+    {
         let mount = Mount::tmpfs("size=16m");
         let launch =
             Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper()).journal(false);
@@ -307,7 +318,9 @@ fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
         let reserve = mount.outside("data/uringlog-reserve");
         broker.connect().create("topic", 1, &[]);
         broker.connect().accepted("topic", 0, of(&["one"]));
-        wait::until("it is held", || fs::metadata(&reserve).is_ok_and(|it| it.len() == 2 << 20));
+        wait::until("it is held", || {
+            fs::metadata(&reserve).is_ok_and(|metadata| metadata.len() == 2 << 20)
+        });
         fs::write(mount.outside("filler"), vec![1; 16 << 20]).expect_err("it fills the disk");
         assert_ne!(broker.connect().produce("topic", 0, large(1, 100_000)).error_code, 0);
         if is_killed {

@@ -60,7 +60,7 @@ fn work(broker: &Broker, load: &mut Load, own: &Path) {
         !own.join("short-0/00000000000000000000.log").exists()
             && rounds < broker.count("cleaner_rounds")
             && passes + 2 <= broker.count("scrub_passes")
-            && names(own, |it| it.starts_with("passing")).is_empty()
+            && names(own, |name| name.starts_with("passing")).is_empty()
     });
     assert!(scrubbed + 1_000_000 < broker.count("scrub_bytes"));
     assert!(1_000_000 < broker.count("direct_bytes"));
@@ -76,7 +76,7 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
         [("uring", false, true), ("plain-file", true, true), ("uring", true, false)]
     {
         let mount = Mount::ext4(200);
-        let [data, own, other] = ["data", "own", "other"].map(|it| mount.outside(it));
+        let [data, own, other] = ["data", "own", "other"].map(|name| mount.outside(name));
         let launch = BUSY.into_iter().fold(launch(engine, &mount), Launch::set);
         if is_link {
             fs::create_dir(&own).and_then(|()| symlink("own", &data)).expect("it is ours");
@@ -99,7 +99,7 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
         work(&broker, &mut load, &own);
         let told = broker.connect().call(&DescribeLogDirsRequest::default().with_topics(None), 4);
         assert_eq!(Path::new(told.results[0].log_dir.as_str()), launch.place());
-        let paths = ["own", "backup"].map(|it| mount.path().join(it));
+        let paths = ["own", "backup"].map(|name| mount.path().join(name));
         let backup = launch.command(&["backup"]).args(&paths).output().expect("it runs");
         assert!(backup.status.success(), "{backup:?}");
         let (stopped, _) = broker.stop();
@@ -130,7 +130,7 @@ fn direct_writes_stay_with_their_segment_when_a_copy_takes_the_name_of_its_folde
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
         client.accepted("topic", 0, batch::of(&["first"]));
-        let [folder, own] = ["data/topic-0", "own"].map(|it| mount.outside(it));
+        let [folder, own] = ["data/topic-0", "own"].map(|name| mount.outside(name));
         fs::rename(&folder, &own).expect("it is ours");
         copy(&own, &folder);
         let log = |folder: &Path| fs::read(folder.join("00000000000000000000.log")).expect("a log");

@@ -60,7 +60,7 @@ impl Cluster {
         let state = self.state();
         assert_eq!(state.health(), health);
         assert_eq!(state.problems().first().map_or("", String::as_str), headline);
-        let found = state.node_ids().into_iter().filter(|it| state.objections(*it).is_empty());
+        let found = state.node_ids().into_iter().filter(|node| state.objections(*node).is_empty());
         assert_eq!(Vec::from_iter(found), safe);
     }
 }
@@ -147,14 +147,14 @@ fn one_replica_is_a_warning_and_a_new_one_is_no_failure() {
 fn an_unknown_minimum_matters_only_without_a_replica() {
     let mut cluster = Cluster::whole();
     cluster.partitions[7].min_isr = None;
-    let undecided = [None, Some(101), Some(1)].map(|it| cluster.state().undecided_topic(it));
+    let undecided = [None, Some(101), Some(1)].map(|node| cluster.state().undecided_topic(node));
     assert_eq!(undecided, [None, None, Some("t")]);
 }
 
 #[test]
 fn an_address_is_shared_on_any_listener_but_not_with_a_fenced_broker() {
     let mut cluster = Cluster::of(["up", "up", "fenced"], &[1, 2]);
-    cluster.brokers.iter_mut().for_each(|it| it.advertised.push("gateway:9094".to_owned()));
+    cluster.brokers.iter_mut().for_each(|broker| broker.advertised.push("gateway:9094".to_owned()));
     let headline = cluster.state().problems().remove(0);
     let expected = "; brokers 1 and 2 advertise the same address, gateway:9094;";
     assert!(headline.contains(expected), "{headline}");

@@ -50,8 +50,9 @@ fn verified(launch: &Launch) -> Vec<String> {
     let output = launch.command(&["verify"]).arg(launch.place()).output().expect("it starts");
     let text = String::from_utf8(output.stdout).expect("text");
     assert!(!text.contains("unchecked"), "{text}");
-    let found = Vec::from_iter(text.lines().filter(|it| it.contains(BEYOND)).map(str::to_owned));
-    assert!(found.iter().all(|it| it.starts_with("note ")), "{text}");
+    let found =
+        Vec::from_iter(text.lines().filter(|line| line.contains(BEYOND)).map(str::to_owned));
+    assert!(found.iter().all(|line| line.starts_with("note ")), "{text}");
     found
 }
 
@@ -66,7 +67,7 @@ fn an_offset_beyond_the_end_shows_everywhere_with_a_command_that_resets_it() {
         let described = json(&broker, "uringlog group describe");
         let flagged = |list: &Value| {
             let all = list.as_array().expect("a list").iter();
-            Vec::from_iter(all.filter(|it| it["beyond_end"] == true).cloned())
+            Vec::from_iter(all.filter(|row| row["beyond_end"] == true).cloned())
         };
         let [found] = &flagged(&described)[..] else { panic!("{described}") };
         let [partition] = &flagged(&found["partitions"])[..] else { panic!("{described}") };
@@ -137,14 +138,17 @@ fn verify_counts_what_only_the_journals_have() {
     broker.kill();
     for (log, length) in lengths {
         let file = File::options().write(true).open(launch.place().join(log));
-        file.and_then(|it| it.set_len(length)).expect("it is ours");
+        file.and_then(|file| file.set_len(length)).expect("it is ours");
     }
     let found = verified(&launch);
     assert!(found.len() == 1 && found[0].contains("b --topic t:1 --to-offset 3"), "{found:?}");
 
     fs::remove_file(launch.place().join("commit-journals")).expect("it was killed");
     let found = verified(&launch);
-    assert!(found.len() == 2 && found.iter().all(|it| it.contains("offset 9 in t-0")), "{found:?}");
+    assert!(
+        found.len() == 2 && found.iter().all(|line| line.contains("offset 9 in t-0")),
+        "{found:?}"
+    );
 }
 
 /// One coordinator with so many groups, the nth of which has committed n % 4 in partition 0.
@@ -163,13 +167,13 @@ fn crowded(groups: i64) -> Broker {
 fn many_groups_take_few_requests_and_few_messages_between_shards() {
     let broker = crowded(2_100);
     for line in ["uringlog group list", "uringlog group describe"] {
-        let counts = || ["requests", "handover_messages"].map(|it| broker.count(it));
+        let counts = || ["requests", "handover_messages"].map(|counter| broker.count(counter));
         let before = counts();
         let groups = json(&broker, line);
         let after = counts();
-        let lags = groups.as_array().expect("a list").iter().map(|it| it["lag"].as_i64());
+        let lags = groups.as_array().expect("a list").iter().map(|group| group["lag"].as_i64());
         assert!(lags.eq((0..2_100).map(|number| Some(3 - number % 4))), "{line}");
-        let [requests, messages] = [0, 1].map(|it| after[it] - before[it]);
+        let [requests, messages] = [0, 1].map(|index| after[index] - before[index]);
         assert!(requests <= 20 && messages <= 1_000, "{line}: {requests}, {messages}");
     }
 }
@@ -182,7 +186,8 @@ fn a_group_that_keeps_up_is_never_beyond_the_end() {
     std::thread::scope(|scope| {
         let scraper = scope.spawn(|| Vec::from_iter((0..15).map(|_| broker.gauge(METRIC))));
         while !scraper.is_finished() {
-            let ends = [0, 1].map(|it| client.accepted("t", it, batch::of(&["a"])) + 1);
+            let ends =
+                [0, 1].map(|partition| client.accepted("t", partition, batch::of(&["a"])) + 1);
             commit_at_once(&mut client, "last", &ends);
         }
         assert_eq!(scraper.join().expect("it has ended"), [0; 15]);

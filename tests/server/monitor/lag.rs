@@ -49,10 +49,13 @@ fn a_group_is_opened_with_its_cause_and_its_search_finds_its_partitions() {
     assert_eq!([&worst["partition"], &worst["committed_offset"], &worst["lag"]], [0, 2, 3]);
     assert!(worst["last_commit_age_ms"].is_u64(), "{worst}");
     let problem = format!("Group {NAME} lags: no members. Nobody reads t-0 and 1 more.");
-    assert_eq!(status["problems"].as_array().and_then(|it| it.last()), Some(&json!(problem)));
+    assert_eq!(
+        status["problems"].as_array().and_then(|problems| problems.last()),
+        Some(&json!(problem))
+    );
     assert_eq!(status["lagging"].as_array().map(Vec::len), Some(1));
     let found = status["partitions"].as_array().expect("a list");
-    assert_eq!(Vec::from_iter(found.iter().map(|it| it["topic"].clone())), ["t", "t"]);
+    assert_eq!(Vec::from_iter(found.iter().map(|row| row["topic"].clone())), ["t", "t"]);
     assert!(broker.get("/readyz").starts_with("HTTP/1.1 200"));
 }
 
@@ -73,7 +76,8 @@ fn the_table_of_all_groups_is_followed_by_no_text_on_standard_output() {
     let broker = lagging();
     let address = format!("127.0.0.1:{}", broker.ports()[0]);
     let output = launch().command(&["group", "describe", "-b", &address]).output().expect("built");
-    let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+    let [out, err] =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
     assert_eq!(out.lines().count(), 5, "{out}");
     assert!(err.contains("lags: no members"), "{err}");
 }
@@ -83,13 +87,14 @@ fn counts_disk_and_port_are_those_of_topic_list_df_and_the_listener() {
     let broker = lagging();
     let status = status(&broker, "");
     let counts = ["topic", "partition", "internal_topic", "internal_partition"];
-    assert_eq!(counts.map(|it| status[format!("{it}_count")].clone()), [2, 3, 1, 2]);
+    assert_eq!(counts.map(|name| status[format!("{name}_count")].clone()), [2, 3, 1, 2]);
     let address = status["listeners"][0]["address"].as_str().expect("an address");
     assert!(address.ends_with(&format!(":{}", broker.ports()[0])), "{address}");
     let home = launch();
     let df = Command::new("df").arg("--output=pcent").arg(home.place()).output().expect("df runs");
     let told = String::from_utf8(df.stdout).expect("text");
-    let percent: u64 = told.trim_matches(|it: char| !it.is_ascii_digit()).parse().expect(&told);
+    let percent: u64 =
+        told.trim_matches(|letter: char| !letter.is_ascii_digit()).parse().expect(&told);
     let shown = status["disk_used_percent"].as_u64().expect("a number");
     // Other tests write to the same disk meanwhile.
     assert!(shown.abs_diff(percent) <= 5, "{shown} against {percent}");

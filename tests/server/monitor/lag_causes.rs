@@ -47,7 +47,7 @@ fn uncommitted(now_ms: i64, end: Offsets) -> Partition<'static> {
 
 /// With a transaction that began at this time, in a log that grows steadily.
 fn held(now_ms: i64, began_ms: i64, one: Partition<'static>) -> Partition<'static> {
-    let log = one.log.map(|it| LogOffsets { stable: steady(began_ms), skipped: 1, ..it });
+    let log = one.log.map(|offsets| LogOffsets { stable: steady(began_ms), skipped: 1, ..offsets });
     let age_ms = now_ms - began_ms;
     Partition {
         log,
@@ -57,8 +57,9 @@ fn held(now_ms: i64, began_ms: i64, one: Partition<'static>) -> Partition<'stati
 }
 
 fn group(mut partitions: Vec<Partition<'static>>) -> Group<'static> {
-    (0..).zip(&mut partitions).for_each(|(number, it)| it.number = number);
-    let members = Vec::from_iter(partitions.iter().find_map(|it| it.member).map(|_| MEMBER));
+    (0..).zip(&mut partitions).for_each(|(number, partition)| partition.number = number);
+    let members =
+        Vec::from_iter(partitions.iter().find_map(|partition| partition.member).map(|_| MEMBER));
     let state = if members.is_empty() { "Empty" } else { "Stable" };
     Group { name: "g", state, epoch: 1, members, partitions, share: None }
 }

@@ -21,14 +21,14 @@ pub fn problems(broker: &Broker, part: &str) -> Vec<String> {
     let status: Value = serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1)
         .expect("it is JSON");
     let all = status["problems"].as_array().expect("a list").iter().filter_map(Value::as_str);
-    all.filter(|it| it.contains(part)).map(str::to_owned).collect()
+    all.filter(|line| line.contains(part)).map(str::to_owned).collect()
 }
 
 fn usage(broker: &Broker, limit: &str) -> [u64; 2] {
     let text = broker.get("/metrics");
     ["used", "max"].map(|what| {
         let series = format!("uringlog_limit_{what}{{limit=\"{limit}\"}} ");
-        let value = text.lines().find_map(|it| it.strip_prefix(&series)).expect(&series);
+        let value = text.lines().find_map(|line| line.strip_prefix(&series)).expect(&series);
         value.parse().expect("a whole number")
     })
 }

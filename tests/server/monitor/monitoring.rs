@@ -91,7 +91,7 @@ fn traffic_is_counted_for_its_partition_whichever_shard_sends_it() {
     client.create("t", 2, &[]);
     let batches = [batch::of(&["a", "b"]), batch::large(1, 500_000)];
     let bytes: usize = batches.iter().map(Vec::len).sum();
-    for (partition, batch) in (0..2).flat_map(|at| batches.iter().map(move |it| (at, it))) {
+    for (partition, batch) in (0..2).flat_map(|at| batches.iter().map(move |batch| (at, batch))) {
         let offset = client.accepted("t", partition, batch.clone());
         client.fetch("t", partition, offset, 1 << 20);
     }
@@ -199,7 +199,9 @@ fn past_the_bound_the_largest_keep_their_series_and_totals_stay_whole() {
         ("partition_high_watermark{topic='t',partition='3'}", 2_000),
         ("group_lag_records{group='c'}", 2_000),
     ]);
-    for series in scrape.0.keys().filter(|it| it.contains("topic=") || it.contains("group=")) {
+    for series in
+        scrape.0.keys().filter(|series| series.contains("topic=") || series.contains("group="))
+    {
         assert_eq!(scrape.count(series.split_inclusive('{').next().expect("a name")), 2);
     }
 }
@@ -271,7 +273,8 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
     wait::until("the sync has begun", || 0 < faults.syncs_waiting());
     // On a busy machine the other shard may be late for a scrape, too.
     let hung = wait::for_some("it alone hangs", || {
-        Some(scrape()).filter(|it| (it.get(&up), it.get(&other_up)) == (Some(0), Some(1)))
+        Some(scrape())
+            .filter(|scrape| (scrape.get(&up), scrape.get(&other_up)) == (Some(0), Some(1)))
     });
     hung.check(&[("partitions{state='unknown'}", 1), ("partitions{state='serving'}", 1)]);
     assert!(Some(1) <= hung.get("topic_received_records_total{topic='t'}"), "no reset");
@@ -282,7 +285,7 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
 
     faults.fail_sync(1, libc::EIO);
     assert_ne!(connect().produce("t", 1, batch::of(&["c"])).error_code, 0);
-    let both_up = |it: &Scrape| (it.get(&up), it.get(&other_up)) == (Some(1), Some(1));
+    let both_up = |scrape: &Scrape| (scrape.get(&up), scrape.get(&other_up)) == (Some(1), Some(1));
     let failed = wait::for_some("both answer", || Some(scrape()).filter(both_up));
     failed.check(&[("partition_failed{topic='t',partition='1',state='offline'}", 1)]);
     assert!(http_get(port, "/status", "").contains("Offline: t-1 (syncing"));

@@ -83,10 +83,12 @@ fn a_log_in_json_holds_nothing_else_from_start_to_refusal() {
     let launch = home.clone().in_directory(&home.place().join(ODD)).wrapped(only_the_log);
     let launch = launch.with(&["--log-format", "json", "-vv"]);
     let log = launch.start().stop().0.output + &launch.set("no.such=1").set("nor=1").refusal();
-    let events = Vec::from_iter(log.lines().map(|it| it.parse::<Value>().expect(it)));
-    assert!(events.iter().all(|it| it["time"].as_str().is_some_and(|it| it.ends_with('Z'))));
-    assert!(events[0]["message"].as_str().is_some_and(|it| it.contains(ODD)), "{log}");
-    assert!(events.iter().any(|it| it["signal"] == json!(15)), "{log}");
+    let events = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().expect(line)));
+    assert!(
+        events.iter().all(|event| event["time"].as_str().is_some_and(|time| time.ends_with('Z')))
+    );
+    assert!(events[0]["message"].as_str().is_some_and(|message| message.contains(ODD)), "{log}");
+    assert!(events.iter().any(|event| event["signal"] == json!(15)), "{log}");
     assert_eq!(events[events.len() - 1]["level"], "ERROR");
 }
 

@@ -19,12 +19,12 @@ const APP: &str = "https://app.example";
 const FOLLOW: &str = "/topics/t/records?follow=true";
 
 fn start(settings: &[&str]) -> (Broker, u16) {
-    rest::start(settings.iter().fold(Launch::new("uring"), |launch, it| launch.set(it)))
+    rest::start(settings.iter().fold(Launch::new("uring"), |launch, setting| launch.set(setting)))
 }
 
 fn config(settings: &[&str]) -> Result<ServerConfig, String> {
-    let set = settings.iter().map(|it| (*it).to_owned()).collect();
-    ServerConfig::load(&Sources { set, ..Sources::default() }).map_err(|it| it.to_string())
+    let set = settings.iter().map(|setting| (*setting).to_owned()).collect();
+    ServerConfig::load(&Sources { set, ..Sources::default() }).map_err(|error| error.to_string())
 }
 
 fn open_from(source: Ipv4Addr, port: u16) -> Http {
@@ -131,7 +131,7 @@ fn the_address_and_the_other_settings_may_stand_in_one_toml_file() {
     std::fs::write(&file, lines).expect("written");
     let sources = Sources { file: Some(file), ..Sources::default() };
     let rest = ServerConfig::load(&sources).expect("valid").rest;
-    assert_eq!((rest.address.map(|it| it.port), rest.hosts.len()), (Some(1), 2));
+    assert_eq!((rest.address.map(|address| address.port), rest.hosts.len()), (Some(1), 2));
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn acls_and_limits_see_the_address_of_the_http_client() {
         .with_permission_type(3);
     let acls = ["127.0.0.2", "127.0.0.3"].map(|host| acl.clone().with_host(text(host)));
     let created = admin.call(&CreateAclsRequest::default().with_creations(acls.into()), 3);
-    assert!(created.results.iter().all(|it| it.error_code == 0));
+    assert!(created.results.iter().all(|result| result.error_code == 0));
     let headers = [("Content-Type", "text/plain"), ("X-Forwarded-For", "127.0.0.2")];
     for (host, status) in [(2, 200), (1, 403), (3, 503)] {
         let mut http = open_from(Ipv4Addr::new(127, 0, 0, host), port);
@@ -335,8 +335,8 @@ fn a_quota_lets_a_request_through_whole_and_holds_the_next_on_any_connection() {
     assert_eq!(post(port, "/topics/t", "text/plain", batches).status, 200);
     let refused = post(port, "/topics/t", "text/plain", "a");
     assert!(refused.status == 503 && refused.text().contains("producer_byte_rate"), "{refused:?}");
-    let seconds = refused.header("retry-after").and_then(|it| it.parse::<u32>().ok());
-    assert!(seconds.is_some_and(|it| 1_000 < it), "{seconds:?}");
+    let seconds = refused.header("retry-after").and_then(|text| text.parse::<u32>().ok());
+    assert!(seconds.is_some_and(|seconds| 1_000 < seconds), "{seconds:?}");
     assert_eq!(get(port, "/topics").status, 200);
     assert_eq!(broker.connect().end("t", 0), 3);
     set_producer_quota(&broker, None);

@@ -123,7 +123,9 @@ impl Stream {
 
     /// The next event that is more than a position.
     fn news(&mut self) -> Event {
-        std::iter::repeat_with(|| self.event()).find(|it| it.name != "position").expect("endless")
+        std::iter::repeat_with(|| self.event())
+            .find(|event| event.name != "position")
+            .expect("endless")
     }
 
     /// The next line is this error, and the response lacks its end.
@@ -228,7 +230,7 @@ fn batches_of_every_codec_and_format_are_read_in_pieces() {
     let (_broker, port, mut client) = started(old_formats::left("uring", 1_500_000_000_000), 1);
     client.create("old", 1, &[("retention.ms", "-1"), ("segment.ms", "9000000000000")]);
     let old = lines(&get(port, "/topics/old/records?from=3&until=37"));
-    assert!(old.iter().map(value_of).eq((3..37).map(|it| it.to_string())), "{old:?}");
+    assert!(old.iter().map(value_of).eq((3..37).map(|number| number.to_string())), "{old:?}");
     let all = Vec::from_iter((0..5_000).map(|number| format!("{number:0300}")));
     let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
     for (codec, values) in codecs.into_iter().zip(all.chunks(1_000)) {
@@ -264,10 +266,11 @@ fn committed_reads_leave_out_aborted_records_and_wait_for_open_transactions() {
     assert_eq!(after_marker.json()[0]["offset"], 3);
     let query = "read_committed&follow";
     let mut stream = Stream::open(port, query, &[EVENTS]);
-    let (_, second) = (stream.news(), stream.news());
+    let _first = stream.news();
+    let second = stream.news();
     let mut stream = Stream::resume(port, query, &second.id);
     cluster.end("p", 5, producer, true).expect("it ends");
-    assert_eq!([stream.news(), stream.news()].map(|it| value_of(&it.data)), ["e", "f"]);
+    assert_eq!([stream.news(), stream.news()].map(|event| value_of(&event.data)), ["e", "f"]);
 }
 
 #[test]
@@ -339,7 +342,7 @@ fn a_follower_gets_new_partitions_and_is_told_of_a_stop() {
     assert_eq!(create_partitions(&mut client, "t", 2, false), 0);
     client.accepted("t", 1, of(&["new"]));
     client.accepted("t", 0, of(&["old"]));
-    let mut both = [follower.json(), follower.json()].map(|it| value_of(&it));
+    let mut both = [follower.json(), follower.json()].map(|record| value_of(&record));
     both.sort();
     assert_eq!(both, ["new", "old"]);
     assert_eq!(events.news().data["value"], "old");

@@ -52,7 +52,9 @@ struct Record {
 
 impl Server {
     fn start(settings: &[&str]) -> Server {
-        Server::of(settings.iter().fold(Launch::new("uring"), |launch, it| launch.set(it)))
+        Server::of(
+            settings.iter().fold(Launch::new("uring"), |launch, setting| launch.set(setting)),
+        )
     }
 
     fn of(launch: Launch) -> Server {
@@ -83,7 +85,8 @@ impl Server {
             let payload = payload.expect("it decompresses");
             for record in RecordsIter::new(&header, &payload) {
                 let record = record.expect("a whole record");
-                let headers = record.headers.map(|it| (it.0.to_vec(), it.1.map(<[u8]>::to_vec)));
+                let headers =
+                    record.headers.map(|header| (header.0.to_vec(), header.1.map(<[u8]>::to_vec)));
                 found.push(Record {
                     key: record.key.map(<[u8]>::to_vec),
                     value: record.value.map(<[u8]>::to_vec),
@@ -131,7 +134,7 @@ fn assert_refused(response: &RestResponse, status: u16, words: &[&str]) {
     assert_eq!(response.status, status, "{}", response.text());
     let body = response.json();
     let message = body["message"].as_str().expect("a message");
-    assert!(words.iter().all(|it| message.contains(it)), "{words:?} in {message}");
+    assert!(words.iter().all(|word| message.contains(word)), "{words:?} in {message}");
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -156,13 +159,14 @@ fn snappy(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn chunked(bytes: &[u8], chunk_bytes: usize) -> Vec<u8> {
-    let chunk = |it: &[u8]| [format!("{:x}\r\n", it.len()).as_bytes(), it, b"\r\n"].concat();
+    let chunk =
+        |bytes: &[u8]| [format!("{:x}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat();
     bytes.chunks(chunk_bytes).chain([&[][..]]).flat_map(chunk).collect()
 }
 
 /// `count` JSON objects with the keys `k0`, `k1` and so on.
 fn events(count: usize) -> Vec<String> {
-    (0..count).map(|it| format!(r#"{{"id":"k{}","n":{it}}}"#, it % 50)).collect()
+    (0..count).map(|number| format!(r#"{{"id":"k{}","n":{number}}}"#, number % 50)).collect()
 }
 
 #[test]
@@ -201,14 +205,17 @@ fn each_type_of_body_becomes_its_records() {
         ("", "", "[12:00] up\n[12:01] down\n", &["[12:00] up", "[12:01] down"]),
     ];
     for (query, kind, body, expected) in cases {
-        let stored = server.stored_by(|it| it.post(&format!("/topics/t{query}"), kind, body));
+        let stored =
+            server.stored_by(|server| server.post(&format!("/topics/t{query}"), kind, body));
         assert_eq!(stored, *expected, "{kind}: {body}");
     }
     let headers = [("Content-Type", TEXT)];
-    let stored = server.stored_by(|it| rest::call(it.port, "PUT", "/topics/t", &headers, b"put"));
+    let stored =
+        server.stored_by(|server| rest::call(server.port, "PUT", "/topics/t", &headers, b"put"));
     assert_eq!(stored, ["put"]);
     for body in [b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
-        let stored = server.stored_by(|it| it.post("/topics/t", "text/plain;charset=utf-16", body));
+        let stored =
+            server.stored_by(|server| server.post("/topics/t", "text/plain;charset=utf-16", body));
         assert_eq!(stored, ["\u{e9}"]);
     }
     let latin = "text/csv; charset=iso-8859-1";
@@ -216,7 +223,10 @@ fn each_type_of_body_becomes_its_records() {
         server.stored_by(|to| to.post("/topics/t?skip_lines=1", latin, b"x;y\na;b\n\xfc;\x80\n"));
     assert_eq!(stored, [r#"{"a":"ü","b":"€"}"#]);
     let response = server.post("/topics/t", "text/csv", "a;b\n1;2\n").json();
-    assert!(response["read_as"].as_str().is_some_and(|it| it.contains("semicolon")), "{response}");
+    assert!(
+        response["read_as"].as_str().is_some_and(|text| text.contains("semicolon")),
+        "{response}"
+    );
 }
 
 #[test]
@@ -284,7 +294,10 @@ fn compressed_bodies_are_stored_whole_or_not_at_all() {
         for bad in [&body[..body.len() - 1], &body[..body.len() / 3], &followed[..], b"plain"] {
             assert_refused(&server.send("/topics/t", &headers, bad), 400, &["Content-Encoding"]);
         }
-        assert!(server.stored_by(|it| it.send("/topics/t", &headers, body)) == lines, "{encoding}");
+        assert!(
+            server.stored_by(|server| server.send("/topics/t", &headers, body)) == lines,
+            "{encoding}"
+        );
     }
     assert_eq!(server.kafka.end("t", 0), 16);
     assert_refused(&server.send("/topics/t", &[("Content-Encoding", "br")], b"x"), 415, &["br"]);
@@ -319,7 +332,7 @@ fn the_answer_warns_of_records_that_retention_is_about_to_delete() {
     let warns = |path: &str| {
         let response = server.post(path, TEXT, "x");
         assert_ok(&response);
-        response.json()["warning"].as_str().is_some_and(|it| it.contains("retention.ms=-1"))
+        response.json()["warning"].as_str().is_some_and(|text| text.contains("retention.ms=-1"))
     };
     let paths = ["/topics/t?time=2020-01-01", "/topics/t", "/topics/kept?time=2020-01-01"];
     assert_eq!(paths.map(warns), [true, false, false]);
@@ -340,7 +353,8 @@ fn keys_choose_the_partition_and_keep_their_order_across_batches() {
         for (index, partition) in (0..3).zip(0..) {
             let is_own =
                 |n: &usize| partition_of_key(format!("k{}", n % 50).as_bytes(), 3) == index;
-            let own: Vec<&str> = (0..3000).filter(is_own).map(|it| sent[it].as_str()).collect();
+            let own: Vec<&str> =
+                (0..3000).filter(is_own).map(|number| sent[number].as_str()).collect();
             let mut stored: Vec<String> = Vec::new();
             while stored.len() < own.len() {
                 let from = i64::try_from(stored.len()).expect("small");
@@ -376,7 +390,10 @@ fn the_first_requests_to_a_new_topic_succeed_together() {
             scope.spawn(|| assert_ok(&rest::post(port, "/topics/new", TEXT, "x")));
         }
     });
-    assert_eq!((0..4).map(|it| server.broker.connect().end("new", it)).sum::<i64>(), 8);
+    assert_eq!(
+        (0..4).map(|partition| server.broker.connect().end("new", partition)).sum::<i64>(),
+        8
+    );
 }
 
 #[test]
@@ -389,7 +406,8 @@ fn a_record_that_the_topic_would_refuse_keeps_the_whole_body_out() {
     ];
     server.kafka.create("t", 2, &configs);
     let now = crate::support::batch::now().0;
-    let good = (0..40).map(|it| format!("{{\"k\":{it},\"t\":{now}}}\n")).collect::<String>();
+    let good =
+        (0..40).map(|number| format!("{{\"k\":{number},\"t\":{now}}}\n")).collect::<String>();
     let padded = |bytes: usize| format!(r#"{{"k":1,"t":{now},"pad":"{}"}}"#, "x".repeat(bytes));
     let cases = [
         (padded(120), 413, "max.message.bytes"),
@@ -403,7 +421,7 @@ fn a_record_that_the_topic_would_refuse_keeps_the_whole_body_out() {
             server.post("/topics/t?key_field=k&time_field=t", NDJSON, good.clone() + &bad);
         assert_refused(&response, status, &["line 41: ", word]);
     }
-    assert_eq!([0, 1].map(|it| server.kafka.end("t", it)), [0, 0]);
+    assert_eq!([0, 1].map(|partition| server.kafka.end("t", partition)), [0, 0]);
     // The header of the batch has 61 bytes, and the record 10 beside its value.
     assert_ok(&server.post("/topics/t?key=k", BINARY, [0; 129]));
     assert_refused(&server.post("/topics/t?key=k", BINARY, [0; 130]), 413, &["200 bytes"]);
@@ -437,7 +455,7 @@ fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
         ("User:other", Operation::All, ResourceType::Cluster, "kafka-cluster"),
     ];
     let request = CreateAclsRequest::default().with_creations(acls.map(acl).to_vec());
-    assert!(server.kafka.call(&request, 3).results.iter().all(|it| it.error_code == 0));
+    assert!(server.kafka.call(&request, 3).results.iter().all(|result| result.error_code == 0));
 
     let large = format!("small\n{}", "x".repeat(300));
     assert_refused(&server.post("/topics/mine", TEXT, &large), 413, &["line 2", "200 bytes"]);

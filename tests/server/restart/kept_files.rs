@@ -101,7 +101,11 @@ fn links_copies_and_edited_text_are_served_whole() {
 
 /// Moves files to `$disk`, and gives a launch that mounts them back; `None` where none may mount.
 fn mounted(kept: &Kept, moving: &str, mounting: &str) -> Option<Launch> {
-    if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success()) {
+    if !Command::new("unshare")
+        .args(["--mount", "true"])
+        .status()
+        .is_ok_and(|status| status.success())
+    {
         crate::skip::skip("this host allows no mount namespace");
         return None;
     }
@@ -324,7 +328,7 @@ fn verify_misses_index_entries_only_where_stops_do_not_explain_it() {
     broker.stop();
     kept.shell("truncate -s 0 busy-0/*.index");
     let (_, output) = kept.tool(&["verify", "."]);
-    let notes = Vec::from_iter(output.lines().filter(|it| it.contains("no entry")));
+    let notes = Vec::from_iter(output.lines().filter(|line| line.contains("no entry")));
     assert!(matches!(notes[..], [note] if note.contains("busy-0")), "{output}");
 }
 
@@ -414,7 +418,7 @@ fn the_producers_of_a_folder_that_is_taken_over_make_no_batch_a_duplicate() {
     let batch = |producer, value: &str| sequenced((producer, 0), 0, &[value.to_owned()]);
     for kept in both() {
         let broker = kept.launch.start();
-        let old = [0, 1, 2].map(|it| broker.connect().accepted("t", 0, batch(it, "old")));
+        let old = [0, 1, 2].map(|number| broker.connect().accepted("t", 0, batch(number, "old")));
         assert_eq!(old, [30, 31, 32]);
         broker.stop();
         kept.shell("cp -r t-0 u-0; rm u-0/partition.metadata");
@@ -424,7 +428,7 @@ fn the_producers_of_a_folder_that_is_taken_over_make_no_batch_a_duplicate() {
         let broker = broker.kill().start();
         assert_eq!(broker.connect().accepted("u", 0, batch(1, "new")), 34);
         let broker = broker.stop().1.start();
-        let new = [2, 0].map(|it| broker.connect().accepted("u", 0, batch(it, "new")));
+        let new = [2, 0].map(|number| broker.connect().accepted("u", 0, batch(number, "new")));
         assert_eq!(new, [35, 33], "a true duplicate still is one");
         broker.stop();
         let (status, output) = kept.tool(&["verify", "."]);

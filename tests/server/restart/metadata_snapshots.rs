@@ -55,7 +55,7 @@ fn await_pair(folder: &Path, former: &[String]) -> Vec<String> {
     wait::for_some("a pair of snapshots stands for the log", || {
         let found = snapshots(folder);
         let segments = segments(folder);
-        let is_pair = found.len() == 2 && found.iter().all(|it| it.ends_with(".checkpoint"));
+        let is_pair = found.len() == 2 && found.iter().all(|name| name.ends_with(".checkpoint"));
         let is_done = is_pair && segments == [format!("{}.log", &found[0][..20])];
         (is_done && found[1..] != former[former.len().min(1)..]).then_some(found)
     })
@@ -73,7 +73,7 @@ fn retention(number: usize) -> MetadataRecord {
 fn append_records(launch: &Launch, records: &[MetadataRecord]) {
     let mut builder = BatchBuilder::new(Codec::None);
     let time = batch::now();
-    records.iter().for_each(|it| builder.push(&NewRecord::value(time, &it.encode())));
+    records.iter().for_each(|record| builder.push(&NewRecord::value(time, &record.encode())));
     let appending = append(launch.place(), "__cluster_metadata", 0, builder.build());
     runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
 }
@@ -99,7 +99,7 @@ fn with_pair() -> (Launch, Vec<String>) {
 
 fn assert_serves(broker: &Broker, launch: &Launch, topics: &[&str]) {
     let listed = broker.connect().try_metadata(None).expect("it answers").topics;
-    let listed = listed.iter().filter_map(|it| Some(it.name.as_ref()?.as_str()));
+    let listed = listed.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str()));
     assert_eq!(Vec::from_iter(listed), topics);
     assert_eq!(broker.connect().end("kept", 1), 1);
     let address = format!("127.0.0.1:{}", broker.ports()[0]);
@@ -116,7 +116,7 @@ fn flip(path: PathBuf) {
 }
 
 fn kafkas_directories() -> Unpacked {
-    Archive::all().iter().find(|it| it.name == "whole-dir").expect("it is there").unpack()
+    Archive::all().iter().find(|archive| archive.name == "whole-dir").expect("it is there").unpack()
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_snapshot_has_every_kind_of_record_also_after_a_start_from_one() {
     let entity = QuotaEntity::from([("user".to_owned(), None)]);
     let key = "producer_byte_rate".to_owned();
     let value = Some(QuotaValue(1e9));
-    let [salt, stored_key, server_key] = [1, 2, 3].map(|it| vec![it; 32]);
+    let [salt, stored_key, server_key] = [1, 2, 3].map(|byte| vec![byte; 32]);
     let user = "ada".to_owned();
     let iterations = 4096;
     let scram = ScramRecord { user, mechanism: 1, salt, stored_key, server_key, iterations };
@@ -173,9 +173,12 @@ fn a_snapshot_has_every_kind_of_record_also_after_a_start_from_one() {
     let broker = launch.start();
     let pair = await_pair(&folder, &[]);
     let first = read(folder.join(&pair[1]));
-    let records = first.values.iter().map(|it| MetadataRecord::decode(it).expect("a record"));
+    let records = first.values.iter().map(|value| MetadataRecord::decode(value).expect("a record"));
     let records = Vec::from_iter(records);
-    assert_eq!(Vec::from_iter(records.iter().filter(|it| kept.contains(it)).cloned()), kept);
+    assert_eq!(
+        Vec::from_iter(records.iter().filter(|record| kept.contains(record)).cloned()),
+        kept
+    );
     let version = MetadataRecord::FeatureLevel { name: "metadata.version".to_owned(), level: 30 };
     // With transaction.version, the topic and its two partitions.
     assert_eq!((&records[0], records.len()), (&version, kept.len() + 5));
@@ -215,9 +218,9 @@ fn a_damaged_snapshot_is_named_and_replaced_and_two_stop_the_start() {
         assert_eq!((broker.count("losses"), broker.gauge("file_mismatches")), (0, 1));
         launch = broker.kill();
     }
-    pair.iter().for_each(|it| flip(folder.join(it)));
+    pair.iter().for_each(|name| flip(folder.join(name)));
     let said = launch.refusal();
-    assert!(pair.iter().all(|it| said.contains(it)), "{said}");
+    assert!(pair.iter().all(|name| said.contains(name)), "{said}");
 }
 
 #[test]
@@ -261,7 +264,8 @@ fn what_a_kill_leaves_at_any_step_is_finished() {
         let folder = folder(&launch);
         let broker = launch.clone().set("metadata.max.retention.bytes=-1").start();
         let pair = wait::for_some("both are written", || {
-            Some(names(&folder, |it| it.ends_with(".checkpoint"))).filter(|it| it.len() == 2)
+            Some(names(&folder, |name| name.ends_with(".checkpoint")))
+                .filter(|names| names.len() == 2)
         });
         broker.kill();
         assert_eq!(segments(&folder)[0], FIRST_SEGMENT);
@@ -364,7 +368,7 @@ fn an_empty_folder_of_a_deleted_topic_goes_before_its_id_is_forgotten() {
 /// The registrations among these values as JSON, with each change of a broker in its registration.
 fn registered(values: &[Vec<u8>]) -> BTreeSet<String> {
     let mut found: Vec<Value> = Vec::new();
-    for value in values.iter().filter(|it| [0, 2, 3, 17, 27].contains(&it[1])) {
+    for value in values.iter().filter(|value| [0, 2, 3, 17, 27].contains(&value[1])) {
         let record = METADATA.values[&value[1].into()].decode(value[2].into(), &value[3..]);
         let mut record = record.expect("a record");
         // Kafka writes them in the order of a hash map.
@@ -383,7 +387,7 @@ fn registered(values: &[Vec<u8>]) -> BTreeSet<String> {
             }
         }
         if let (Value::Struct(fields), Some(new)) = (broker, record.get("cordonedLogDirs")) {
-            fields.retain(|it| it.0 != "cordonedLogDirs");
+            fields.retain(|field| field.0 != "cordonedLogDirs");
             fields.push(("cordonedLogDirs", new.clone()));
         }
     }
@@ -403,8 +407,10 @@ fn registrations_are_those_of_kafkas_own_snapshots() {
         while next < SnapshotId::parse(&name).expect("a snapshot's name").end.0 {
             let batch = stored::take(&mut log, ByteCount(1 << 20)).expect("a batch");
             next += batch.offsets();
-            let records = RecordsIter::new(batch.header(), batch.payload());
-            for record in records.filter(|_| !batch.header().is_control()) {
+            if batch.header().is_control() {
+                continue;
+            }
+            for record in RecordsIter::new(batch.header(), batch.payload()) {
                 let value = record.expect("a record").value.expect("a value");
                 let record = MetadataRecord::decode(value).expect("a known record");
                 registrations.apply(&record, value).expect("it is well-formed");
@@ -427,7 +433,8 @@ fn kafkas_voters_and_registrations_outlive_its_segments() {
         let ours = read(folder.join(&await_pair(&folder, &[])[1]));
         assert_ne!(ours.quorum, Quorum::default());
         assert_eq!(ours.quorum, kafkas.quorum);
-        let of_controllers = |it: &Snapshot| it.values.iter().find(|it| it[1] == 27).cloned();
+        let of_controllers =
+            |snapshot: &Snapshot| snapshot.values.iter().find(|value| value[1] == 27).cloned();
         assert_eq!(of_controllers(&ours), of_controllers(&kafkas));
         assert_eq!(of_controllers(&ours).is_some(), has_run);
     }

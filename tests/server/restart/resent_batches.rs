@@ -96,8 +96,8 @@ fn start_without_points(launch: &Launch) -> Broker {
 
 #[test]
 fn after_an_orderly_stop() {
-    check(History::plain(), |it| stop(it).start());
-    check(History::across_rolls(), |it| stop(it).start());
+    check(History::plain(), |broker| stop(broker).start());
+    check(History::across_rolls(), |broker| stop(broker).start());
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn after_an_orderly_stop_and_a_kill() {
 
 #[test]
 fn after_an_orderly_stop_without_durable_points() {
-    check(History::plain(), |it| start_without_points(&stop(it)));
-    check(History::across_rolls(), |it| start_without_points(&stop(it)));
+    check(History::plain(), |broker| start_without_points(&stop(broker)));
+    check(History::across_rolls(), |broker| start_without_points(&stop(broker)));
 }
 
 #[test]

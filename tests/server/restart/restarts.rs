@@ -41,7 +41,7 @@ fn await_point(root: &Path, next: u64) {
         let bytes = fs::read(root.join(FILE_NAME)).unwrap_or_default();
         let frames = durable_points::frames(&bytes).into_iter().flatten();
         let mut frames = frames.filter(|(name, _)| name.topic != CLUSTER_METADATA_ID);
-        frames.any(|(_, point)| point.is_some_and(|it| it.next.0 == next))
+        frames.any(|(_, point)| point.is_some_and(|point| point.next.0 == next))
     });
 }
 
@@ -79,7 +79,7 @@ fn check(launch: &Launch, sent_again: i32) -> (Cluster, u64) {
     }
     assert_eq!(
         cluster.committed("kept", 0),
-        Vec::from_iter((0..20).map(|it| format!("{it:02000}")))
+        Vec::from_iter((0..20).map(|number| format!("{number:02000}")))
     );
     let headers = wait::for_some("it says what it has read", || {
         let output = cluster.broker.output();
@@ -171,7 +171,7 @@ fn a_clean_start_opens_only_what_is_asked_for() {
     assert_eq!(broker.gauge("partitions_unopened"), 7);
     broker.connect().delete("doomed");
     let launch = stop(broker);
-    assert_eq!(files::names(launch.place(), |it| it.ends_with("-delete")).len(), 2);
+    assert_eq!(files::names(launch.place(), |name| name.ends_with("-delete")).len(), 2);
     // What has lain dormant through a stop and a kill stands where it stood.
     let broker = launch.start().kill().start();
     assert_eq!(broker.connect().list_offset("many", 5, -2), (0, 1));
@@ -324,7 +324,7 @@ fn during_recovery_all_are_answered_and_batches_keep_their_order() {
     let is_begun = |partition: i32| {
         let folder = launch.place().join(format!("many-{partition}"));
         let mut open = fs::read_dir("/proc/self/fd").expect("Linux has it").flatten();
-        open.any(|it| it.path().read_link().is_ok_and(|it| it.starts_with(&folder)))
+        open.any(|entry| entry.path().read_link().is_ok_and(|target| target.starts_with(&folder)))
     };
     wait::until("it has passed the others", || is_begun(last));
     assert!(!is_begun(last - 1));
@@ -340,7 +340,7 @@ fn during_recovery_all_are_answered_and_batches_keep_their_order() {
         let response = only(producer.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
         assert_eq!((response.error_code, response.base_offset), (0, offset));
     }
-    assert_eq!(server.wait_until_ready(|| false).map(|it| it.len()), Some(201));
+    assert_eq!(server.wait_until_ready(|| false).map(|lines| lines.len()), Some(201));
     server.stop().expect("a clean stop");
 }
 

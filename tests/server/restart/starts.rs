@@ -45,7 +45,11 @@ fn begin(cluster: &Cluster) -> Open {
     client.create("other", 2, &[]);
     cluster.coordinator_port("whoever makes the internal topic");
     let mut on_shard = |topic, shard| {
-        client.shards(topic, 2).iter().position(|it| *it == shard).expect("each has one of two")
+        client
+            .shards(topic, 2)
+            .iter()
+            .position(|owner| *owner == shard)
+            .expect("each has one of two")
     };
     let coordinator = u32::try_from(on_shard("__transaction_state", 0)).expect("0 or 1");
     let mut names = (0..).map(|number| format!("copier-{number}"));

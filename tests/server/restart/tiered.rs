@@ -50,7 +50,7 @@ fn tiered(configs: &[(&str, &str)], start: u64) -> Launch {
 /// Does what Kafka's local retention does to the segments 0 and 2.
 fn keep_only_remotely(launch: &Launch) {
     let folder = launch.place().join(FOLDER);
-    for name in names(&folder, |it| it < "00000000000000000004") {
+    for name in names(&folder, |name| name < "00000000000000000004") {
         fs::remove_file(folder.join(name)).expect("it is ours");
     }
 }
@@ -61,7 +61,7 @@ fn log_starts(root: &Path) -> String {
 
 /// Kafka refuses a directory as long as uringlog's journals may hold records.
 fn assert_kafka_may_start(launch: &Launch) {
-    assert_eq!(names(launch.place(), |it| it.contains("RUN_uringlog_recover")), [""; 0]);
+    assert_eq!(names(launch.place(), |name| name.contains("RUN_uringlog_recover")), [""; 0]);
 }
 
 fn assert_refused(launch: &Launch, start: u64) {

@@ -72,7 +72,7 @@ pub fn deny(host: Ipv4Addr, right: Right<'_>) -> AclCreation {
 
 fn try_create(admin: &mut Client, acls: impl IntoIterator<Item = AclCreation>) -> Vec<i16> {
     let request = CreateAclsRequest::default().with_creations(acls.into_iter().collect());
-    admin.call(&request, 3).results.iter().map(|it| it.error_code).collect()
+    admin.call(&request, 3).results.iter().map(|result| result.error_code).collect()
 }
 
 pub fn create(admin: &mut Client, acls: impl IntoIterator<Item = AclCreation>) {

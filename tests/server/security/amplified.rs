@@ -116,12 +116,13 @@ fn a_long_name_with_many_partitions_is_looked_at_once() {
         ListOffsetsTopic::default().with_name(topic_name(&long)).with_partitions(partitions);
     let request = ListOffsetsRequest::default().with_topics(vec![topic]);
     let told = client.call(&request, 6).topics.remove(0).partitions;
-    let refused = told.iter().filter(|it| it.error_code == INVALID_REQUEST);
-    let repeated: Vec<i32> = refused.map(|it| it.partition_index).collect();
+    let refused = told.iter().filter(|partition| partition.error_code == INVALID_REQUEST);
+    let repeated: Vec<i32> = refused.map(|partition| partition.partition_index).collect();
     assert_eq!((told.len(), repeated), (900_000, vec![7, 7]));
     let mut fetch = fetch_request(&long, 0, 0, 1 << 20).with_session_epoch(0);
     let one = fetch.topics[0].partitions.remove(0);
-    fetch.topics[0].partitions = (0..MANY).map(|it| one.clone().with_partition(it)).collect();
+    fetch.topics[0].partitions =
+        (0..MANY).map(|partition| one.clone().with_partition(partition)).collect();
     let told = client.call(&fetch, FETCH);
     assert_eq!((told.session_id, told.responses[0].partitions.len()), (0, 90_000));
     // A session of them, of which a fetch tells again that they aren't there.
@@ -172,7 +173,7 @@ fn what_is_named_again_is_described_once() {
     assert_eq!((fetched.len(), fetched[0].topics[0].partitions.len()), (1, 100));
     let groups = vec![GroupId(text("g")), GroupId(text("h")), GroupId(text("g"))];
     let described = client.call(&DescribeGroupsRequest::default().with_groups(groups), 5).groups;
-    let described: Vec<&str> = described.iter().map(|it| it.group_id.as_str()).collect();
+    let described: Vec<&str> = described.iter().map(|group| group.group_id.as_str()).collect();
     assert_eq!(described, ["g", "h"]);
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
@@ -255,7 +256,8 @@ fn a_request_makes_ten_thousand_partitions_at_most() {
     let mut client = broker.connect();
     let mut codes = |topics: &[(&str, i32)], is_trial: bool| {
         let response = client.call(&to_create(topics, is_trial), 5);
-        let codes = response.topics.into_iter().map(|it| (it.name.to_string(), it.error_code));
+        let codes =
+            response.topics.into_iter().map(|topic| (topic.name.to_string(), topic.error_code));
         codes.collect::<Vec<_>>()
     };
     let told = |codes: &[(&str, i16)]| {
@@ -283,6 +285,6 @@ fn topics_that_could_not_all_be_made_are_not_all_valid() {
     let (_broker, mut client) = started(&launch);
     let topics = [("more-0", 100), ("more-1", 100), ("more-2", 100)];
     let response = client.call(&to_create(&topics, true), 5);
-    let codes: Vec<i16> = response.topics.iter().map(|it| it.error_code).collect();
+    let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
     assert_eq!(codes, [0, 0, INVALID_PARTITIONS]);
 }

@@ -36,7 +36,7 @@ fn described(client: &mut Client) -> Vec<(Option<String>, String, f64)> {
     let entries = response.entries.expect("no error");
     let each = entries.iter().flat_map(|entry| {
         let name = entry.entity[0].entity_name.as_ref().map(|name| name.to_string());
-        entry.values.iter().map(move |it| (name.clone(), it.key.to_string(), it.value))
+        entry.values.iter().map(move |quota| (name.clone(), quota.key.to_string(), quota.value))
     });
     each.collect()
 }

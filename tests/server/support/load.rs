@@ -174,7 +174,7 @@ pub fn leaders(broker: &Broker, topic: &str) -> Vec<u16> {
     wait::for_some("the topic is served", || {
         let mut client = broker.connect();
         let metadata = client.try_metadata(Some(topic)).ok()?;
-        let found = metadata.topics.first().is_some_and(|it| it.error_code == 0);
+        let found = metadata.topics.first().is_some_and(|topic| topic.error_code == 0);
         let ports = found.then(|| client.leaders(topic))?;
         let serves = |(partition, port): (i32, &u16)| {
             Client::open(*port).list_offset(topic, partition, -1).0 == 0

@@ -102,7 +102,7 @@ impl Launch {
 
     /// With other arguments.
     pub fn with(mut self, arguments: &[&str]) -> Launch {
-        self.arguments.extend(arguments.iter().map(|it| (*it).to_owned()));
+        self.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self
     }
 
@@ -124,7 +124,8 @@ impl Launch {
 
     /// Starts it and waits until it answers.
     pub fn start(&self) -> Broker {
-        let ended = |it: Stopped| panic!("the server ended: {}\n{}", it.status, it.output);
+        let ended =
+            |stopped: Stopped| panic!("the server ended: {}\n{}", stopped.status, stopped.output);
         self.try_start().unwrap_or_else(ended)
     }
 
@@ -177,7 +178,7 @@ impl Launch {
         let flags = ["--listen", &listen, "--engine", &self.engine, "--shards", &shards];
         words.extend(flags.map(OsString::from));
         words.extend(["--http", &http_at].map(OsString::from));
-        if !self.arguments.iter().any(|it| it.starts_with("journal.bytes=")) {
+        if !self.arguments.iter().any(|argument| argument.starts_with("journal.bytes=")) {
             words.extend(["--set", JOURNAL_BYTES].map(OsString::from));
         }
         words.extend(self.arguments.iter().map(OsString::from));
@@ -312,7 +313,6 @@ impl Broker {
     pub fn stop(mut self) -> (Stopped, Launch) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it is ours");
         let status = self.status();
-        let status = status;
         let output = self.drained();
         (Stopped { status, output }, self.launch.clone())
     }
@@ -370,8 +370,9 @@ impl Broker {
     fn sum(&self, name: &str) -> u64 {
         let text = self.get("/metrics");
         let start = format!("uringlog_{name}");
-        let own =
-            |line: &&str| line.strip_prefix(&start).is_some_and(|it| it.starts_with(['{', ' ']));
+        let own = |line: &&str| {
+            line.strip_prefix(&start).is_some_and(|rest| rest.starts_with(['{', ' ']))
+        };
         let value = |line: &str| -> u64 {
             let number = line.rsplit(' ').next().expect("a line has words");
             number.parse().expect("they are whole numbers")
@@ -386,7 +387,8 @@ impl Broker {
     pub fn get(&self, path: &str) -> String {
         wait::for_some("the HTTP port answers", || {
             let response = http_get(self.http, path, "");
-            let is_down = |it: &str| it.starts_with("uringlog_shard_up") && it.ends_with(" 0");
+            let is_down =
+                |line: &str| line.starts_with("uringlog_shard_up") && line.ends_with(" 0");
             (response.starts_with("HTTP/1.1 200") && !response.lines().any(is_down))
                 .then_some(response)
         })

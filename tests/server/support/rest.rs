@@ -56,7 +56,10 @@ pub struct RestResponse {
 impl RestResponse {
     /// The first header of this name.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.as_str())
+        self.headers
+            .iter()
+            .find(|header| header.0.eq_ignore_ascii_case(name))
+            .map(|header| header.1.as_str())
     }
 
     pub fn text(&self) -> String {
@@ -96,7 +99,7 @@ impl Http {
 
     /// Sends a request. `Host` and `Content-Length` are added unless the headers say otherwise.
     pub fn request(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) {
-        let has = |name: &str| headers.iter().any(|it| it.0.eq_ignore_ascii_case(name));
+        let has = |name: &str| headers.iter().any(|header| header.0.eq_ignore_ascii_case(name));
         let mut head = format!("{method} {path} HTTP/1.1\r\n");
         if !has("host") {
             head.push_str("Host: localhost\r\n");
@@ -135,7 +138,7 @@ impl Http {
     /// The status and headers of the next response.
     pub fn head(&mut self) -> RestResponse {
         let line = self.line();
-        let status = line.split(' ').nth(1).and_then(|it| it.parse().ok());
+        let status = line.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.unwrap_or_else(|| panic!("no status line: {line:?}"));
         let header = || {
             let line = self.line();

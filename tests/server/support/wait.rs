@@ -15,8 +15,8 @@ const POLL_EVERY: Duration = Duration::from_millis(5);
 pub fn for_some<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(it) = found() {
-            return it;
+        if let Some(value) = found() {
+            return value;
         }
         assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain: {what}");
         std::thread::sleep(POLL_EVERY);

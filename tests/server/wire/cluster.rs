@@ -62,7 +62,10 @@ fn a_fetch_has_the_fields_of_its_version() {
         };
         assert_eq!(fetch.version_max(), version);
         let read: kafka::FetchRequest = read_back(&fetch, version);
-        assert_eq!(Vec::from_iter(read.topics.iter().map(|it| it.partitions.len())), [2, 1, 1]);
+        assert_eq!(
+            Vec::from_iter(read.topics.iter().map(|topic| topic.partitions.len())),
+            [2, 1, 1]
+        );
         assert_eq!(read.forgotten_topics_data[0].partitions, [6, 7]);
         assert_eq!((read.replica_state.replica_id.0, read.replica_state.replica_epoch), (4, 9));
         assert_eq!(read.cluster_id.as_deref(), Some("id"));
@@ -183,7 +186,7 @@ impl Node {
 
     async fn assert_responses(&self, client: &mut ControllerClient) {
         let block = client.call(&ALLOCATE, PATIENCE).await.expect("one is active");
-        assert_eq!(block.map(|it| it.start), Ok(self.port.into()));
+        assert_eq!(block.map(|block| block.start), Ok(self.port.into()));
     }
 }
 
@@ -192,7 +195,7 @@ fn naming(epoch: i32, port: u16, records: usize) -> kafka::FetchResponse {
     let leader = fetch_response::LeaderIdAndEpoch::default();
     let partition = fetch_response::PartitionData::default()
         .with_current_leader(leader.with_leader_id(id).with_leader_epoch(epoch))
-        .with_records(Some(Bytes::from_iter((0..records).map(|it| (it % 251) as u8))));
+        .with_records(Some(Bytes::from_iter((0..records).map(|index| (index % 251) as u8))));
     let topic = fetch_response::FetchableTopicResponse::default().with_partitions(vec![partition]);
     let node = fetch_response::NodeEndpoint::default().with_node_id(id);
     let node = node.with_host("127.0.0.1".into()).with_port(port.into());
@@ -207,7 +210,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 fn client(nodes: &[&Rc<Node>], request_timeout: Duration) -> ControllerClient {
-    let addresses = nodes.iter().map(|it| it.address.clone()).collect();
+    let addresses = nodes.iter().map(|node| node.address.clone()).collect();
     let controllers =
         Controllers::new(addresses, Security::default(), BrokerId(4), request_timeout);
     ControllerClient::new(Arc::new(controllers))
@@ -284,7 +287,7 @@ fn answers_share_a_buffer_unless_one_is_kept() {
             node.records.set(length);
             let response = peer.call(&ReplicaFetch::WHO_IS_ACTIVE, PATIENCE).await;
             let records = response.expect("it answers").partitions.remove(0).records;
-            assert!(records.iter().copied().eq((0..length).map(|it| (it % 251) as u8)));
+            assert!(records.iter().copied().eq((0..length).map(|index| (index % 251) as u8)));
             records
         };
         for length in [0, 65_400, 65_536, 300_000, 100] {

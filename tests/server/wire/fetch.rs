@@ -260,11 +260,15 @@ fn their_partition((response, bytes, _): &Filled, version: i16) -> PartitionData
     if version >= 11 {
         theirs.preferred_read_replica = TheirBrokerId(response.preferred_replica);
     }
-    if let Some(end) = response.diverging.filter(|_| version >= 12) {
+    if let Some(end) = response.diverging
+        && version >= 12
+    {
         theirs.diverging_epoch =
             EpochEndOffset::default().with_epoch(end.epoch.0).with_end_offset(end.end_offset);
     }
-    if let Some(leader) = response.leader.filter(|_| version >= 12) {
+    if let Some(leader) = response.leader
+        && version >= 12
+    {
         theirs.current_leader = LeaderIdAndEpoch::default()
             .with_leader_id(TheirBrokerId(leader.id.0))
             .with_leader_epoch(leader.epoch.0);
@@ -352,7 +356,8 @@ proptest! {
             nodes: &endpoints,
         };
         let parts = response.encode().expect("small");
-        let their_nodes = nodes.iter().filter(|_| version >= 16).map(|(id, host, port)| {
+        let sent_nodes = if version >= 16 { &nodes[..] } else { &[] };
+let their_nodes = sent_nodes.iter().map(|(id, host, port)| {
             TheirEndpoint::default()
                 .with_node_id(TheirBrokerId(*id))
                 .with_host(their_text(host))

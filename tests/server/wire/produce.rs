@@ -217,7 +217,9 @@ fn their_partition(response: &PartitionResponse, version: i16) -> PartitionProdu
             })
             .collect();
     }
-    if let Some(leader) = response.leader.filter(|_| version >= 10) {
+    if let Some(leader) = response.leader
+        && version >= 10
+    {
         theirs.current_leader = LeaderIdAndEpoch::default()
             .with_leader_id(TheirBrokerId(leader.id.0))
             .with_leader_epoch(leader.epoch.0);

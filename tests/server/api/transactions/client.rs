@@ -142,7 +142,8 @@ impl Cluster {
         wait::for_some("partitions are added", || {
             let mut response = client.call(&request, 3);
             let added = response.results_by_topic_v3_and_below.remove(0).results_by_partition;
-            let codes: Vec<i16> = added.iter().map(|it| it.partition_error_code).collect();
+            let codes: Vec<i16> =
+                added.iter().map(|partition| partition.partition_error_code).collect();
             codes.iter().all(|code| !AGAIN.contains(code)).then_some(codes)
         })
     }
@@ -203,12 +204,13 @@ impl Cluster {
 
     /// The ids of all shards in these states, sorted.
     pub fn list(&self, states: &[&str]) -> Vec<String> {
-        let states = states.iter().map(|it| text(it)).collect();
+        let states = states.iter().map(|state| text(state)).collect();
         let request = ListTransactionsRequest::default().with_state_filters(states);
         let response = self.broker.connect().call(&request, 0);
         assert_eq!(response.error_code, 0);
         let ids = response.transaction_states.iter();
-        let mut found: Vec<_> = ids.map(|it| it.transactional_id.to_string()).collect();
+        let mut found: Vec<_> =
+            ids.map(|transaction| transaction.transactional_id.to_string()).collect();
         found.sort();
         found
     }
@@ -268,10 +270,12 @@ impl Cluster {
         let found = response.responses.remove(0).partitions.remove(0);
         assert_eq!(found.error_code, 0);
         let aborted = found.aborted_transactions.unwrap_or_default();
-        let aborted: Vec<_> =
-            aborted.iter().map(|it| (it.producer_id.0, it.first_offset)).collect();
+        let aborted: Vec<_> = aborted
+            .iter()
+            .map(|transaction| (transaction.producer_id.0, transaction.first_offset))
+            .collect();
         let values = batch::committed(&found.records.unwrap_or_default(), &aborted);
-        values.into_iter().map(|it| String::from_utf8(it).expect("text")).collect()
+        values.into_iter().map(|value| String::from_utf8(value).expect("text")).collect()
     }
 
     /// AddOffsetsToTxn: the error code.

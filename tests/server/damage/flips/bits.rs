@@ -72,11 +72,13 @@ impl Flip {
         let [state, path, byte, bit] = text.split(':').collect::<Vec<_>>()[..] else {
             panic!("not STATE:PATH:BYTE:BIT: {text}")
         };
-        let state = STATES.into_iter().find(|it| *it == state).expect("stopped or killed");
+        let state = STATES.into_iter().find(|known| *known == state).expect("stopped or killed");
         let file = directory(state).image.files.get(path);
         let length = file.unwrap_or_else(|| panic!("the directory has no {path}")).length;
         let number = |text: &str| text.parse::<usize>().expect("the byte is a number");
-        let byte = byte.strip_prefix('-').map_or_else(|| number(byte), |it| length - number(it));
+        let byte = byte
+            .strip_prefix('-')
+            .map_or_else(|| number(byte), |from_end| length - number(from_end));
         Flip { state, path: path.to_owned(), byte, bit: bit.parse().expect("the bit is a number") }
     }
 
@@ -94,7 +96,7 @@ impl Flip {
     /// The name without its numbers. The internal topics' segments are kinds of their own.
     pub fn kind(&self) -> String {
         let (folder, name) = split(&self.path);
-        let name = name.trim_start_matches(|it: char| it.is_ascii_digit() || it == '-');
+        let name = name.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '-');
         match folder.strip_suffix("-0") {
             Some(topic) if topic.starts_with("__") && has_batches(name) => {
                 format!("{topic}/{name}")
@@ -117,7 +119,7 @@ pub fn by_kind(seed: u64) -> BTreeMap<String, Vec<Flip>> {
         // A flip in the damaged topic's other files would be the second fault there.
         let is_first =
             |path: &str| !path.starts_with(DAMAGED) || path.ends_with(reports::FILE_NAME);
-        for (path, file) in directory(state).image.files.iter().filter(|it| is_first(it.0)) {
+        for (path, file) in directory(state).image.files.iter().filter(|file| is_first(file.0)) {
             let mut bits = of_file(path, file, &mut Random::new(seed, &format!("{state}:{path}")));
             bits.sort_unstable();
             bits.dedup();
@@ -174,12 +176,12 @@ fn of_text(bytes: &[u8], random: &mut Random) -> Vec<(usize, u8)> {
 /// Picks in each byte one bit that raises its value and one that lowers it. Only the first few
 /// zeros at the end of a preallocated file are taken.
 fn of_binary(bytes: &[u8], random: &mut Random) -> Vec<(usize, u8)> {
-    let used = bytes.iter().rposition(|it| *it != 0).map_or(0, |last| last + 1);
+    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut bits = Vec::new();
     for at in strided(0..bytes.len().min(used + 12), DENSE_BYTES) {
         let first = random.bit();
         let with =
-            |value| (0..8).map(|it| (first + it) % 8).find(|it| bytes[at] >> it & 1 == value);
+            |value| (0..8).map(|step| (first + step) % 8).find(|bit| bytes[at] >> bit & 1 == value);
         bits.extend([with(0), with(1)].into_iter().flatten().map(|bit| (at, bit)));
     }
     bits
@@ -188,11 +190,15 @@ fn of_binary(bytes: &[u8], random: &mut Random) -> Vec<(usize, u8)> {
 /// The superblocks, the records that a start replays, and the block after them.
 fn of_journal(file: &File, random: &mut Random) -> Vec<(usize, u8)> {
     let records = journal_records(file);
-    let after = records.last().map_or(2 * BLOCK_BYTES, |it| it.end.next_multiple_of(BLOCK_BYTES));
+    let after =
+        records.last().map_or(2 * BLOCK_BYTES, |record| record.end.next_multiple_of(BLOCK_BYTES));
     let others = [0, BLOCK_BYTES, after].map(|at| at..at + JOURNAL_HEADER_BYTES);
     // One stride more reaches the padding.
-    let parts = records.into_iter().chain(others).map(|it| it.start..it.end + STRIDE);
-    parts.flat_map(|it| strided(it, JOURNAL_HEADER_BYTES)).map(|at| (at, random.bit())).collect()
+    let parts = records.into_iter().chain(others).map(|part| part.start..part.end + STRIDE);
+    parts
+        .flat_map(|part| strided(part, JOURNAL_HEADER_BYTES))
+        .map(|at| (at, random.bit()))
+        .collect()
 }
 
 /// The records of the newest generation. The histories are too short to wrap around.

@@ -72,7 +72,7 @@ fn upkeeping(launch: Launch) -> Launch {
 pub fn flipped(flips: &[Flip]) -> CheckResult<Vec<Outcome>> {
     let directory = directory(flips[0].state);
     let mut image = directory.image.clone();
-    flips.iter().for_each(|it| image.file(&it.path).flip(it.byte, it.bit));
+    flips.iter().for_each(|flip| image.file(&flip.path).flip(flip.byte, flip.bit));
     let mut hits = Hits::default();
     let mut model = directory.model.clone();
     for flip in flips {
@@ -98,17 +98,18 @@ fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> CheckResult<
     let first = upkeeping(launch.clone()).set("uringlog.scrub.bytes.per.second=0");
     let broker = match first.try_start() {
         Ok(broker) => broker,
-        Err(stopped) => return refusal(&stopped, hits, image, root).map(|it| vec![it]),
+        Err(stopped) => return refusal(&stopped, hits, image, root).map(|outcome| vec![outcome]),
     };
     let mut judge = Judge::new(hits, broker.connect());
     let mut log = String::new();
     let verdict = Run { broker: &broker, root, hits, judge: &mut judge }.first(&mut model);
     stop(broker, verdict, &mut log)?;
 
-    let broker = working(launch).try_start().map_err(|it| format!("no restart\n{}", it.output))?;
+    let broker =
+        working(launch).try_start().map_err(|stopped| format!("no restart\n{}", stopped.output))?;
     judge.client = broker.connect();
     let verdict = Run { broker: &broker, root, hits, judge: &mut judge }.second(&mut model);
-    stop(broker, verdict.map_err(|it| format!("after the scrubber: {it}")), &mut log)?;
+    stop(broker, verdict.map_err(|fault| format!("after the scrubber: {fault}")), &mut log)?;
     let losses = reports::check(root, hits, before, &judge.debts);
     let losses = losses.map_err(|fault| format!("{fault}\n{log}"))?.into_iter();
     let outcomes = losses.zip(&hits.0).map(|(is_lost, hit)| match (is_lost, hit.is_moved) {
@@ -140,7 +141,8 @@ fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> CheckR
 /// Adds the server's warnings to `log`, and that to a fault.
 fn stop(broker: Broker, verdict: CheckResult, log: &mut String) -> CheckResult {
     let (Stopped { status, output }, _) = broker.stop();
-    let is_alarm = |line: &&str| ["WARN", "ERROR", "panicked"].iter().any(|it| line.contains(it));
+    let is_alarm =
+        |line: &&str| ["WARN", "ERROR", "panicked"].iter().any(|word| line.contains(word));
     log.extend(output.lines().filter(is_alarm).take(10).map(|line| format!("{line}\n")));
     let ended = if status.success() { Ok(()) } else { Err(format!("the stop fails: {status}")) };
     verdict.and(ended).map_err(|fault| format!("{fault}\n{log}"))
@@ -162,13 +164,13 @@ impl Run<'_, '_> {
         }
         self.await_upkeep()?;
         // The first round of compaction dates the tombstones, and the second removes them.
-        for topic in model.topics.iter_mut().filter(|it| !it.is_internal()) {
+        for topic in model.topics.iter_mut().filter(|topic| !topic.is_internal()) {
             self.judge.append(topic)?;
         }
         // The cleaner waits until the segments that were just sealed are flushed.
         self.await_upkeep()?;
         self.await_upkeep()?;
-        for topic in model.topics.iter().filter(|it| !it.is_internal()) {
+        for topic in model.topics.iter().filter(|topic| !topic.is_internal()) {
             self.judge.bounds(topic)?;
             // What has become of the other partitions' records is still so after the restart.
             if self.hits.of(topic.name).is_in(topic.name) {
@@ -182,7 +184,7 @@ impl Run<'_, '_> {
     fn second(&mut self, model: &mut Model) -> CheckResult {
         patiently(|| holds(0 < self.broker.count("scrub_passes"), "the scrubber is at its pass"))?;
         self.judge.topics(model)?;
-        for topic in model.topics.iter().filter(|it| !it.is_internal()) {
+        for topic in model.topics.iter().filter(|topic| !topic.is_internal()) {
             self.await_retention(topic)?;
             self.judge.bounds(topic)?;
             self.judge.records(topic)?;
@@ -214,7 +216,7 @@ impl Run<'_, '_> {
     }
 
     fn await_compaction(&mut self, topic: &Topic) -> CheckResult {
-        let is_live = |it: &Record| topic.newest(&it.key) == Some(it);
+        let is_live = |record: &Record| topic.newest(&record.key) == Some(record);
         patiently(|| holds(self.judge.records(topic)?.iter().all(is_live), "old records stay"))
     }
 

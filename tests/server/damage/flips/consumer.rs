@@ -49,7 +49,7 @@ pub fn patiently<T>(mut attempt: impl FnMut() -> CheckResult<T>) -> CheckResult<
     loop {
         match attempt() {
             Err(_) if began.elapsed() < patience => std::thread::sleep(pause),
-            outcome => return outcome.map_err(|it| format!("without end: {it}")),
+            outcome => return outcome.map_err(|error| format!("without end: {error}")),
         }
         pause += pause / 2;
     }
@@ -58,7 +58,9 @@ pub fn patiently<T>(mut attempt: impl FnMut() -> CheckResult<T>) -> CheckResult<
 /// Names and ids.
 pub fn topics(client: &mut Client) -> BTreeMap<String, [u8; 16]> {
     let topics = client.call(&MetadataRequest::default().with_topics(None), 12).topics.into_iter();
-    topics.map(|it| (it.name.expect("a name").to_string(), it.topic_id.into_bytes())).collect()
+    topics
+        .map(|topic| (topic.name.expect("a name").to_string(), topic.topic_id.into_bytes()))
+        .collect()
 }
 
 /// Those that were set for the topic.
@@ -69,8 +71,9 @@ pub fn configs(client: &mut Client, topic: &str) -> BTreeMap<String, String> {
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let configs = client.call(&request, 4).results.remove(0).configs.into_iter();
-    let own = configs.filter(|it| it.config_source == FROM_TOPIC);
-    own.map(|it| (it.name.to_string(), it.value.unwrap_or_default().to_string())).collect()
+    let own = configs.filter(|config| config.config_source == FROM_TOPIC);
+    own.map(|config| (config.name.to_string(), config.value.unwrap_or_default().to_string()))
+        .collect()
 }
 
 pub fn offset_at(client: &mut Client, topic: &str, time: i64) -> CheckResult<i64> {
@@ -99,8 +102,11 @@ pub fn committed_offset(client: &mut Client, group: &str) -> CheckResult<i64> {
     patiently(|| {
         find_coordinator(client, 0, group);
         let response = client.call(&request, 7);
-        let partition = response.topics.first().and_then(|it| it.partitions.first());
-        match (response.error_code, partition.map(|it| (it.error_code, it.committed_offset))) {
+        let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+        match (
+            response.error_code,
+            partition.map(|partition| (partition.error_code, partition.committed_offset)),
+        ) {
             (0, Some((0, offset))) => Ok(offset),
             errors => Err(format!("{group}: OffsetFetch gets {errors:?}")),
         }
@@ -144,7 +150,7 @@ pub fn fetch(
             (code, _) => Err(format!("error {code}")),
         }
     });
-    page.flatten().map_err(|it| format!("{topic}: a fetch from {from}, {isolation:?}: {it}"))
+    page.flatten().map_err(|error| format!("{topic}: a fetch from {from}, {isolation:?}: {error}"))
 }
 
 fn decode(response: &PartitionData, from: i64) -> CheckResult<Page> {
@@ -154,22 +160,23 @@ fn decode(response: &PartitionData, from: i64) -> CheckResult<Page> {
     let mut next = 0;
     let mut aborting = BTreeSet::new();
     while HEADER_BYTES <= bytes.len() {
-        let header = BatchHeader::decode(bytes).map_err(|it| format!("after {next}: {it}"))?;
+        let header =
+            BatchHeader::decode(bytes).map_err(|error| format!("after {next}: {error}"))?;
         let Some((batch, rest)) = bytes.split_at_checked(usize_of(header.size.0)) else { break };
         let base = header.base_offset;
         let producer = header.producer_id.0;
-        check_crc(&header, batch).map_err(|it| format!("the batch at {base}: {it}"))?;
+        check_crc(&header, batch).map_err(|error| format!("the batch at {base}: {error}"))?;
         let end = base.saturating_add(i64::from(header.last_offset_delta) + 1);
         if base < next || response.high_watermark < end {
             return Err(format!("a batch at {base} follows one that ends at {next}"));
         }
         bytes = rest;
         next = end;
-        let begun = announced.extract_if(.., |it| it.first_offset < end);
-        aborting.extend(begun.map(|it| it.producer_id.0));
+        let begun = announced.extract_if(.., |transaction| transaction.first_offset < end);
+        aborting.extend(begun.map(|transaction| transaction.producer_id.0));
         let is_aborted = header.is_transactional() && aborting.contains(&producer);
         for record in RecordsIter::new(&header, &batch[RECORDS_AT..]) {
-            let record = record.map_err(|it| format!("the batch at {base}: {it}"))?;
+            let record = record.map_err(|error| format!("the batch at {base}: {error}"))?;
             let offset = base + i64::from(record.offset_delta);
             let words = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             if header.is_control() && record.key == Some(ABORT_KEY) {

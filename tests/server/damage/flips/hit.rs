@@ -50,7 +50,7 @@ impl Hits {
     /// The only one that can excuse something in a topic.
     pub fn of(&self, topic: &str) -> &Hit {
         static NONE: Hit = Hit { path: String::new(), place: Place::Elsewhere, is_moved: false };
-        self.0.iter().find(|it| it.is_in(topic) || it.is_journal()).unwrap_or(&NONE)
+        self.0.iter().find(|hit| hit.is_in(topic) || hit.is_journal()).unwrap_or(&NONE)
     }
 
     /// Whether the server may have to write markers again, which take new offsets.
@@ -58,7 +58,7 @@ impl Hits {
         let hit = self.of(topic.name);
         let is_coordinator_hit = self.of(TRANSACTIONS).batch_in(TRANSACTIONS).is_some();
         matches!(hit.place, Place::Batch { is_marker: true, .. } | Place::Journal { .. })
-            || (is_coordinator_hit && topic.records.iter().any(|it| it.1 != Fate::Plain))
+            || (is_coordinator_hit && topic.records.iter().any(|entry| entry.1 != Fate::Plain))
     }
 }
 
@@ -78,7 +78,7 @@ impl Hit {
             }
         } else if name.ends_with(".journal") {
             let records = journal_records(file);
-            match (records.iter().find(|it| it.contains(&flip.byte)), records.last()) {
+            match (records.iter().find(|range| range.contains(&flip.byte)), records.last()) {
                 (Some(hit), Some(last)) => {
                     Place::Journal { all: file.head[..last.end].to_vec(), from: hit.start }
                 }
@@ -97,7 +97,8 @@ impl Hit {
     /// No checksum covers a base offset. If the flip has only moved its batch within a gap that
     /// compaction had left, the log is a valid one, and the model follows it. `image` has the flip.
     pub fn moved(mut self, flip: &Flip, image: &Image, model: &mut Model) -> Hit {
-        let topic = model.topics.iter_mut().find(|it| self.is_in(it.name) && it.is_compacted());
+        let topic =
+            model.topics.iter_mut().find(|topic| self.is_in(topic.name) && topic.is_compacted());
         let (Some(topic), Place::Batch { offsets, .. }) = (topic, &mut self.place) else {
             return self;
         };
@@ -150,7 +151,7 @@ impl Hit {
     pub fn of_record(&self, topic: &Topic, (record, fate): &(Record, Fate)) -> Option<Debt> {
         if let Place::Journal { all, from } = &self.place {
             // A tombstone has no value to search for, but it shares its batch with a record.
-            let next = || topic.records.iter().find(|(it, _)| it.offset == record.offset + 1);
+            let next = || topic.records.iter().find(|(other, _)| other.offset == record.offset + 1);
             let value = record.value.as_ref().or_else(|| next()?.0.value.as_ref())?;
             // A transaction also depends on its marker, which comes later.
             let from = if *fate == Fate::Plain { *from } else { 0 };
@@ -163,7 +164,7 @@ impl Hit {
 
     /// The excuse for a log that ends at `end`, before the model's end.
     pub fn of_end(&self, topic: &Topic, end: i64) -> Option<Debt> {
-        let is_last = self.batch_in(topic.name).is_some_and(|it| *it == (end..topic.end));
+        let is_last = self.batch_in(topic.name).is_some_and(|range| *range == (end..topic.end));
         (is_last || self.is_journal()).then(|| self.debt(is_last.then_some(end)))
     }
 
@@ -182,5 +183,5 @@ impl Hit {
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
-    bytes.windows(part.len()).any(|it| it == part)
+    bytes.windows(part.len()).any(|window| window == part)
 }

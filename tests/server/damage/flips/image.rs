@@ -56,14 +56,16 @@ impl File {
 
 impl Image {
     pub fn read(root: &Path) -> Image {
-        let files = files::contents(root).into_iter().map(|(path, it)| (path, File::of(it)));
+        let files = files::contents(root).into_iter().map(|(path, bytes)| (path, File::of(bytes)));
         let folders = files::names(root, |name| root.join(name).is_dir());
         Image { files: files.collect(), folders }
     }
 
     /// Into an empty directory.
     pub fn write(&self, root: &Path) {
-        self.folders.iter().for_each(|it| fs::create_dir(root.join(it)).expect("it is new"));
+        self.folders
+            .iter()
+            .for_each(|folder| fs::create_dir(root.join(folder)).expect("it is new"));
         for (path, File { head, length }) in &self.files {
             let mut file = fs::File::create(root.join(path)).expect("its folder is there");
             file.write_all(head).expect("there is room");
@@ -79,15 +81,18 @@ impl Image {
     /// neighbours.
     pub fn base_in_gap(&self, path: &str, byte: usize) -> Option<i64> {
         let base_of = |path: &str| split(path).1.strip_suffix(".log")?.parse::<i64>().ok();
-        let later =
-            self.files.keys().filter(|it| split(it).0 == split(path).0 && path < it.as_str());
-        let next_segment = later.filter_map(|it| base_of(it)).min()?;
+        let later = self
+            .files
+            .keys()
+            .filter(|other| split(other).0 == split(path).0 && path < other.as_str());
+        let next_segment = later.filter_map(|other| base_of(other)).min()?;
         let batches = self.files[path].batches();
         let index = batches.iter().position(|(at, _)| (*at..at + 8).contains(&byte))?;
-        let end =
-            |it: &BatchHeader| it.base_offset.saturating_add(i64::from(it.last_offset_delta) + 1);
-        let from = batches[..index].last().map_or(base_of(path)?, |it| end(&it.1));
-        let to = batches.get(index + 1).map_or(next_segment, |it| it.1.base_offset);
+        let end = |header: &BatchHeader| {
+            header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1)
+        };
+        let from = batches[..index].last().map_or(base_of(path)?, |batch| end(&batch.1));
+        let to = batches.get(index + 1).map_or(next_segment, |batch| batch.1.base_offset);
         let (_, header) = &batches[index];
         (from <= header.base_offset && end(header) <= to).then_some(header.base_offset)
     }
@@ -97,7 +102,8 @@ impl Image {
         let files = self.files.keys().chain(other.files.keys());
         let files = files.filter(|path| self.files.get(*path) != other.files.get(*path));
         let folders = self.folders.iter().chain(&other.folders);
-        let folders = folders.filter(|it| self.folders.contains(it) != other.folders.contains(it));
+        let folders = folders
+            .filter(|folder| self.folders.contains(folder) != other.folders.contains(folder));
         let mut paths: Vec<&String> = files.chain(folders).collect();
         paths.sort();
         paths.dedup();

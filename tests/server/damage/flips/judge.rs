@@ -66,7 +66,7 @@ impl<'a> Judge<'a> {
     fn configs(&mut self, Topic { name, configs, .. }: &Topic) -> CheckResult {
         let found = consumer::configs(&mut self.client, name);
         for key in
-            configs.keys().chain(found.keys()).filter(|it| configs.get(*it) != found.get(*it))
+            configs.keys().chain(found.keys()).filter(|name| configs.get(*name) != found.get(*name))
         {
             let excuse = self.hits.of(METADATA).of_change(&[name.as_bytes(), key.as_bytes()]);
             self.excuse(excuse, || format!("{name}: the config {key} is {:?}", found.get(key)))?;
@@ -75,14 +75,15 @@ impl<'a> Judge<'a> {
     }
 
     pub fn coordinators(&mut self, model: &Model) -> CheckResult {
-        for group in model.commits.iter().map(|it| it.group).collect::<BTreeSet<_>>() {
+        for group in model.commits.iter().map(|commit| commit.group).collect::<BTreeSet<_>>() {
             let found = consumer::committed_offset(&mut self.client, group)?;
-            let mut commits = model.commits.iter().rev().filter(|it| it.group == group);
+            let mut commits = model.commits.iter().rev().filter(|commit| commit.group == group);
             let last = commits.next().expect("the group has committed");
             if found != last.offset {
                 // Compaction may have removed the commit before it.
-                let is_earlier = found == -1 || commits.next().is_some_and(|it| it.offset == found);
-                let excuse = self.hits.of(OFFSETS).of_commit(last).filter(|_| is_earlier);
+                let is_earlier =
+                    found == -1 || commits.next().is_some_and(|commit| commit.offset == found);
+                let excuse = if is_earlier { self.hits.of(OFFSETS).of_commit(last) } else { None };
                 self.excuse(excuse, || format!("{group} is at {found}, not at {}", last.offset))?;
             }
         }
@@ -113,7 +114,8 @@ impl<'a> Judge<'a> {
         if (topic.end..=topic.end + slack).contains(&end) {
             return Ok(());
         }
-        let excuse = self.hits.of(topic.name).of_end(topic, end).filter(|_| end < topic.end);
+        let excuse =
+            if end < topic.end { self.hits.of(topic.name).of_end(topic, end) } else { None };
         self.excuse(excuse, || format!("{} ends at {end}, not at {}", topic.name, topic.end))
     }
 
@@ -174,7 +176,7 @@ impl<'a> Judge<'a> {
     ) -> CheckResult {
         let reader = format!("{}, read from {}, {isolation:?}", topic.name, offsets.start);
         for record in found {
-            match topic.records.iter().find(|(it, _)| it == record) {
+            match topic.records.iter().find(|(written, _)| written == record) {
                 None => return Err(format!("{reader}: this was never written: {record:?}")),
                 Some((_, fate)) if isolation == Isolation::Committed && !fate.is_visible() => {
                     return Err(format!("{reader}: {} shows and is {fate:?}", record.offset));
@@ -182,8 +184,9 @@ impl<'a> Judge<'a> {
                 Some(_) => {}
             }
         }
-        let required = topic.required(isolation).filter(|(it, _)| offsets.contains(&it.offset));
-        for missing in required.filter(|(it, _)| !found.contains(it)) {
+        let required =
+            topic.required(isolation).filter(|(record, _)| offsets.contains(&record.offset));
+        for missing in required.filter(|(record, _)| !found.contains(record)) {
             let excuse = self.hits.of(topic.name).of_record(topic, missing);
             let excuse = excuse.or_else(|| self.held_up(topic, missing.0.offset, isolation));
             self.excuse(excuse, || format!("{reader}: {} is missing", missing.0.offset))?;
@@ -195,17 +198,25 @@ impl<'a> Judge<'a> {
     /// readers of committed records until its timeout.
     fn held_up(&self, topic: &Topic, offset: i64, isolation: Isolation) -> Option<Debt> {
         let applies = self.hits.of(topic.name).is_journal() && isolation == Isolation::Committed;
-        let earlier = topic.records.iter().filter(|it| it.0.offset < offset && it.1 != Fate::Plain);
-        earlier.filter(|_| applies).find_map(|it| self.hits.of(topic.name).of_record(topic, it))
+        if !applies {
+            return None;
+        }
+        let mut earlier =
+            topic.records.iter().filter(|entry| entry.0.offset < offset && entry.1 != Fate::Plain);
+        earlier.find_map(|entry| self.hits.of(topic.name).of_record(topic, entry))
     }
 
     /// Compaction may remove a tombstone only with the older records of its key.
     fn deleted_keys(&mut self, topic: &Topic, found: &[Record]) -> CheckResult {
-        for record in found.iter().filter(|_| topic.is_compacted()) {
+        if !topic.is_compacted() {
+            return Ok(());
+        }
+        for record in found {
             let newest = topic.newest(&record.key).expect("it was compared");
             if !found.contains(newest) {
-                let newest = topic.records.iter().find(|(it, _)| it == newest);
-                let excuse = newest.and_then(|it| self.hits.of(topic.name).of_record(topic, it));
+                let newest = topic.records.iter().find(|(written, _)| written == newest);
+                let excuse =
+                    newest.and_then(|entry| self.hits.of(topic.name).of_record(topic, entry));
                 self.excuse(excuse, || format!("{}: deleted, and back: {record:?}", topic.name))?;
             }
         }
@@ -216,14 +227,17 @@ impl<'a> Judge<'a> {
     fn lookup(&mut self, topic: &Topic, time: i64) -> CheckResult {
         let found = consumer::offset_at(&mut self.client, topic.name, time)?;
         let fault = || format!("{}: a lookup of the time {time} finds {found}", topic.name);
-        let there = topic.records.iter().rfind(|(it, _)| it.offset == found);
-        if there.is_some_and(|it| {
-            it.0.time < time && self.hits.of(topic.name).of_record(topic, it).is_none()
+        let there = topic.records.iter().rfind(|(written, _)| written.offset == found);
+        if there.is_some_and(|entry| {
+            entry.0.time < time && self.hits.of(topic.name).of_record(topic, entry).is_none()
         }) {
             return Err(fault());
         }
-        let is_skipped = |it: &Record| time <= it.time && (found == -1 || it.offset < found);
-        for skipped in topic.required(Isolation::Uncommitted).filter(|(it, _)| is_skipped(it)) {
+        let is_skipped =
+            |record: &Record| time <= record.time && (found == -1 || record.offset < found);
+        for skipped in
+            topic.required(Isolation::Uncommitted).filter(|(record, _)| is_skipped(record))
+        {
             self.excuse(self.hits.of(topic.name).of_record(topic, skipped), fault)?;
         }
         Ok(())

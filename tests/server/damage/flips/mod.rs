@@ -62,7 +62,7 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
 /// A sample, unless the variables of `scripts/dev/bit-flips` choose the cases.
 #[test]
 fn no_flip_costs_a_sound_record() {
-    let aimed = AIMED.iter().map(|it| Flip::parse(it));
+    let aimed = AIMED.iter().map(|text| Flip::parse(text));
     let others = || bits::one_of_each_kind(1).into_iter().step_by(sized(3, 1));
     let sample = || sweep::into_cases(aimed.chain(others()).collect());
     sweep::run(&sweep::chosen().unwrap_or_else(sample));

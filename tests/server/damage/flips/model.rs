@@ -76,7 +76,7 @@ pub struct Commit {
 
 impl Model {
     pub fn topic(&mut self, name: &str) -> &mut Topic {
-        self.topics.iter_mut().find(|it| it.name == name).expect("the topic was created")
+        self.topics.iter_mut().find(|topic| topic.name == name).expect("the topic was created")
     }
 }
 
@@ -96,25 +96,27 @@ impl Topic {
     }
 
     pub fn is_compacted(&self) -> bool {
-        self.configs.get("cleanup.policy").is_some_and(|it| it == "compact")
+        self.configs.get("cleanup.policy").is_some_and(|policy| policy == "compact")
     }
 
     /// The last record of a key that a reader of committed records gets.
     pub fn newest(&self, key: &str) -> Option<&Record> {
         let mut records = self.records.iter().rev();
-        records.find(|(it, fate)| it.key == key && fate.is_visible()).map(|(it, _)| it)
+        records
+            .find(|(record, fate)| record.key == key && fate.is_visible())
+            .map(|(record, _)| record)
     }
 
     /// The records that neither retention nor compaction may take from such a reader.
     pub fn required(&self, isolation: Isolation) -> impl Iterator<Item = &(Record, Fate)> {
         let open = self.records.iter().find(|(_, fate)| matches!(fate, Fate::Open { .. }));
-        let stable = open.map_or(i64::MAX, |(it, _)| it.offset);
-        self.records.iter().filter(move |(it, fate)| {
-            let is_read =
-                isolation == Isolation::Uncommitted || (fate.is_visible() && it.offset < stable);
-            let is_kept =
-                !self.is_compacted() || (it.value.is_some() && self.newest(&it.key) == Some(it));
-            self.retained_from <= it.offset && is_read && is_kept
+        let stable = open.map_or(i64::MAX, |(record, _)| record.offset);
+        self.records.iter().filter(move |(record, fate)| {
+            let is_read = isolation == Isolation::Uncommitted
+                || (fate.is_visible() && record.offset < stable);
+            let is_kept = !self.is_compacted()
+                || (record.value.is_some() && self.newest(&record.key) == Some(record));
+            self.retained_from <= record.offset && is_read && is_kept
         })
     }
 }

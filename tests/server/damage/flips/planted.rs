@@ -14,7 +14,7 @@ fn check(expected: &str, plant: impl FnOnce(&mut Image, &mut Model)) {
     let mut model = directory.model.clone();
     plant(&mut image, &mut model);
     let fault = case::control(&image, &model, "plain-file").expect_err("the judge refuses it");
-    assert!(fault.lines().next().is_some_and(|it| it.contains(expected)), "{fault}");
+    assert!(fault.lines().next().is_some_and(|line| line.contains(expected)), "{fault}");
 }
 
 #[test]

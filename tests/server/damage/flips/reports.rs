@@ -34,13 +34,14 @@ pub fn check(
         return Err(format!("{folder}/{FILE_NAME} reports more than was hit: {text}"));
     }
     let tells = |line: &Line, debt: &Debt| {
-        let covers = |offset| line.offsets.as_ref().is_some_and(|it| it.contains(&offset));
+        let covers =
+            |offset| line.offsets.as_ref().is_some_and(|offsets| offsets.contains(&offset));
         line.folder == debt.folder && debt.offset.is_none_or(covers)
     };
     match debts.iter().find(|debt| !lines.iter().any(|line| tells(line, debt))) {
         Some(debt) => Err(format!("a loss is not reported: {debt:?}")),
         None => {
-            Ok(hits.0.iter().map(|hit| lines.iter().any(|it| is_due(it, hit, model))).collect())
+            Ok(hits.0.iter().map(|hit| lines.iter().any(|line| is_due(line, hit, model))).collect())
         }
     }
 }
@@ -54,10 +55,10 @@ fn is_due(line: &Line, hit: &Hit, model: &Model) -> bool {
         Place::Batch { is_marker: true, .. } => return true,
         Place::Batch { .. } | Place::Journal { .. } => {}
     }
-    let topic = model.topics.iter().find(|it| it.folder() == line.folder);
+    let topic = model.topics.iter().find(|topic| topic.folder() == line.folder);
     let (Some(topic), Some(offsets)) = (topic, &line.offsets) else { return true };
     let mut named =
-        topic.required(Isolation::Uncommitted).filter(|it| offsets.contains(&it.0.offset));
+        topic.required(Isolation::Uncommitted).filter(|entry| offsets.contains(&entry.0.offset));
     named.all(|record| hit.of_record(topic, record).is_some())
 }
 

@@ -21,7 +21,7 @@ type Case = Vec<Flip>;
 
 /// `None` if it is not set or empty.
 pub fn variable<T: FromStr>(name: &str) -> Option<T> {
-    let text = std::env::var(name).ok().filter(|it| !it.is_empty())?;
+    let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} can't be {text}")))
 }
 
@@ -37,7 +37,7 @@ pub fn chosen() -> Option<Vec<Case>> {
     let part: String = variable("FLIPS_FILES").unwrap_or_default();
     let mut chosen = Vec::new();
     for (kind, mut flips) in bits::by_kind(seed) {
-        flips.retain(|it| part.is_empty() || kind == part || it.to_string().contains(&part));
+        flips.retain(|flip| part.is_empty() || kind == part || flip.to_string().contains(&part));
         let count = (flips.len() * percent.min(100)).div_ceil(100).min(most);
         chosen.extend(Random::new(seed, &kind).shuffled(flips).take(count));
     }
@@ -78,15 +78,16 @@ pub fn run(cases: &[Case]) {
         }
         Some(case)
     };
-    let work = || std::iter::from_fn(take).flat_map(|it| judged(it)).collect::<Vec<_>>();
+    let work = || std::iter::from_fn(take).flat_map(|case| judged(case)).collect::<Vec<_>>();
     let threads = CASES_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
     let mut verdicts: Vec<_> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|it| it.join().expect("panics are caught")).collect()
+        workers.into_iter().flat_map(|worker| worker.join().expect("panics are caught")).collect()
     });
     verdicts.sort_by_key(|(flips, _)| *flips);
     print_table(&verdicts);
-    let failed = verdicts.iter().filter_map(|(flips, it)| Some((flips, it.as_ref().err()?)));
+    let failed =
+        verdicts.iter().filter_map(|(flips, verdict)| Some((flips, verdict.as_ref().err()?)));
     let mut failures = 0;
     for (flips, fault) in failed {
         let fault = fault.lines().next().unwrap_or_default();
@@ -106,8 +107,12 @@ fn judged(case: &[Flip]) -> Vec<(&[Flip], CheckResult<Outcome>)> {
         Ok(outcomes) => return case.chunks(1).zip(outcomes.into_iter().map(Ok)).collect(),
         Err(fault) => fault,
     };
-    let mut singly = Vec::from_iter(case.chunks(1).filter(|_| 1 < case.len()).flat_map(judged));
-    if singly.iter().all(|(_, it)| it.as_ref().is_ok_and(|it| *it != Outcome::Refusal)) {
+    let mut singly =
+        if 1 < case.len() { case.chunks(1).flat_map(judged).collect() } else { Vec::new() };
+    if singly
+        .iter()
+        .all(|(_, verdict)| verdict.as_ref().is_ok_and(|outcome| *outcome != Outcome::Refusal))
+    {
         println!("{}, {}: {fault}", name(case), case[0].engine());
         singly.push((case, Err(fault)));
     }

@@ -112,7 +112,7 @@ fn http_bodies_are_stored_or_refused() {
     };
     let stored = std::thread::scope(|scope| {
         let writers = Vec::from_iter((0..WRITERS).map(|_| scope.spawn(post)));
-        writers.into_iter().map(|it| i64::from(it.join().expect("it ends"))).sum::<i64>()
+        writers.into_iter().map(|writer| i64::from(writer.join().expect("it ends"))).sum::<i64>()
     });
     wait::until("a body is stored when the others are done", post);
     assert!(20 * (stored + 1) <= broker.connect().end("topic", 0));
@@ -132,7 +132,7 @@ fn small_requests_that_would_take_all_memory_are_refused() {
     assert_eq!(client.accepted("topic", 0, packed(Codec::Zstd, &[&zeros[..4_000_000]])), 0);
 
     let name = |number| Some(TopicName(text(&format!("{number}"))));
-    let topics = (0..300_000).map(|it| MetadataRequestTopic::default().with_name(name(it)));
+    let topics = (0..300_000).map(|number| MetadataRequestTopic::default().with_name(name(number)));
     let request = MetadataRequest::default().with_topics(Some(topics.collect()));
     assert_eq!(client.outcome(&encode(&request, 9, 1)), Outcome::Closed);
     assert_eq!(broker.connect().end("topic", 0), 1);
@@ -185,16 +185,16 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
     let wanted = &mut request.topics[0].partitions;
     *wanted = (0..PARTITIONS).map(|index| wanted[0].clone().with_partition(index)).collect();
     let mut consumers = Vec::from_iter((0..250).map(|_| broker.connect()));
-    consumers.iter_mut().for_each(|it| it.post(&request, FETCH).expect("it is sent"));
+    consumers.iter_mut().for_each(|consumer| consumer.post(&request, FETCH).expect("it is sent"));
     wait::until("all but two poll", || broker.count("memory_polls") == 248);
     assert!(problems(&broker).contains("Consumers get new records late"));
     client.accepted("topic", PARTITIONS - 1, batch::of(&["value"]));
     let mut has_record = |consumer: &mut Client| {
         let mut response = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
         let last = response.responses.remove(0).partitions.pop().expect("it has partitions");
-        last.records.is_some_and(|it| batch::records(&it) == [(0, b"value".to_vec())])
+        last.records.is_some_and(|records| batch::records(&records) == [(0, b"value".to_vec())])
     };
-    assert!(2 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());
+    assert!(2 <= consumers.iter_mut().map(&mut has_record).filter(|has_it| *has_it).count());
     let last = consumers.last_mut().expect("there are consumers");
     last.post(&request, FETCH).expect("it is sent");
     assert!(has_record(last));

@@ -78,7 +78,12 @@ fn append_to_all(client: &mut Client, batch: &[u8], partitions: i32, times: i64)
     *data = (0..partitions).map(|index| data[0].clone().with_index(index)).collect();
     for _ in 0..times {
         let response = client.call::<ProduceRequest>(&request, PRODUCE);
-        assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == 0));
+        assert!(
+            response.responses[0]
+                .partition_responses
+                .iter()
+                .all(|partition| partition.error_code == 0)
+        );
     }
 }
 

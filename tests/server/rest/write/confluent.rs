@@ -17,7 +17,9 @@ fn v2_answers_each_record_with_its_place() {
     let mut server = Server::start(&[]);
     server.kafka.create("t", 3, &[("max.message.bytes", "100")]);
     let partitions = [2, 1, 2, 2, 2, 1, 2, 2, 2, 2];
-    let record = |it: i32| if it == 1 { json!({ "value": 7 }) } else { json!({ "partition": it }) };
+    let record = |partition: i32| {
+        if partition == 1 { json!({ "value": 7 }) } else { json!({ "partition": partition }) }
+    };
     let body = json!({ "records": partitions.map(record), "value_schema_id": null });
     let response = server.post("/topics/t/partitions/1", V2_JSON, body.to_string());
     assert_ok(&response);
@@ -28,7 +30,10 @@ fn v2_answers_each_record_with_its_place() {
     assert_eq!(response.json(), expected);
     assert_eq!(server.values("t", 1), ["7", "7"]);
     let nulls = server.records("t", 2);
-    assert_eq!(nulls.iter().filter(|it| it.key.is_none() && it.value.is_none()).count(), 8);
+    assert_eq!(
+        nulls.iter().filter(|record| record.key.is_none() && record.value.is_none()).count(),
+        8
+    );
 }
 
 #[test]
@@ -47,7 +52,8 @@ fn v2_stores_json_as_confluents_proxy_writes_it_and_binary_as_it_was() {
     for kind in kinds {
         assert_ok(&server.post("/topics/b", kind, r#"{"records":[{"key":"","value":"AP\/+"}]}"#));
     }
-    let stored = Vec::from_iter(server.records("b", 0).into_iter().map(|it| (it.key, it.value)));
+    let stored =
+        Vec::from_iter(server.records("b", 0).into_iter().map(|record| (record.key, record.value)));
     assert_eq!(stored, vec![(Some(vec![]), Some(vec![0, 0xff, 0xfe])); 3]);
 }
 
@@ -73,13 +79,13 @@ fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
         (rsyslog, r#""done""#, r#""done""#),
         (rsyslog, r#""link up""#, r#""link up""#),
     ] {
-        assert_eq!(server.stored_by(|it| send(it, sender, json)), [expected]);
+        assert_eq!(server.stored_by(|server| send(server, sender, json)), [expected]);
     }
     assert_refused(&send(&server, curl, r#""done""#), 415, &[V2_JSON, V2_BINARY]);
     let path = "/topics/t?skip_invalid=true";
     let headers = [("Content-Type", V1), curl];
     let body = br#"{"records":[{"message":1},{"value":"aGVsbG8="}]}"#;
-    assert_eq!(server.stored_by(|it| it.send(path, &headers, body)), ["hello"]);
+    assert_eq!(server.stored_by(|server| server.send(path, &headers, body)), ["hello"]);
 }
 
 #[test]
@@ -150,7 +156,7 @@ fn v3_answers_each_record_with_an_object() {
     let response = server.post(V3, JSON, format!("{first}{second}"));
     assert_ok(&response);
     let objects = serde_json::Deserializer::from_slice(&response.body).into_iter::<Value>();
-    let objects = Vec::from_iter(objects.map(|it| it.expect("JSON")));
+    let objects = Vec::from_iter(objects.map(|object| object.expect("JSON")));
     let cluster = server.kafka.try_metadata(None).expect("metadata").cluster_id.expect("an id");
     let expected = json!({
         "error_code": 200, "cluster_id": cluster.as_str(), "topic_name": "t", "partition_id": 1,
@@ -174,7 +180,8 @@ fn topics_and_partitions_are_listed_and_none_is_created_by_that() {
     assert_ok(&server.post("/topics/t/partitions/1", TEXT, "a\nb"));
     let get = |path: &str| rest::get(server.port, path);
     let replicas = json!([{ "broker": 1, "leader": true, "in_sync": true }]);
-    let partitions = [0, 1].map(|it| json!({ "partition": it, "leader": 1, "replicas": replicas }));
+    let partitions = [0, 1]
+        .map(|partition| json!({ "partition": partition, "leader": 1, "replicas": replicas }));
     let topic = get("/topics/t").json();
     assert_eq!((&topic["name"], &topic["partitions"]), (&json!("t"), &json!(partitions)));
     assert_eq!(topic["configs"]["retention.ms"], "5000000");

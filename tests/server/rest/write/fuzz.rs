@@ -33,7 +33,7 @@ impl Random {
             1 => drop(bytes.drain(at..end)),
             2 => drop(bytes.splice(at..at, PIECES[self.below(PIECES.len())].iter().copied())),
             3 => drop(bytes.splice(at..at, bytes[at..end].to_vec())),
-            _ => bytes.iter_mut().skip(at).take(1).for_each(|it| *it ^= 1 << self.below(8)),
+            _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << self.below(8)),
         }
     }
 }
@@ -46,12 +46,13 @@ fn count(body: &[u8]) -> i64 {
         (None, Some(offsets)) => i64::try_from(offsets.len()).expect("few"),
         (None, None) => 1,
     };
-    objects.map(|it| of(it.expect("the answer is JSON"))).sum()
+    objects.map(|object| of(object.expect("the answer is JSON"))).sum()
 }
 
 #[test]
 fn damaged_bodies_are_stored_whole_or_refused() {
-    let rounds = std::env::var("FUZZ_ROUNDS").map_or(ROUNDS, |it| it.parse().expect("a number"));
+    let rounds =
+        std::env::var("FUZZ_ROUNDS").map_or(ROUNDS, |text| text.parse().expect("a number"));
     let mut server = Server::start(&["log.flush.interval.messages=1000000"]);
     server.kafka.create("t", 1, &[]);
     let lines = events(20).join("\n").into_bytes();

@@ -9,7 +9,7 @@ use crate::support::wait;
 const DEAD: &str = "dead_letter_topic=dead";
 
 fn header(record: &Record, name: &str) -> Option<String> {
-    let (_, value) = record.headers.iter().find(|it| it.0 == name.as_bytes())?;
+    let (_, value) = record.headers.iter().find(|header| header.0 == name.as_bytes())?;
     String::from_utf8(value.clone()?).ok()
 }
 
@@ -37,7 +37,7 @@ fn check(server: &mut Server, shape: &Shape, cases: &[(&str, &str)]) -> String {
         let letters = server.records_from("dead", 0, dead_end);
         assert_eq!(Vec::from_iter(letters.iter().map(value)), [*bad]);
         let [cause, topic, line, truncated] = ["cause", "topic", "line", "truncated"]
-            .map(|it| header(&letters[0], &format!("error.{it}")).unwrap_or_default());
+            .map(|field| header(&letters[0], &format!("error.{field}")).unwrap_or_default());
         assert!(cause.contains(word), "{word} in {cause}");
         assert_eq!([topic, line, truncated], ["t", "3", ""], "{bad}");
     }
@@ -72,9 +72,9 @@ fn an_invalid_record_of_a_plain_body_costs_only_itself() {
     let body = "k,t\na,2020-01-01\n@\nb,2020-01-01\n";
     let last = check(&mut server, &Shape { path, kind: "text/csv", body }, &[("c,noon", "noon")]);
     let last: Value = serde_json::from_str(&last).expect("JSON");
-    let fields = ["records", "invalid", "dead_letter_topic"].map(|it| &last[it]);
+    let fields = ["records", "invalid", "dead_letter_topic"].map(|field| &last[field]);
     assert_eq!(json!(fields), json!([2, 1, "dead"]));
-    assert_eq!(json!(["record", "line"].map(|it| &last["errors"][0][it])), json!([2, 3]));
+    assert_eq!(json!(["record", "line"].map(|field| &last["errors"][0][field])), json!([2, 3]));
     let metrics = server.broker.get("/metrics");
     for action in ["dead_letter", "skip"] {
         assert!(metrics.contains(&format!("invalid_records_total{{action=\"{action}\"}} 14\n")));
@@ -96,7 +96,7 @@ fn an_invalid_record_of_v2_or_v3_keeps_its_place_in_the_response() {
     let last = check(&mut server, &Shape { path: "/topics/t?", kind: V2_BINARY, body }, &cases);
     let last: Value = serde_json::from_str(&last).expect("JSON");
     assert_eq!(
-        json!([0, 1, 2].map(|it: usize| &last["offsets"][it]["offset"])),
+        json!([0, 1, 2].map(|index: usize| &last["offsets"][index]["offset"])),
         json!([18, null, 19])
     );
     assert_eq!(json!([last["records"], last["invalid"]]), json!([2, 1]));
@@ -110,7 +110,8 @@ fn an_invalid_record_of_v2_or_v3_keeps_its_place_in_the_response() {
         (r#"{"key":{"data":1}}"#, "no type"),
     ];
     let last = check(&mut server, &shape, &cases);
-    let code = |it: &str| serde_json::from_str::<Value>(it).expect("JSON")["error_code"].clone();
+    let code =
+        |text: &str| serde_json::from_str::<Value>(text).expect("JSON")["error_code"].clone();
     assert_eq!(Value::from_iter(last.lines().map(code)), json!([200, 400, 200]));
 }
 
@@ -121,17 +122,17 @@ fn a_dead_letter_is_cut_to_fit_even_if_compression_enlarges_it() {
         let configs = [("max.message.bytes", "1000"), ("compression.type", "gzip")];
         server.kafka.create(topic, 1, &configs);
     }
-    let states = std::iter::successors(Some(1_u64), |it| {
-        Some(it.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
+    let states = std::iter::successors(Some(1_u64), |state| {
+        Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
     });
-    let noise = Vec::from_iter(states.take(5000).map(|it| it.to_be_bytes()[0]));
+    let noise = Vec::from_iter(states.take(5000).map(|state| state.to_be_bytes()[0]));
     // The first value fits into `t` until it is compressed.
     for (offset, size) in [(0, 928), (1, 5000)] {
         let response = server.post(&format!("/topics/t?{DEAD}"), BINARY, &noise[..size]).json();
         assert_eq!(json!([response["records"], response["invalid"]]), json!([0, 1]), "{response}");
         let letter = server.records_from("dead", 0, offset).remove(0);
         assert_eq!(header(&letter, "error.truncated").as_deref(), Some("true"));
-        assert!(letter.value.is_some_and(|it| 400 < it.len() && noise.starts_with(&it)));
+        assert!(letter.value.is_some_and(|value| 400 < value.len() && noise.starts_with(&value)));
     }
 }
 
@@ -174,6 +175,6 @@ fn many_invalid_records_get_a_short_response_or_a_refusal_that_stores_nothing() 
         response.body.len() < 3000 && response.json()["errors"][0]["record"] == 1,
         "{response:?}"
     );
-    assert_eq!(["t", "dead"].map(|it| server.kafka.end(it, 0)), [1, 30]);
+    assert_eq!(["t", "dead"].map(|topic| server.kafka.end(topic, 0)), [1, 30]);
     wait::until("the memory is free", || server.broker.gauge("rest_in_flight_bytes") == 0);
 }

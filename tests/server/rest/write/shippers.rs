@@ -37,12 +37,18 @@ fn what_each_shipper_sends_is_stored() {
     ];
     for (agent, kind, encoding, body) in cases {
         let all = [("User-Agent", agent), ("Content-Type", kind), ("Content-Encoding", encoding)];
-        let mut headers = Vec::from_iter(all.into_iter().filter(|it| !it.1.is_empty()));
+        let mut headers = Vec::from_iter(all.into_iter().filter(|header| !header.1.is_empty()));
         // They send it unasked, also to a server that wants none.
         headers.push(("Authorization", "Basic dXNlcjpwYXNz"));
-        assert_eq!(server.stored_by(|it| it.send("/topics/t", &headers, &body)), [ONE, TWO]);
+        assert_eq!(
+            server.stored_by(|server| server.send("/topics/t", &headers, &body)),
+            [ONE, TWO]
+        );
     }
-    assert_eq!(server.stored_by(|it| it.post("/topics/t", v1, r#"{"records":[]}"#)), [""; 0]);
+    assert_eq!(
+        server.stored_by(|server| server.post("/topics/t", v1, r#"{"records":[]}"#)),
+        [""; 0]
+    );
 
     let telegraf: Headers<'_> = &[
         ("User-Agent", "Telegraf/1.37.2 Go/1.25"),
@@ -52,28 +58,32 @@ fn what_each_shipper_sends_is_stored() {
     ];
     for line in ["cpu,host=a idle=9.5 1700000000000000000", r#"{"metrics":[{"name":"cpu"}]}"#] {
         let body = chunked(&gzip(format!("{line}\n").as_bytes()), 7);
-        assert_eq!(server.stored_by(|it| it.send("/topics/t", telegraf, &body)), [line]);
+        assert_eq!(server.stored_by(|server| server.send("/topics/t", telegraf, &body)), [line]);
     }
     let logstash = [("User-Agent", "Logstash/9.0"), ("Content-Type", FORM)];
     let form = "a=1&b=x+y";
-    assert_eq!(server.stored_by(|it| it.send("/topics/t", &logstash, form.as_bytes())), [form]);
+    assert_eq!(
+        server.stored_by(|server| server.send("/topics/t", &logstash, form.as_bytes())),
+        [form]
+    );
 }
 
 #[test]
 fn fluent_bit_gets_an_answer_that_fits_its_buffer() {
     let mut server = Server::start(&[]);
     server.kafka.create("t", 100, &[]);
-    let records = Vec::from_iter((0..500).map(|it| json!({ "key": it, "value": it })));
+    let records = Vec::from_iter((0..500).map(|number| json!({ "key": number, "value": number })));
     let v2 = ("/topics/t", V2_JSON, json!({ "records": records }));
     for (path, kind, body) in [v2, ("/topics/t?key_field=key", JSON, json!(records))] {
         let headers = [("User-Agent", "Fluent-Bit"), ("Content-Type", kind)];
         let response = server.send(path, &headers, body.to_string().as_bytes());
         assert_ok(&response);
-        let head: usize = response.headers.iter().map(|it| it.0.len() + it.1.len() + 4).sum();
+        let head: usize =
+            response.headers.iter().map(|header| header.0.len() + header.1.len() + 4).sum();
         assert!(head + response.body.len() < 3900, "{}", response.text());
         assert_eq!(response.json()["offsets"].as_array().map(Vec::len), Some(32));
     }
-    assert_eq!((0..100).map(|it| server.kafka.end("t", it)).sum::<i64>(), 1000);
+    assert_eq!((0..100).map(|partition| server.kafka.end("t", partition)).sum::<i64>(), 1000);
 }
 
 #[test]
@@ -81,14 +91,15 @@ fn vectors_health_check_passes_if_a_write_would() {
     let head = |server: &Server, path: &str| rest::call(server.port, "HEAD", path, &[], b"").status;
     let creating = Server::start(&[]);
     assert_eq!(head(&creating, "/topics/new?key_field=id"), 200);
-    let of_partition = |it| head(&creating, &format!("/topics/new/partitions/{it}?key_field=id"));
+    let of_partition =
+        |partition| head(&creating, &format!("/topics/new/partitions/{partition}?key_field=id"));
     assert_eq!([0, 1].map(of_partition), [200, 404]);
     assert_eq!(creating.topics(), json!([]));
     let mut strict = Server::start(&["auto.create.topics.enable=false"]);
     strict.kafka.create("t", 1, &[]);
     assert_eq!(head(&strict, "/topics/t/partitions/0?key_field=id"), 200);
     assert_eq!(
-        ["/topics", "/topics/t", "/topics/new"].map(|it| head(&strict, it)),
+        ["/topics", "/topics/t", "/topics/new"].map(|path| head(&strict, path)),
         [200, 200, 404]
     );
 }

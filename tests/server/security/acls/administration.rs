@@ -21,7 +21,10 @@ fn described(admin: &mut Client) -> Vec<String> {
         .with_operation(ANY)
         .with_permission_type(ANY);
     let resources = admin.call(&request, 3).resources;
-    resources.iter().map(|it| format!("{} {}", it.resource_name, it.acls.len())).collect()
+    resources
+        .iter()
+        .map(|resource| format!("{} {}", resource.resource_name, resource.acls.len()))
+        .collect()
 }
 
 fn many(count: usize) -> impl Iterator<Item = AclCreation> {
@@ -63,7 +66,7 @@ fn what_is_invalid_or_too_much_is_refused() {
     }
     assert_eq!(delete(&mut admin, of_guest().with_operation(0)), (INVALID_REQUEST, 0));
     assert_eq!(try_create(&mut admin, many(10_001)), [POLICY_VIOLATION; 10_001]);
-    let long = many(300).map(|it| it.with_host(text(&"h".repeat(30_000))));
+    let long = many(300).map(|acl| acl.with_host(text(&"h".repeat(30_000))));
     assert_eq!(try_create(&mut admin, long), [POLICY_VIOLATION; 300]);
     assert_eq!(described(&mut admin), ["g 1"]);
     create(&mut admin, many(10_000));
@@ -86,7 +89,10 @@ fn a_server_that_starts_allows_nothing_before_it_has_its_acls() {
         .post(&CreateAclsRequest::default().with_creations(everything(GUEST).into()), 3)
         .expect("sent");
     let mut write = || writing.produce("t", 0, batch::of(&["a"])).error_code;
-    assert_eq!(wait::for_some("it leads", || Some(write()).filter(|it| *it != 6)), TOPIC_DENIED);
+    assert_eq!(
+        wait::for_some("it leads", || Some(write()).filter(|code| *code != 6)),
+        TOPIC_DENIED
+    );
     let response = asking.collect::<CreateAclsRequest>(3).expect("it is answered");
     assert_eq!(response.results[0].error_code, CLUSTER_DENIED);
 }
@@ -134,7 +140,7 @@ fn the_audit_log_has_kafkas_lines_and_is_not_flooded() {
     let seconds = usize::try_from(began.elapsed().as_secs()).expect("few");
     guest.call(&HeartbeatRequest::default().with_group_id(text("g\n\x1b[2J host = x").into()), 4);
     let counted = ["\nuringlog_acls 4\n", "\nuringlog_authorization_denials_total 501\n"];
-    wait::until("all count", || counted.iter().all(|it| broker.get("/metrics").contains(it)));
+    wait::until("all count", || counted.iter().all(|line| broker.get("/metrics").contains(line)));
     let output = broker.stop().0.output;
     let line = "Principal = User:ANONYMOUS is Denied operation = READ from host = 127.0.0.2 on \
                 resource = Topic:LITERAL:t for request = Fetch with resourceRefCount = 1 based on \

@@ -44,7 +44,7 @@ pub fn commit(admin: &mut Client, group: &str, topic: &str) {
 fn fetched(client: &mut Client) -> (i16, bool) {
     let response = client.collect::<FetchRequest>(FETCH).expect("it is answered");
     let partition = &response.responses[0].partitions[0];
-    (partition.error_code, partition.records.as_ref().is_some_and(|it| !it.is_empty()))
+    (partition.error_code, partition.records.as_ref().is_some_and(|records| !records.is_empty()))
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_change_counts_at_the_next_request_on_every_shard() {
     admin.create("t", 2, &[]);
     let shards = admin.shards("t", 2).into_iter();
     let mut guests: Vec<_> =
-        shards.map(|it| Client::open_from(GUEST, broker.ports()[it])).collect();
+        shards.map(|shard| Client::open_from(GUEST, broker.ports()[shard])).collect();
     let mut check = |expected: i16| {
         for (partition, guest) in (0..).zip(&mut guests) {
             assert_eq!(guest.produce("t", partition, batch::of(&["a"])).error_code, expected);
@@ -64,7 +64,7 @@ fn a_change_counts_at_the_next_request_on_every_shard() {
     };
     for _ in 0..20 {
         let rights = [(Write, Topic, "t"), (Read, Topic, "t"), (Read, Group, "g")];
-        create(&mut admin, rights.map(|it| allow(GUEST, it)));
+        create(&mut admin, rights.map(|right| allow(GUEST, right)));
         check(0);
         assert_eq!(delete(&mut admin, of_guest()), (0, 3));
         check(TOPIC_DENIED);
@@ -151,8 +151,9 @@ fn a_transaction_takes_and_shows_only_what_is_allowed() {
     let init = InitProducerIdRequest::default()
         .with_transactional_id(id())
         .with_transaction_timeout_ms(60_000);
-    let given =
-        wait::for_some("an id", || Some(admin.call(&init, 4)).filter(|it| it.error_code == 0));
+    let given = wait::for_some("an id", || {
+        Some(admin.call(&init, 4)).filter(|response| response.error_code == 0)
+    });
     let write = |client: &mut Client, topic| {
         let batch = batch::transactional((given.producer_id.0, given.producer_epoch), 0, &["a"]);
         let request = produce_request(topic, 0, batch.into(), -1).with_transactional_id(id());
@@ -219,7 +220,10 @@ fn lists_leave_out_what_is_forbidden() {
 fn an_expression_finds_only_topics_that_the_member_may_see() {
     let (broker, mut admin) = locked();
     let ids = ["t-mine", "t-secret"].map(|name| topic_id(&mut admin, name));
-    create(&mut admin, [(Read, Topic, "t-mine"), (Read, Group, "*")].map(|it| allow(GUEST, it)));
+    create(
+        &mut admin,
+        [(Read, Topic, "t-mine"), (Read, Group, "*")].map(|right| allow(GUEST, right)),
+    );
     let assigned = |client: &mut Client, group| {
         commit(client, group, "t-mine");
         let beat = ConsumerGroupHeartbeatRequest::default()
@@ -229,7 +233,7 @@ fn an_expression_finds_only_topics_that_the_member_may_see() {
             .with_subscribed_topic_regex(Some(text("t-.*")))
             .with_topic_partitions(Some(Vec::new()));
         let topics = client.call(&beat, 1).assignment.expect("it has joined").topic_partitions;
-        ids.map(|id| topics.iter().any(|it| it.topic_id == id))
+        ids.map(|id| topics.iter().any(|topic| topic.topic_id == id))
     };
     let mut guest = guest(&broker);
     assert_eq!(assigned(&mut admin, "wide"), [true, true]);

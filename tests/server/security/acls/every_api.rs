@@ -179,7 +179,8 @@ fn send(client: &mut Client, sample: &Sample) -> Bytes {
     client
         .send(&frame(range.key, version, range.is_flexible(version), &sample.body))
         .expect("sent");
-    let response = client.receive().unwrap_or_else(|it| panic!("{} {version}: {it}", range.name));
+    let response =
+        client.receive().unwrap_or_else(|error| panic!("{} {version}: {error}", range.name));
     response.slice(4 + usize::from(range.response_header_has_tags(version))..)
 }
 
@@ -193,14 +194,16 @@ fn well_formed(sample: &Sample) -> Vec<u8> {
         body
     }
     match sample.api_key {
-        api::ALTER_CONFIGS => {
-            changed::<AlterConfigsRequest>(sample, |it| it.resources[0].configs.truncate(1))
-        }
-        api::INCREMENTAL_ALTER_CONFIGS => changed::<IncrementalAlterConfigsRequest>(sample, |it| {
-            it.resources[0].configs.truncate(1)
+        api::ALTER_CONFIGS => changed::<AlterConfigsRequest>(sample, |request| {
+            request.resources[0].configs.truncate(1)
         }),
+        api::INCREMENTAL_ALTER_CONFIGS => {
+            changed::<IncrementalAlterConfigsRequest>(sample, |request| {
+                request.resources[0].configs.truncate(1)
+            })
+        }
         api::CREATE_PARTITIONS => {
-            changed::<CreatePartitionsRequest>(sample, |it| it.topics.truncate(1))
+            changed::<CreatePartitionsRequest>(sample, |request| request.topics.truncate(1))
         }
         _ => sample.body.to_vec(),
     }
@@ -214,7 +217,8 @@ fn prepared(admin: &mut Client, sample: &Sample) -> Sample {
     }
     let id = super::clients::topic_id(admin, "topic");
     let mut body = well_formed(sample);
-    while let Some(at) = body.windows(16).position(|it| it == [7; 16] || it == [9; 16]) {
+    while let Some(at) = body.windows(16).position(|window| window == [7; 16] || window == [9; 16])
+    {
         body[at..at + 16].copy_from_slice(id.as_bytes());
     }
     Sample { body: body.into(), ..*sample }
@@ -229,19 +233,21 @@ fn each_api_needs_its_rights_and_no_others() {
         let Sample { api_key, version, .. } = sample;
         let Row { rights, denials } = row(api_key, version);
         let other = alternative(api_key);
-        let lacking =
-            |it: &Right<'static>| (Vec::from_iter(other.into_iter().chain([*it])), Some(code(*it)));
-        let sufficient = other.map(|it| vec![it]).into_iter().chain([rights.clone()]);
-        for case in rights.iter().map(lacking).chain(sufficient.map(|it| (it, None))) {
+        let lacking = |right: &Right<'static>| {
+            (Vec::from_iter(other.into_iter().chain([*right])), Some(code(*right)))
+        };
+        let sufficient = other.map(|right| vec![right]).into_iter().chain([rights.clone()]);
+        for case in rights.iter().map(lacking).chain(sufficient.map(|rights| (rights, None))) {
             let host = Ipv4Addr::new(127, 0, 1, u8::try_from(clients.len() + 1).expect("few"));
             let client = clients.entry(case.clone()).or_insert_with(|| {
                 let rights = case.0.iter().copied();
                 match case.1 {
-                    Some(_) => {
-                        create(&mut admin, rights.map(|it| deny(host, it)).chain(everything(host)))
-                    }
+                    Some(_) => create(
+                        &mut admin,
+                        rights.map(|right| deny(host, right)).chain(everything(host)),
+                    ),
                     // Some samples name more than one resource.
-                    None => create(&mut admin, rights.map(|it| allow(host, widened(it)))),
+                    None => create(&mut admin, rights.map(|right| allow(host, widened(right)))),
                 }
                 Client::open_from(host, broker.ports()[0])
             });
@@ -261,20 +267,27 @@ fn widened((operation, kind, name): Right<'_>) -> Right<'_> {
 #[test]
 fn no_answer_tells_whether_a_forbidden_topic_exists() {
     let (broker, mut admin) = locked();
-    let others = [group(All), id(All)].map(|it| allow(super::GUEST, widened(it)));
+    let others = [group(All), id(All)].map(|right| allow(super::GUEST, widened(right)));
     create(&mut admin, others);
     admin.create("seen", 1, &[]);
     super::clients::commit(&mut admin, "group", "seen");
-    let names_it = |it: &Sample| it.body.windows(5).any(|bytes| bytes == b"topic");
-    let samples =
-        requests().into_iter().map(|(it, _)| Sample { body: well_formed(&it).into(), ..it });
+    let names_it = |sample: &Sample| sample.body.windows(5).any(|bytes| bytes == b"topic");
+    let samples = requests()
+        .into_iter()
+        .map(|(sample, _)| Sample { body: well_formed(&sample).into(), ..sample });
     let samples: Vec<_> = samples.filter(names_it).collect();
     assert!(100 < samples.len(), "{}", samples.len());
     let mut guest = guest(&broker);
-    let missing: Vec<_> = samples.iter().map(|it| send(&mut guest, it)).collect();
+    let missing: Vec<_> = samples.iter().map(|sample| send(&mut guest, sample)).collect();
     admin.create("topic", 3, &[]);
-    for (it, missing) in samples.iter().zip(missing) {
-        assert_eq!(send(&mut guest, it), missing, "API {} version {}", it.api_key, it.version);
+    for (sample, missing) in samples.iter().zip(missing) {
+        assert_eq!(
+            send(&mut guest, sample),
+            missing,
+            "API {} version {}",
+            sample.api_key,
+            sample.version
+        );
     }
     assert_eq!(admin.leaders("topic").len(), 3, "it is neither gone nor grown");
 }

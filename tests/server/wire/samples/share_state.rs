@@ -28,7 +28,10 @@ pub fn sample(api_key: i16, version: i16) -> (Sample, Option<Request>) {
         StateOperation::Delete,
         StateOperation::Summarize,
     ];
-    let value = operations.into_iter().find(|it| api_of(it) == api_key).expect("it is one of them");
+    let value = operations
+        .into_iter()
+        .find(|operation| api_of(operation) == api_key)
+        .expect("it is one of them");
     let items = vec![Item { topic: TopicId([7; 16]), number: 0, value }];
     let request = ShareStateRequest { group: "group".into(), items, has_empty_topic: false };
     let mut writer = Writer::new(true, 0);

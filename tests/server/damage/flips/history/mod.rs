@@ -38,7 +38,7 @@ pub struct Directory {
 
 pub fn directory(state: &str) -> &'static Directory {
     static BOTH: LazyLock<[Directory; 2]> = LazyLock::new(build);
-    &BOTH[STATES.iter().position(|it| *it == state).expect("stopped or killed")]
+    &BOTH[STATES.iter().position(|known| *known == state).expect("stopped or killed")]
 }
 
 fn build() -> [Directory; 2] {

@@ -139,14 +139,14 @@ impl Writer {
             Fate::Plain
         };
         noted.end = records.last().expect("a word has letters").offset + 1;
-        noted.records.extend(records.into_iter().map(|it| (it, fate)));
+        noted.records.extend(records.into_iter().map(|record| (record, fate)));
     }
 
     fn end_in(&mut self, topic: &str, name: &str, commits: bool) {
         let open = Fate::Open { producer: self.end(name, commits) };
         let noted = self.model.topic(topic);
         let fate = if commits { Fate::Committed { marker: noted.end } } else { Fate::Aborted };
-        noted.records.iter_mut().filter(|it| it.1 == open).for_each(|it| it.1 = fate);
+        noted.records.iter_mut().filter(|entry| entry.1 == open).for_each(|entry| entry.1 = fate);
         noted.end += 1;
         assert_eq!(self.client.end(topic, 0), noted.end);
     }

@@ -15,7 +15,7 @@ fn examples_hide_no_line_and_need_no_other_crate() {
     let lock = read(Path::new("Cargo.lock")).replace('-', "_");
     for text in texts {
         assert!(!text.contains("//! # "), "a hidden line in {text}");
-        let words = text.split(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
         for (first, _) in words.filter_map(|word| word.split_once("::")) {
             let is_crate = lock.contains(&format!("name = {first:?}"));
             assert!(!is_crate || first == "uringlog", "an example needs the crate {first}");

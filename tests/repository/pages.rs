@@ -32,7 +32,7 @@ pub fn manual() -> Vec<PathBuf> {
 }
 
 pub fn is_page(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "md")
+    path.extension().is_some_and(|extension| extension == "md")
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
@@ -70,7 +70,8 @@ fn follow(page: &Path, target: &str) -> Option<PathBuf> {
     let (name, anchor) = target.split_once('#').unwrap_or((target, ""));
     let file = if name.is_empty() { page.to_owned() } else { page.parent()?.join(name) };
     let file = file.canonicalize().ok()?;
-    (anchor.is_empty() || anchors(&read(&file)).iter().any(|it| it == anchor)).then_some(file)
+    (anchor.is_empty() || anchors(&read(&file)).iter().any(|heading| heading == anchor))
+        .then_some(file)
 }
 
 /// As GitHub makes them of headings: lower case, without punctuation, hyphens for blanks.
@@ -82,7 +83,7 @@ fn anchors(text: &str) -> Vec<String> {
             Event::Start(Tag::Heading { .. }) => title.clear(),
             Event::Text(words) | Event::Code(words) => title.push_str(&words),
             Event::End(TagEnd::Heading(_)) => {
-                title.retain(|it| it.is_alphanumeric() || " -_".contains(it));
+                title.retain(|letter| letter.is_alphanumeric() || " -_".contains(letter));
                 anchors.push(title.to_lowercase().replace(' ', "-"));
             }
             _ => {}
@@ -126,7 +127,8 @@ fn the_developers_index_lists_every_page() {
 #[test]
 fn every_page_is_within_two_clicks_of_the_readme() {
     let near = linked(&top().join("README.md"));
-    let far: Vec<_> = near.iter().filter(|it| is_page(it)).flat_map(|it| linked(it)).collect();
+    let far: Vec<_> =
+        near.iter().filter(|page| is_page(page)).flat_map(|page| linked(page)).collect();
     for page in &manual()[1..] {
         let page = page.canonicalize().expect("it was listed");
         assert!(near.contains(&page) || far.contains(&page), "link {}", page.display());

@@ -131,10 +131,10 @@ fn check_command(words: &[String]) -> Result<(), String> {
         CommandLine::try_parse_from(line).map_err(|error| error.to_string())?;
     }
     if program == "scripts/kafka" {
-        let script = fs::read_to_string(top().join(program)).map_err(|it| it.to_string())?;
+        let script = fs::read_to_string(top().join(program)).map_err(|error| error.to_string())?;
         let tool = rest.first().ok_or("scripts/kafka without a tool")?;
         let forms = [format!("\n    {tool}) echo "), format!("\n#   scripts/kafka {tool} ")];
-        if !forms.iter().any(|it| script.contains(it)) {
+        if !forms.iter().any(|form| script.contains(form)) {
             return Err(format!("scripts/kafka knows no {tool}"));
         }
     }
@@ -156,7 +156,7 @@ fn check_command(words: &[String]) -> Result<(), String> {
     }
     if let Some(options) = words.join(" ").strip_prefix(EMBEDDED_BENCHMARK) {
         let source = read("bench-harness/embedded/src/main.rs");
-        let mut flags = options.split(' ').filter_map(|it| it.strip_prefix("--"));
+        let mut flags = options.split(' ').filter_map(|word| word.strip_prefix("--"));
         let unknown = flags.find(|flag| !source.contains(&format!("\n    {flag}: ")));
         return unknown.map_or(Ok(()), |flag| Err(format!("there is no option --{flag}")));
     }
@@ -183,7 +183,7 @@ fn check_command(words: &[String]) -> Result<(), String> {
 /// A program of the workspace, and a command that its `enum Command` has.
 fn check_member(name: &str, command: &str) -> Result<(), String> {
     let cli = top().join(name).join("src/cli.rs");
-    let source = fs::read_to_string(&cli).map_err(|it| format!("{}: {it}", cli.display()))?;
+    let source = fs::read_to_string(&cli).map_err(|error| format!("{}: {error}", cli.display()))?;
     let (first, rest) = command.split_at(1);
     let variant = format!("\n    {}{rest}", first.to_uppercase());
     let is_known = [",", "("].iter().any(|end| source.contains(&format!("{variant}{end}")));
@@ -269,7 +269,7 @@ fn every_limit_has_its_name() {
 fn users_see_no_constants_among_the_limits() {
     let visible = regex::Regex::new("[^-]`[A-Z]+(_[A-Z]+)+`").expect("the pattern is valid");
     let text = read(LIMITS_PAGE);
-    let found = visible.find(&text).map(|it| it.as_str());
+    let found = visible.find(&text).map(|found| found.as_str());
     assert_eq!(found, None, "put the name in a comment: <!--`NAME`-->");
 }
 

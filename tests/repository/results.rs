@@ -12,23 +12,24 @@ const BYTES_MAX: u64 = 2_000_000;
 fn tracked() -> Vec<PathBuf> {
     let listed =
         Command::new("git").args(["ls-files", "-z", "results"]).current_dir(top()).output();
-    let names = listed.map(|it| it.stdout).unwrap_or_default();
+    let names = listed.map(|output| output.stdout).unwrap_or_default();
     let names = String::from_utf8(names).expect("names here are text");
     names.split_terminator('\0').filter_map(|name| top().join(name).canonicalize().ok()).collect()
 }
 
 #[test]
 fn results_are_light() {
-    let bytes: u64 = tracked().iter().map(|it| it.metadata().expect("it is there").len()).sum();
+    let bytes: u64 = tracked().iter().map(|path| path.metadata().expect("it is there").len()).sum();
     assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see bench-harness/README.md");
 }
 
 #[test]
 fn the_readme_quotes_the_published_figures_and_disk() {
     let [readme, report, figures] = ["README.md", "results/report.md", "results/figures.md"]
-        .map(|it| read(it).replace("**", ""));
-    let section = readme.split("\n## ").find(|it| it.starts_with("How fast")).expect("a section");
-    let rows = Vec::from_iter(section.lines().filter(|it| it.starts_with("| ")));
+        .map(|path| read(path).replace("**", ""));
+    let section =
+        readme.split("\n## ").find(|section| section.starts_with("How fast")).expect("a section");
+    let rows = Vec::from_iter(section.lines().filter(|line| line.starts_with("| ")));
     assert!(7 <= rows.len(), "{section}");
     for row in rows {
         assert!(figures.contains(row.trim_end_matches(" not run |")), "no published row is {row}");
@@ -41,16 +42,18 @@ fn the_readme_quotes_the_published_figures_and_disk() {
 
 #[test]
 fn links_of_reports_lead_somewhere() {
-    for report in tracked().iter().filter(|it| is_page(it)) {
+    for report in tracked().iter().filter(|path| is_page(path)) {
         assert_eq!(dead_links(report), [""; 0], "{}", report.display());
     }
 }
 
 #[test]
 fn every_picture_is_shown() {
-    let (reports, others): (Vec<_>, Vec<_>) = tracked().into_iter().partition(|it| is_page(it));
+    let (reports, others): (Vec<_>, Vec<_>) = tracked().into_iter().partition(|path| is_page(path));
     let shown: Vec<_> = manual().iter().chain(&reports).flat_map(|page| linked(page)).collect();
-    for picture in others.iter().filter(|it| it.extension().is_some_and(|it| it == "svg")) {
+    for picture in
+        others.iter().filter(|path| path.extension().is_some_and(|extension| extension == "svg"))
+    {
         assert!(shown.contains(picture), "no page shows {}", picture.display());
     }
 }

@@ -12,7 +12,7 @@ fn every_test_program_that_a_script_names_exists() {
     let search = ["-rhoIE", "--", r#"--test("?, "| )[a-z_]+"#, "scripts", "tests", "docs"];
     let found = Command::new("grep").args(search).current_dir(top()).output().expect("grep");
     let found = String::from_utf8(found.stdout).expect("text");
-    let names: Vec<_> = found.lines().filter_map(|it| it.rsplit([' ', '"']).next()).collect();
+    let names: Vec<_> = found.lines().filter_map(|line| line.rsplit([' ', '"']).next()).collect();
     assert!(names.contains(&"log"), "the search finds nothing");
     for name in names {
         assert!(top().join("tests").join(name).join("main.rs").exists(), "--test {name}");
@@ -92,8 +92,8 @@ fn serve_adds_the_status_page_unless_its_port_is_configured_or_busy() {
 #[test]
 fn every_suite_has_its_module() {
     let script = read("scripts/dev/suite");
-    let modules = script.split_whitespace().filter_map(|it| it.strip_prefix("module="));
-    let files = Vec::from_iter(modules.map(|it| format!("{}.py", it.replace('.', "/"))));
+    let modules = script.split_whitespace().filter_map(|word| word.strip_prefix("module="));
+    let files = Vec::from_iter(modules.map(|module| format!("{}.py", module.replace('.', "/"))));
     assert!(!files.is_empty(), "the search finds nothing");
     for file in files {
         assert!(top().join("tests/system").join(&file).exists(), "{file}");
@@ -122,13 +122,16 @@ fn a_change_selects_the_tests_that_it_can_affect() {
 fn every_test_program_is_run_and_affected_by_the_log() {
     let script = read(top().join("scripts/test"));
     let of_log = affected("src/engine/log/append.rs\n");
-    let listed = script.lines().find_map(|it| it.strip_prefix("programs=(")).expect("a list");
+    let listed = script.lines().find_map(|line| line.strip_prefix("programs=(")).expect("a list");
     for entry in fs::read_dir(top().join("tests")).expect("the repository is readable") {
         let entry = entry.expect("readable");
         let name = entry.file_name().into_string().expect("a plain name");
         if entry.path().join("main.rs").exists() && name != "repository" {
-            assert!(listed.split([' ', ')']).any(|it| it == name), "scripts/test lacks {name}");
-            assert!(of_log.split(' ').any(|it| it == name), "scripts/dev/affected lacks {name}");
+            assert!(listed.split([' ', ')']).any(|word| word == name), "scripts/test lacks {name}");
+            assert!(
+                of_log.split(' ').any(|word| word == name),
+                "scripts/dev/affected lacks {name}"
+            );
         }
     }
 }

@@ -176,7 +176,7 @@ fn tidy() {
 fn nothing_strays_at_the_root() {
     let root = env!("CARGO_MANIFEST_DIR");
     let listed = Command::new("git").args(["ls-files"]).current_dir(root).output();
-    let listed = listed.ok().filter(|it| it.status.success()).map(|it| it.stdout);
+    let listed = listed.ok().filter(|output| output.status.success()).map(|output| output.stdout);
     let text = String::from_utf8(listed.unwrap_or_default()).expect("names here are ASCII");
     let strays = strays(&text);
     assert!(strays.is_empty(), "at the root, and not in ROOT of this test: {strays:?}");
@@ -185,7 +185,7 @@ fn nothing_strays_at_the_root() {
 
 /// The first components of those paths, one a line, that are not under an entry of [`ROOT`].
 fn strays(paths: &str) -> Vec<&str> {
-    let tops = paths.lines().filter_map(|it| it.split('/').next());
+    let tops = paths.lines().filter_map(|path| path.split('/').next());
     tops.filter(|top| !ROOT.contains(top)).collect()
 }
 
@@ -247,20 +247,20 @@ fn every_rule_finds_its_violation() {
     for (path, text, expected) in cases {
         let mut errors = Vec::new();
         check(Path::new(path), text, &mut errors);
-        let found = errors.iter().any(|it| it.contains(expected));
+        let found = errors.iter().any(|error| error.contains(expected));
         assert!(found, "{path}: {text:.60} gave {errors:?}");
     }
 }
 
 fn rust_files(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
-    let mut paths: Vec<_> = entries.map(|it| it.expect("readable").path()).collect();
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("readable").path()).collect();
     paths.sort();
     let mut files = Vec::new();
     for path in paths {
         if path.is_dir() {
             files.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|it| it == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             files.push(path);
         }
     }
@@ -279,10 +279,10 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
             words(place, line).into_iter().for_each(|what| say(index + 1, what));
         }
     }
-    if DATA_DIRECTORY_PLACES.iter().any(|it| place.starts_with(it)) {
-        for (index, line) in text.lines().take_while(|it| *it != "#[cfg(test)]").enumerate() {
+    if DATA_DIRECTORY_PLACES.iter().any(|prefix| place.starts_with(prefix)) {
+        for (index, line) in text.lines().take_while(|line| *line != "#[cfg(test)]").enumerate() {
             let line = line.split("fs::with_path(").next().unwrap_or_default();
-            for word in BY_PATH_WORDS.iter().filter(|it| line.contains(**it)) {
+            for word in BY_PATH_WORDS.iter().filter(|word| line.contains(**word)) {
                 say(index + 1, format!("`{word}` goes by path: use `disk::fs`"));
             }
         }
@@ -296,7 +296,8 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     if let Some((_crate, inside)) = in_crate {
         layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
-    if let Some(inside) = place.strip_prefix("src/broker/broker/").filter(|it| *it != "mod.rs") {
+    if let Some(inside) = place.strip_prefix("src/broker/broker/").filter(|file| *file != "mod.rs")
+    {
         broker_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
 }
@@ -306,17 +307,17 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
 fn words(place: &str, line: &str) -> Vec<String> {
     let code = line.split("//").next().unwrap_or_default();
     let mut found = Vec::new();
-    let allowed = UNSAFE_PLACES.iter().any(|it| place.starts_with(it));
+    let allowed = UNSAFE_PLACES.iter().any(|prefix| place.starts_with(prefix));
     if !allowed && has_word(code, "unsafe") {
         found.push("unsafe belongs in ring, sys and the mmap module".to_owned());
     }
-    if PURE_PLACES.iter().any(|it| place.starts_with(it)) {
-        for word in IMPURE_WORDS.iter().filter(|it| code.contains(**it)) {
+    if PURE_PLACES.iter().any(|prefix| place.starts_with(prefix)) {
+        for word in IMPURE_WORDS.iter().filter(|word| code.contains(**word)) {
             found.push(format!("`{word}` in the pure core"));
         }
     }
-    let doc = ["/// ", "//! "].iter().find_map(|it| line.trim_start().strip_prefix(it));
-    if doc.is_some_and(|it| it.starts_with("Of ") || it.starts_with("The same")) {
+    let doc = ["/// ", "//! "].iter().find_map(|marker| line.trim_start().strip_prefix(marker));
+    if doc.is_some_and(|text| text.starts_with("Of ") || text.starts_with("The same")) {
         found.push("a doc comment names its subject".to_owned());
     }
     let levels = ["error", "warn", "info", "debug", "trace"];
@@ -332,7 +333,7 @@ fn words(place: &str, line: &str) -> Vec<String> {
     }
     if place.starts_with("src/") && place != "src/engine/units.rs" {
         let integers = ["usize", "u64", "u32", "u16", "u8", "i64", "i32", "i16", "i8", "isize"];
-        for integer in integers.iter().filter(|it| code.contains(&format!(" as {it}"))) {
+        for integer in integers.iter().filter(|integer| code.contains(&format!(" as {integer}"))) {
             found.push(format!("`as {integer}` outside units.rs"));
         }
     }
@@ -345,7 +346,7 @@ fn words(place: &str, line: &str) -> Vec<String> {
 }
 
 fn has_word(code: &str, word: &str) -> bool {
-    code.split(|it: char| !it.is_alphanumeric() && it != '_').any(|it| it == word)
+    code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').any(|part| part == word)
 }
 
 /// Line and length of each function, found by indentation as rustfmt lays it out.
@@ -356,7 +357,7 @@ fn functions(text: &str) -> Vec<(usize, usize)> {
         let indent = line.len() - line.trim_start().len();
         let code = line.trim();
         let head = code.split('(').next().unwrap_or_default();
-        let is_function = head.split_whitespace().any(|it| it == "fn") && code.contains('(');
+        let is_function = head.split_whitespace().any(|part| part == "fn") && code.contains('(');
         if is_function && !code.starts_with("//") && !code.ends_with(';') && !code.ends_with('}') {
             open.push((index, indent));
         }
@@ -375,7 +376,7 @@ fn layers(inside: &str, text: &str) -> Vec<(usize, String)> {
         return Vec::new();
     }
     let layer = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-    let Some(rank) = LAYERS.iter().position(|it| *it == layer) else {
+    let Some(rank) = LAYERS.iter().position(|known| *known == layer) else {
         return vec![(1, format!("`{layer}` is no layer"))];
     };
     let mut found = Vec::new();
@@ -400,7 +401,7 @@ fn without_comments(text: &str) -> Vec<&str> {
 
 /// Uses of a module of `broker` that stands above this file's.
 fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
-    let rank_of = |name: &str| BROKER_MODULES.iter().position(|it| *it == name);
+    let rank_of = |name: &str| BROKER_MODULES.iter().position(|known| *known == name);
     let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
     let Some(rank) = rank_of(module) else {
         return vec![(1, format!("`{module}` is in no layer of the broker"))];
@@ -414,7 +415,7 @@ fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
             let line = code[..at].matches('\n').count() + 1;
             for used in first_segments(&code[at + root.len()..]) {
                 let what = match rank_of(used) {
-                    Some(it) if rank < it => "is below it and may not use it",
+                    Some(used_rank) if rank < used_rank => "is below it and may not use it",
                     // In a file's own tests, `super::` ends one module earlier.
                     None if root != upwards => "must name its module, not a re-export",
                     _ => continue,
@@ -429,7 +430,8 @@ fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
 /// The first name of a path, or of each path in a group like `{a::b, c}`.
 fn first_segments(path: &str) -> Vec<&str> {
     fn name(text: &str) -> &str {
-        let mut names = text.trim_start().split(|it: char| !it.is_alphanumeric() && it != '_');
+        let mut names =
+            text.trim_start().split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         names.next().unwrap_or_default()
     }
     if !path.starts_with('{') {
@@ -445,7 +447,7 @@ fn first_segments(path: &str) -> Vec<&str> {
             _ => {}
         }
     }
-    names.retain(|it| !it.is_empty());
+    names.retain(|name| !name.is_empty());
     names
 }
 

@@ -21,7 +21,7 @@ const INTERNAL: &str = r"(?ix) \b(
 
 fn internal_words(text: &str) -> Vec<String> {
     let pattern = Regex::new(INTERNAL).expect("the pattern is valid");
-    pattern.find_iter(text).map(|it| it.as_str().to_owned()).collect()
+    pattern.find_iter(text).map(|found| found.as_str().to_owned()).collect()
 }
 
 /// The text of a page and of its examples, without code spans and link targets.
@@ -44,7 +44,7 @@ fn help(command: &mut Command) -> String {
 #[test]
 fn the_users_pages_have_no_internal_words() {
     let entries = fs::read_dir(top().join("docs")).expect("the repository is readable");
-    let docs = entries.map(|entry| entry.expect("readable").path()).filter(|it| is_page(it));
+    let docs = entries.map(|entry| entry.expect("readable").path()).filter(|path| is_page(path));
     let pages = docs.chain(["README.md", "CHANGELOG.md"].map(|name| top().join(name)));
     let found = pages.map(|page| (internal_words(&prose(&read(&page))), page));
     let found: Vec<_> = found.filter(|(words, _)| !words.is_empty()).collect();

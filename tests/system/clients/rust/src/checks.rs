@@ -46,7 +46,7 @@ impl Report {
         println!("moved\t{}", received.len());
         for partition in 0..PARTITIONS {
             let of = |all: &[Sent]| -> Vec<Sent> {
-                all.iter().filter(|it| it.partition == partition).cloned().collect()
+                all.iter().filter(|record| record.partition == partition).cloned().collect()
             };
             let wanted = of(sent);
             let got = of(received);

@@ -30,7 +30,7 @@ fn number(partition: usize) -> i32 {
 }
 
 fn as_sent(message: &BorrowedMessage<'_>) -> Outcome<Sent> {
-    let text = |bytes: Option<&[u8]>| bytes.map(|it| String::from_utf8(it.to_vec())).transpose();
+    let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8(bytes.to_vec())).transpose();
     let header = message.headers().map(|headers| headers.get(0).value);
     Ok(Sent {
         partition: usize::try_from(message.partition())?,
@@ -146,7 +146,7 @@ impl Run {
         from.add_partition_offset(&topic, 2, offset)?;
         consumer.assign(&from)?;
         let received = self.read(&consumer, 600)?;
-        let wanted: Vec<_> = sent.iter().filter(|it| it.partition == 2).skip(400).collect();
+        let wanted: Vec<_> = sent.iter().filter(|record| record.partition == 2).skip(400).collect();
         let is_same = received.iter().collect::<Vec<_>>() == wanted;
         self.report.equal("read from that time on", is_same, true);
         Ok(())
@@ -223,7 +223,7 @@ impl Run {
         let mut asked = TopicPartitionList::new();
         asked.add_partition_range(topic, 0, number(PARTITIONS) - 1);
         let found = self.member(group, "classic")?.committed_offsets(asked, PATIENCE)?;
-        Ok(found.elements().iter().map(|it| it.offset()).collect())
+        Ok(found.elements().iter().map(|element| element.offset()).collect())
     }
 
     async fn transactions(&mut self) -> Outcome<()> {

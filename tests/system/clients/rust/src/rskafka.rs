@@ -26,7 +26,7 @@ fn compression(codec: &str) -> Compression {
 }
 
 fn to_send(one: &Sent) -> Outcome<Record> {
-    let header = one.header.iter().map(|it| ("number".to_owned(), it.clone().into_bytes()));
+    let header = one.header.iter().map(|number| ("number".to_owned(), number.clone().into_bytes()));
     Ok(Record {
         key: one.key.clone().map(String::into_bytes),
         value: one.value.clone().map(String::into_bytes),
@@ -64,11 +64,11 @@ async fn read(partition: &PartitionClient, from: i64) -> Outcome<Vec<Record>> {
     let mut next = from;
     loop {
         let (records, watermark) = partition.fetch_records(next, 1..1 << 20, 1000).await?;
-        for it in records {
+        for fetched in records {
             // A fetch begins with the batch that holds the offset.
-            if next <= it.offset {
-                next = it.offset + 1;
-                found.push(it.record);
+            if next <= fetched.offset {
+                next = fetched.offset + 1;
+                found.push(fetched.record);
             }
         }
         if watermark <= next {
@@ -83,7 +83,7 @@ async fn codec(client: &Client, codec: &str, many: usize, report: &mut Report) -
     let mut received = Vec::new();
     for number in 0..PARTITIONS {
         let partition = partition_of(client, &topic, number).await?;
-        let own = sent.iter().filter(|it| it.partition == number);
+        let own = sent.iter().filter(|record| record.partition == number);
         let own = own.map(to_send).collect::<Outcome<Vec<_>>>()?;
         for batch in own.chunks(BATCH) {
             partition.produce(batch.to_vec(), compression(codec)).await?;
@@ -114,7 +114,7 @@ async fn bounds(client: &Client, report: &mut Report) -> Outcome<()> {
     report.equal("a fetch below the log start is refused", below.is_err(), true);
     client.controller_client()?.delete_topic(&topic, TIMEOUT_MS).await?;
     let topics = client.list_topics().await?;
-    report.equal("a deleted topic is gone", topics.iter().any(|it| it.name == topic), false);
+    report.equal("a deleted topic is gone", topics.iter().any(|listed| listed.name == topic), false);
     Ok(())
 }
 

@@ -46,19 +46,19 @@ fn measure(criterion: &mut Criterion, count: u128, topics: u128) {
     });
     let mut cache = Cache::new(&[7; 16]);
     let mut group = criterion.benchmark_group(format!("{count} ACLs on {topics} topics"));
-    group.bench_function("cached", |it| {
-        it.iter(|| {
+    group.bench_function("cached", |bencher| {
+        bencher.iter(|| {
             turns.next().map(|(who, what)| assert!(cache.allows(who, Operation::Write, what)))
         });
     });
-    group.bench_function("first", |it| {
-        it.iter(|| {
+    group.bench_function("first", |bencher| {
+        bencher.iter(|| {
             turns.next().map(|(who, what)| assert!(who.rule(Operation::Write, what).allows()))
         });
     });
     let new = acl(count + 1, topics);
-    group.bench_function("next image", |it| {
-        it.iter(|| black_box(&mut acls.clone()).insert([u8::MAX; 16], &new));
+    group.bench_function("next image", |bencher| {
+        bencher.iter(|| black_box(&mut acls.clone()).insert([u8::MAX; 16], &new));
     });
     group.finish();
 }

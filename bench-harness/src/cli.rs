@@ -90,11 +90,11 @@ pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
         Command::SelfTest { out } => {
             run::run(run::Options { out, ..Parser::parse_from(["run", "self-test", "--quick"]) })
         }
-        Command::Chains(it) => run::commands::replaced("chains", "socket", &it.arguments),
+        Command::Chains(old) => run::commands::replaced("chains", "socket", &old.arguments),
         Command::Journal(options) => run::commands::journal(&options),
         Command::Load(load) => load::run(&load),
         Command::Replay(options) => replay::run(&options),
         Command::ServeFloor(options) => floor::serve(&options),
-        Command::Splice(it) => run::commands::replaced("splice", "reads", &it.arguments),
+        Command::Splice(old) => run::commands::replaced("splice", "reads", &old.arguments),
     }
 }

@@ -18,7 +18,7 @@ mod tests {
 
     #[test]
     fn dates_have_their_forms() {
-        let form = |text: String| text.replace(|it: char| it.is_ascii_digit(), "0");
+        let form = |text: String| text.replace(|letter: char| letter.is_ascii_digit(), "0");
         assert_eq!(form(now()), "0000-00-00T00:00:00Z");
         assert_eq!(form(stamp()), "00000000-000000");
     }

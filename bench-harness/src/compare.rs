@@ -71,12 +71,14 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
     let mut after = Run::load(after)?;
     forget_new_parameters(&mut before.figures, &after.figures);
     forget_new_parameters(&mut after.figures, &before.figures);
-    let names = |text: &String, it: &Figure| it.figure.contains(text);
-    if let Some(text) = only.iter().find(|text| !before.figures.iter().any(|it| names(text, it))) {
+    let names = |text: &String, figure: &Figure| figure.figure.contains(text);
+    if let Some(text) =
+        only.iter().find(|text| !before.figures.iter().any(|figure| names(text, figure)))
+    {
         return Err(ExperimentError::Usage(format!("--only {text}: A has no such figure")));
     }
     for run in [&mut before, &mut after] {
-        run.figures.retain(|it| only.is_empty() || only.iter().any(|text| names(text, it)));
+        run.figures.retain(|figure| only.is_empty() || only.iter().any(|text| names(text, figure)));
     }
     let threshold = threshold(&before.noise, &after.noise);
     let after_it = After { figures: &after.figures, cells: &after.state.cells, is_paired };
@@ -86,7 +88,8 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
         before.label, before.state.command, after.label, after.state.command
     );
     println!("{}", method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold));
-    let count = |finding| compared.iter().filter(|it| it.finding == finding).count();
+    let count =
+        |finding| compared.iter().filter(|comparison| comparison.finding == finding).count();
     for one in &compared {
         match one.finding {
             Finding::Regression => println!("WORSE   {}: {}", one.name, one.text),
@@ -132,15 +135,16 @@ fn method(rounds: u32, is_paired: bool, threshold: f64) -> String {
 /// A parameter that only one version of the harness knows would keep all figures of its experiment
 /// from being matched. It is forgotten where it tells no figures of a name apart.
 fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
-    let known =
-        others.iter().flat_map(|it| it.parameters.keys().map(|name| (&it.place.experiment, name)));
+    let known = others
+        .iter()
+        .flat_map(|figure| figure.parameters.keys().map(|name| (&figure.place.experiment, name)));
     let known: HashSet<_> = known.collect();
-    let name = |it: &&mut Figure| (it.place.experiment.clone(), it.figure.clone());
+    let name = |figure: &&mut Figure| (figure.place.experiment.clone(), figure.figure.clone());
     for ((experiment, _), mut all) in figures.iter_mut().into_group_map_by(name) {
         for (name, value) in all[0].parameters.clone() {
             let is_new = !known.contains(&(&experiment, &name));
-            if is_new && all.iter().all(|it| it.parameters.get(&name) == Some(&value)) {
-                all.iter_mut().for_each(|it| drop(it.parameters.remove(&name)));
+            if is_new && all.iter().all(|figure| figure.parameters.get(&name) == Some(&value)) {
+                all.iter_mut().for_each(|figure| drop(figure.parameters.remove(&name)));
             }
         }
     }
@@ -149,7 +153,7 @@ fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
 /// How many figures of which experiment one run has alone.
 fn lonely(compared: &[Compared], finding: Finding) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
-    for one in compared.iter().filter(|it| it.finding == finding) {
+    for one in compared.iter().filter(|comparison| comparison.finding == finding) {
         let experiment = one.name.split(' ').next().unwrap_or_default();
         *counts.entry(experiment).or_default() += 1;
     }
@@ -164,10 +168,14 @@ fn threshold(before: &[Noise], after: &[Noise]) -> f64 {
 /// What the middle half of a calibration loop's times spans, relative to their median: the most of
 /// the arithmetic and of each file system's syncs.
 fn scatter(noise: &[Noise]) -> f64 {
-    let cpu = noise.iter().map(|it| f64_of(it.cpu_ns)).collect_vec();
-    let syncs = noise.iter().map(|it| (&it.file_system, f64_of(it.sync_ns))).into_group_map();
-    let spreads = syncs.values().chain([&cpu]).filter_map(|it| middle_half(it));
-    spreads.filter(|it| 0.0 < it.median).map(|it| (it.max - it.min) / it.median).fold(0.0, f64::max)
+    let cpu = noise.iter().map(|sample| f64_of(sample.cpu_ns)).collect_vec();
+    let syncs =
+        noise.iter().map(|sample| (&sample.file_system, f64_of(sample.sync_ns))).into_group_map();
+    let spreads = syncs.values().chain([&cpu]).filter_map(|values| middle_half(values));
+    spreads
+        .filter(|spread| 0.0 < spread.median)
+        .map(|spread| (spread.max - spread.min) / spread.median)
+        .fold(0.0, f64::max)
 }
 
 /// The second run.
@@ -181,12 +189,13 @@ struct After<'a> {
 impl After<'_> {
     /// Whether a figure of the first run, which this one hasn't, was to be had here.
     fn has_lost(&self, old: &Figure) -> bool {
-        let broke = |it: &&CellState| ["failed", "interrupted"].contains(&it.state.as_str());
+        let broke = |cell: &&CellState| ["failed", "interrupted"].contains(&cell.state.as_str());
         // Any round of the cell counts.
         let in_round = |round: u32| Place { round, ..old.place.clone() };
-        let is_there =
-            |it: &Figure| it.place == in_round(it.place.round) && it.parameters == old.parameters;
-        self.cells.iter().filter(broke).any(|it| in_round(it.place.round).is_of(&it.place))
+        let is_there = |figure: &Figure| {
+            figure.place == in_round(figure.place.round) && figure.parameters == old.parameters
+        };
+        self.cells.iter().filter(broke).any(|cell| in_round(cell.place.round).is_of(&cell.place))
             || self.figures.iter().any(is_there)
     }
 }
@@ -195,13 +204,16 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
     let before = by_name(before);
     let second = after;
     let after = by_name(after.figures);
-    let timed = before.iter().filter(|it| matches!(it.1[0].better, Better::Lower | Better::Higher));
+    let timed =
+        before.iter().filter(|entry| matches!(entry.1[0].better, Better::Lower | Better::Higher));
     let shifts: BTreeMap<_, _> = timed
         .filter_map(|(name, old)| Some((name, Shift::of(old, after.get(name)?, second.is_paired)?)))
         .collect();
     let cutoffs = [false, true].map(|is_worse| {
-        let chances = shifts.iter().filter_map(|(name, it)| {
-            Some(it.chances?[usize::from((before[*name][0].better == Better::Lower) == is_worse)])
+        let chances = shifts.iter().filter_map(|(name, shift)| {
+            Some(
+                shift.chances?[usize::from((before[*name][0].better == Better::Lower) == is_worse)],
+            )
         });
         cutoff(chances.collect())
     });
@@ -233,16 +245,16 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
 
 /// The figures of each name, one for each round.
 fn by_name(figures: &[Figure]) -> HashMap<String, Vec<&Figure>> {
-    figures.iter().into_group_map_by(|it| {
-        let Place { experiment, engine, mode, file_system, .. } = &it.place;
-        let parameters = serde_json::to_string(&it.parameters).expect("names and values");
-        format!("{experiment} {} {engine} {mode} {file_system} {parameters}", it.figure)
+    figures.iter().into_group_map_by(|figure| {
+        let Place { experiment, engine, mode, file_system, .. } = &figure.place;
+        let parameters = serde_json::to_string(&figure.parameters).expect("names and values");
+        format!("{experiment} {} {engine} {mode} {file_system} {parameters}", figure.figure)
     })
 }
 
 fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Finding, String) {
     let expected = &before[0].value;
-    let differs = |it: &&&Figure| it.value != *expected || it.unit != before[0].unit;
+    let differs = |figure: &&&Figure| figure.value != *expected || figure.unit != before[0].unit;
     match before.iter().chain(after).find(differs) {
         None => (Finding::Same, String::new()),
         Some(other) => {
@@ -258,7 +270,7 @@ fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Fi
     let least = THRESHOLD_MIN.ln_1p();
     let is_worse = is_up == (better == Better::Lower);
     let found = if is_worse { Finding::Regression } else { Finding::Gain };
-    match shift.chances.map(|it| it[usize::from(is_up)]) {
+    match shift.chances.map(|chances| chances[usize::from(is_up)]) {
         None if FEW_ROUNDS_FACTOR.max(1.0 + threshold).ln() < shift.gap() => found,
         Some(chance) if LEVEL < chance || shift.moved.median.abs() < least => Finding::Same,
         Some(chance) if chance <= cutoffs[usize::from(is_worse)] => found,
@@ -270,11 +282,11 @@ fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Fi
 
 fn told(shift: &Shift, before: &[&Figure], after: &[&Figure]) -> String {
     let [old, new] = [before, after].map(|all| {
-        let numbers: Vec<f64> = all.iter().filter_map(|it| it.number()).collect();
+        let numbers: Vec<f64> = all.iter().filter_map(|figure| figure.number()).collect();
         digits(spread(&numbers).expect("a shift is of numbers").median)
     });
     let [low, ratio, high] = [shift.moved.min, shift.moved.median, shift.moved.max].map(f64::exp);
-    let chance = shift.chances.map(|it| format!("p = {}", digits(it[0].min(it[1]))));
+    let chance = shift.chances.map(|chances| format!("p = {}", digits(chances[0].min(chances[1]))));
     let chance = chance.as_deref().unwrap_or("few rounds");
     let unit = &before[0].unit;
     format!("{old} {unit}, then {new}: x {ratio:.2} ({low:.2} .. {high:.2}, {chance})")
@@ -296,7 +308,7 @@ mod tests {
             unit: unit.name.to_owned(),
             better: unit.better,
         };
-        let values: Vec<Value> = values.iter().map(|it| it.clone().into()).collect();
+        let values: Vec<Value> = values.iter().map(|value| value.clone().into()).collect();
         (0..).zip(&values).map(figure).collect()
     }
 
@@ -353,7 +365,7 @@ mod tests {
         let mut elsewhere = other;
         elsewhere[0].parameters.insert("record_size".to_owned(), 1023.into());
         let compared = compare(&seed, &done(&elsewhere), THRESHOLD_MIN);
-        assert!(compared.iter().all(|it| it.finding != Finding::Regression));
+        assert!(compared.iter().all(|comparison| comparison.finding != Finding::Regression));
     }
 
     #[test]
@@ -385,14 +397,14 @@ mod tests {
         let [before, after] = [1.0, slower].map(|first| {
             let figure = |number: u32| {
                 let factor = if number == 0 { first } else { 1.0 };
-                let values = busy.iter().map(|it| it * factor * 1.25f64.powf(random()));
+                let values = busy.iter().map(|value| value * factor * 1.25f64.powf(random()));
                 figures(&number.to_string(), &values.collect::<Vec<_>>(), unit::NS)
             };
             (0..50).flat_map(figure).collect::<Vec<_>>()
         });
         // Noisy calibration loops have no say where there is a test.
         let compared = compare(&before, &After { is_paired, ..done(&after) }, 5.0);
-        compared.iter().filter(|it| it.finding == Finding::Regression).count()
+        compared.iter().filter(|comparison| comparison.finding == Finding::Regression).count()
     }
 
     #[test]
@@ -417,12 +429,14 @@ mod tests {
     fn a_parameter_that_one_version_lacks_parts_no_figures() {
         let old = figures("p", &[1], unit::NS);
         let mut new = figures("p", &[9, 9], unit::NS);
-        for it in &mut new {
-            it.parameters.insert("rates".to_owned(), 1.into());
+        for figure in &mut new {
+            figure.parameters.insert("rates".to_owned(), 1.into());
         }
         new[0].parameters.insert("fixed_rate".to_owned(), 1.into());
         forget_new_parameters(&mut new, &old);
-        let all = compare(&old, &done(&new), THRESHOLD_MIN).into_iter().map(|it| it.finding);
+        let all = compare(&old, &done(&new), THRESHOLD_MIN)
+            .into_iter()
+            .map(|comparison| comparison.finding);
         assert_eq!(all.collect::<Vec<_>>(), [Finding::Regression, Finding::OnlyAfter]);
     }
 

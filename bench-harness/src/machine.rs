@@ -50,15 +50,17 @@ impl FileSystem {
     pub fn of(path: &Path, label: &str) -> Result<FileSystem, ExperimentError> {
         let path = path.canonicalize().doing("find the folder")?;
         let mounts = fs::read_to_string("/proc/self/mountinfo").doing("read the mounts")?;
-        let mount = mounts.lines().filter_map(Mount::parse).filter(|it| path.starts_with(&it.at));
-        let mount = mount.max_by_key(|it| it.at.as_os_str().len());
+        let mount =
+            mounts.lines().filter_map(Mount::parse).filter(|mount| path.starts_with(&mount.at));
+        let mount = mount.max_by_key(|mount| mount.at.as_os_str().len());
         let mount =
             mount.ok_or_else(|| ExperimentError::Wrong("no mount holds the folder".to_owned()))?;
         Ok(FileSystem {
             label: label.to_owned(),
             kind: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
             device: device(&mount),
-            free_bytes: rustix::fs::statvfs(&path).map_or(0, |it| it.f_bavail * it.f_frsize),
+            free_bytes: rustix::fs::statvfs(&path)
+                .map_or(0, |stats| stats.f_bavail * stats.f_frsize),
         })
     }
 

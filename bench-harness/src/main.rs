@@ -66,7 +66,10 @@ use clap::Parser;
 const OF_URINGLOG: [&str; 2] = ["serve", "backup"];
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| OF_URINGLOG.iter().any(|it| word == *it)) {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|word| OF_URINGLOG.iter().any(|command| word == *command))
+    {
         return as_uringlog();
     }
     match cli::execute(cli::Arguments::parse()) {

@@ -15,7 +15,7 @@ pub use uringlog::units::{u64_of, usize_of};
 /// The value of a line `NAME: VALUE`, as files in `/proc` have them.
 pub fn proc_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
-    pairs.find(|it| it.0.trim() == name).map(|it| it.1.trim())
+    pairs.find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim())
 }
 
 /// Reads a line `NAME: VALUE kB` of a file in `/proc`, and returns the value in bytes.
@@ -57,7 +57,7 @@ pub fn machine_stolen() -> Duration {
 /// Bytes that were written to block devices so far; those of a loop device count twice.
 pub fn machine_written() -> u64 {
     let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
-    let kib = text.lines().find_map(|it| it.strip_prefix("pgpgout ")?.parse::<u64>().ok());
+    let kib = text.lines().find_map(|line| line.strip_prefix("pgpgout ")?.parse::<u64>().ok());
     kib.unwrap_or(0) << 10
 }
 
@@ -74,7 +74,8 @@ fn machine_time(columns: &[usize]) -> Duration {
 pub fn cores() -> usize {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let is_core = |line: &&str| {
-        line.strip_prefix("cpu").is_some_and(|rest| rest.starts_with(|it: char| it.is_numeric()))
+        line.strip_prefix("cpu")
+            .is_some_and(|rest| rest.starts_with(|letter: char| letter.is_numeric()))
     };
     text.lines().filter(is_core).count().max(1)
 }
@@ -140,7 +141,7 @@ impl Traces {
     pub fn since(&self, start: Traced) -> Traced {
         let system_calls = less(count(self.system_calls.as_ref()), start.system_calls);
         let punts = less(count(self.punts.as_ref()), start.punts);
-        Traced { system_calls: system_calls.map(|it| it - 1), punts }
+        Traced { system_calls: system_calls.map(|calls| calls - 1), punts }
     }
 }
 

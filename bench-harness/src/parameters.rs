@@ -201,7 +201,7 @@ impl Parameter {
             Kind::Decimal { min, max, .. } => bounded(text, min, max).map(Value::from),
             Kind::Flag { .. } => text.parse::<bool>().ok().map(Value::from),
             Kind::Choices { of, .. } => {
-                text.split(',').all(|it| of.contains(&it)).then(|| Value::from(text))
+                text.split(',').all(|word| of.contains(&word)).then(|| Value::from(text))
             }
             Kind::Choice { of, .. } => of.contains(&text).then(|| Value::from(text)),
             Kind::Numbers { min, max, .. } => {
@@ -287,7 +287,9 @@ impl Parameters {
         let mut parameters = Parameters::default();
         for parameter in experiment.parameters {
             let mut value = parameter.default(scale);
-            if let Some(setting) = settings.iter().rfind(|it| it.names(experiment, parameter)) {
+            if let Some(setting) =
+                settings.iter().rfind(|setting| setting.names(experiment, parameter))
+            {
                 value = parameter.parse(&setting.value)?;
                 parameters.set.push(parameter.name.to_owned());
             }
@@ -303,7 +305,7 @@ impl Parameters {
 
     /// Whether the command line set one of these.
     pub fn is_any_set(&self, names: &[&str]) -> bool {
-        self.set.iter().any(|it| names.contains(&it.as_str()))
+        self.set.iter().any(|name| names.contains(&name.as_str()))
     }
 
     /// A [`Kind::Number`].
@@ -344,7 +346,7 @@ impl Parameters {
     /// A [`Kind::Numbers`].
     pub fn numbers(&self, name: &str) -> Vec<u64> {
         let list = self.get(name).as_array().expect("a parameter of kind Numbers");
-        list.iter().map(|it| it.as_u64().expect("a number")).collect()
+        list.iter().map(|value| value.as_u64().expect("a number")).collect()
     }
 
     fn get(&self, name: &str) -> &Value {
@@ -358,13 +360,19 @@ impl Parameters {
 /// An unknown parameter, with the known ones.
 pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), ExperimentError> {
     for setting in settings {
-        let has = |it: &Declared| it.parameters.iter().any(|of| setting.names(*it, of));
+        let has = |experiment: &Declared| {
+            experiment.parameters.iter().any(|of| setting.names(*experiment, of))
+        };
         if experiments.iter().any(has) {
             continue;
         }
-        let names = |it: &Declared| it.parameters.iter().map(|it| it.name).join(", ");
-        let known =
-            experiments.iter().map(|it| format!("for {}: {}", it.name, names(it))).join("; ");
+        let names = |experiment: &Declared| {
+            experiment.parameters.iter().map(|parameter| parameter.name).join(", ")
+        };
+        let known = experiments
+            .iter()
+            .map(|experiment| format!("for {}: {}", experiment.name, names(experiment)))
+            .join("; ");
         let key = &setting.key;
         return Err(ExperimentError::Usage(format!(
             "--set {key}: no such parameter; there are, {known}"
@@ -383,7 +391,8 @@ mod tests {
     const EXPERIMENT: Declared = Declared { name: "test", parameters: &[SIZE, SWEEP] };
 
     fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, ExperimentError> {
-        let settings: Result<Vec<Setting>, String> = settings.iter().map(|it| it.parse()).collect();
+        let settings: Result<Vec<Setting>, String> =
+            settings.iter().map(|text| text.parse()).collect();
         let settings = settings.map_err(ExperimentError::Usage)?;
         check_keys(&[EXPERIMENT], &settings)?;
         Parameters::new(EXPERIMENT, scale, &settings)

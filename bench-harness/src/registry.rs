@@ -94,19 +94,20 @@ pub const EXPERIMENTS: &[&Experiment] = &[
 /// An unknown name, with the known ones.
 pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, ExperimentError> {
     for name in names.iter().filter(|name| *name != "all") {
-        if !EXPERIMENTS.iter().any(|it| it.name == name) {
-            let known = EXPERIMENTS.iter().map(|it| it.name).join(", ");
+        if !EXPERIMENTS.iter().any(|experiment| experiment.name == name) {
+            let known = EXPERIMENTS.iter().map(|experiment| experiment.name).join(", ");
             let text = format!("unknown experiment {name}; there are: all, {known}");
             return Err(ExperimentError::Usage(text));
         }
     }
-    let is_chosen = |name: &str| names.iter().any(|it| it == "all" || it == name);
-    Ok(EXPERIMENTS.iter().copied().filter(|it| is_chosen(it.name)).collect())
+    let is_chosen = |name: &str| names.iter().any(|chosen| chosen == "all" || chosen == name);
+    Ok(EXPERIMENTS.iter().copied().filter(|experiment| is_chosen(experiment.name)).collect())
 }
 
 /// What `bench-harness list` prints.
 pub fn listing() -> String {
-    let width = EXPERIMENTS.iter().map(|it| it.name.len()).max().unwrap_or_default();
+    let width =
+        EXPERIMENTS.iter().map(|experiment| experiment.name.len()).max().unwrap_or_default();
     let mut text = String::new();
     for experiment in EXPERIMENTS {
         text += &format!("{:width$}  {}\n", experiment.name, experiment.question);
@@ -124,11 +125,11 @@ mod tests {
     #[test]
     fn names_are_unique_and_listed() {
         let listing = listing();
-        assert!(EXPERIMENTS.iter().map(|it| it.name).all_unique());
+        assert!(EXPERIMENTS.iter().map(|experiment| experiment.name).all_unique());
         for experiment in EXPERIMENTS {
             let Experiment { name, question, parameters, .. } = experiment;
             assert!(listing.contains(question), "{name}");
-            assert!(parameters.iter().map(|it| it.name).all_unique(), "{name}");
+            assert!(parameters.iter().map(|parameter| parameter.name).all_unique(), "{name}");
             for parameter in *parameters {
                 assert!(parameter.is_consistent(), "{} of {name}", parameter.name);
             }

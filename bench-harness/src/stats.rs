@@ -31,7 +31,7 @@ pub fn median_interval(values: &[f64]) -> Option<Spread> {
 /// How many of so many values that interval leaves out at each end, and its confidence: the
 /// narrowest one with 90 %, or the whole range where none has that.
 pub fn interval_of(count: usize) -> (usize, f64) {
-    let real = |it: usize| f64_of(u64_of(it));
+    let real = |number: usize| f64_of(u64_of(number));
     let mut chance = 0.5_f64.powf(real(count));
     let mut cut = 0;
     let mut outside = 2.0 * chance;
@@ -40,8 +40,8 @@ pub fn interval_of(count: usize) -> (usize, f64) {
         if 0.1 < outside + 2.0 * chance {
             return (cut, 1.0 - outside);
         }
-        cut = cut + 1;
-        outside = outside + 2.0 * chance;
+        cut += 1;
+        outside += 2.0 * chance;
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn medians_have_their_range() {
         assert_eq!(spread(&[]), None);
-        let of = |values: &[f64]| spread(values).map(|it| (it.min, it.median, it.max));
+        let of = |values: &[f64]| spread(values).map(|found| (found.min, found.median, found.max));
         assert_eq!(of(&[3.0]), Some((3.0, 3.0, 3.0)));
         assert_eq!(of(&[3.0, 1.0]), Some((1.0, 2.0, 3.0)));
         assert_eq!(of(&[9.0, 1.0, 2.0]), Some((1.0, 2.0, 9.0)));

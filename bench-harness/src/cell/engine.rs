@@ -87,9 +87,9 @@ impl FromStr for EngineName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<EngineName, String> {
-        let found = EngineName::KNOWN.iter().find(|it| it.name() == text);
+        let found = EngineName::KNOWN.iter().find(|engine| engine.name() == text);
         found.copied().ok_or_else(|| {
-            let known: Vec<_> = EngineName::KNOWN.iter().map(|it| it.name()).collect();
+            let known: Vec<_> = EngineName::KNOWN.iter().map(|engine| engine.name()).collect();
             format!("unknown engine {text}; there are: {}", known.join(", "))
         })
     }

@@ -45,7 +45,7 @@ impl FromStr for Mode {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Mode, String> {
-        let found = Mode::ALL.iter().find(|it| it.name() == text);
+        let found = Mode::ALL.iter().find(|mode| mode.name() == text);
         let unknown = || format!("unknown durability {text}; there are: device, page-cache");
         found.copied().ok_or_else(unknown)
     }

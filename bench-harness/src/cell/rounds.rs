@@ -26,9 +26,10 @@ mod tests {
         for count in 2..=5_u8 {
             let orders = (0..2 * count).map(|round| order(count.into(), round.into()));
             let orders = Vec::from_iter(orders);
-            let pairs = Vec::from_iter(orders.iter().flat_map(|it| it.windows(2)));
-            for (one, other) in (0..count).flat_map(|one| (0..count).map(move |it| (one, it))) {
-                let found = pairs.iter().filter(|it| ***it == [one, other].map(usize::from));
+            let pairs = Vec::from_iter(orders.iter().flat_map(|order| order.windows(2)));
+            for (one, other) in (0..count).flat_map(|one| (0..count).map(move |other| (one, other)))
+            {
+                let found = pairs.iter().filter(|pair| ***pair == [one, other].map(usize::from));
                 assert_eq!(found.count(), if one == other { 0 } else { 2 }, "{orders:?}");
             }
         }

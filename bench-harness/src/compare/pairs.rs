@@ -44,7 +44,7 @@ pub struct Options {
 
 /// Whether the two were measured by one `pairs`.
 pub fn are_paired(before: &Path, after: &Path) -> bool {
-    let [before, after] = [before, after].map(|it| fs::read(it.join(PAIRS_FILE)).ok());
+    let [before, after] = [before, after].map(|folder| fs::read(folder.join(PAIRS_FILE)).ok());
     before.is_some() && before == after
 }
 
@@ -56,7 +56,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let stamp = clock::stamp();
     let out = options.out.clone().unwrap_or_else(|| format!("results/run-{stamp}").into());
     check(options, &out)?;
-    let folders = SIDES.map(|it| out.join(it));
+    let folders = SIDES.map(|side| out.join(side));
     let interrupt = Interrupt::listen()?;
     let mark = format!("pairs begun {stamp} by process {}\n", std::process::id());
     let mut gathered = [None, None];
@@ -78,12 +78,12 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
 }
 
 fn check(options: &Options, out: &Path) -> Result<(), ExperimentError> {
-    let mut names = options.run.iter().filter_map(|it| it.split('=').next());
-    if let Some(name) = names.find(|it| ["--rounds", "--out", "--resume"].contains(it)) {
+    let mut names = options.run.iter().filter_map(|option| option.split('=').next());
+    if let Some(name) = names.find(|name| ["--rounds", "--out", "--resume"].contains(name)) {
         let text = format!("{name} can't follow `--`: each turn is a new run of one round");
         return Err(ExperimentError::Usage(text));
     }
-    if fs::read_dir(out).is_ok_and(|mut it| it.next().is_some()) {
+    if fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_some()) {
         let text = format!("{} holds files; name a new folder with --out", out.display());
         return Err(ExperimentError::Usage(text));
     }
@@ -117,8 +117,8 @@ fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), ExperimentErro
 }
 
 fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
-    let cells = turn.state.cells.iter_mut().map(|it| &mut it.place);
-    for place in cells.chain(turn.figures.iter_mut().map(|it| &mut it.place)) {
+    let cells = turn.state.cells.iter_mut().map(|cell| &mut cell.place);
+    for place in cells.chain(turn.figures.iter_mut().map(|figure| &mut figure.place)) {
         place.round = round;
     }
     turn.state.planned *= usize::try_from(rounds).expect("at most 1000");

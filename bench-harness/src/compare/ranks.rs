@@ -12,12 +12,15 @@ const EXACT_MAX: usize = 40;
 
 /// Wilcoxon's signed-rank test that the differences of pairs lie above zero.
 pub fn signed_rank(differences: &[f64]) -> f64 {
-    let differences: Vec<f64> = differences.iter().copied().filter(|it| *it != 0.0).collect();
-    let ranks = doubled_ranks(&differences.iter().map(|it| it.abs()).collect::<Vec<_>>());
-    let seen: usize = ranks.iter().zip(&differences).filter(|it| 0.0 < *it.1).map(|it| it.0).sum();
+    let differences: Vec<f64> =
+        differences.iter().copied().filter(|difference| *difference != 0.0).collect();
+    let ranks =
+        doubled_ranks(&differences.iter().map(|difference| difference.abs()).collect::<Vec<_>>());
+    let seen: usize =
+        ranks.iter().zip(&differences).filter(|pair| 0.0 < *pair.1).map(|pair| pair.0).sum();
     let all: usize = ranks.iter().sum();
     if EXACT_MAX < ranks.len() {
-        let variance = real(ranks.iter().map(|it| it * it).sum()) / 4.0;
+        let variance = real(ranks.iter().map(|rank| rank * rank).sum()) / 4.0;
         return normal_tail((real(seen) - 1.0 - real(all) / 2.0) / variance.sqrt());
     }
     let mut ways = vec![0.0; all + 1];
@@ -55,16 +58,18 @@ pub fn rank_sum(low: &[f64], high: &[f64]) -> f64 {
 /// zero when none is.
 pub fn cutoff(mut chances: Vec<f64>) -> f64 {
     chances.sort_by(f64::total_cmp);
-    let holds = |(at, it): &(usize, &f64)| **it <= LEVEL * real(at + 1) / real(chances.len());
-    chances.iter().enumerate().rfind(holds).map_or(0.0, |it| *it.1)
+    let holds =
+        |(at, chance): &(usize, &f64)| **chance <= LEVEL * real(at + 1) / real(chances.len());
+    chances.iter().enumerate().rfind(holds).map_or(0.0, |pair| *pair.1)
 }
 
 /// Doubled, so that the mean rank of equal values is an integer.
 fn doubled_ranks(values: &[f64]) -> Vec<usize> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let rank =
-        |of: &f64| sorted.partition_point(|it| it < of) + sorted.partition_point(|it| it <= of) + 1;
+    let rank = |of: &f64| {
+        sorted.partition_point(|value| value < of) + sorted.partition_point(|value| value <= of) + 1
+    };
     values.iter().map(rank).collect()
 }
 
@@ -100,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_approximation_goes_on_where_counting_ends() {
-        let from = |first: f64, count| (0..count).map(|it| first + real(it)).collect::<Vec<_>>();
+        let from =
+            |first: f64, count| (0..count).map(|step| first + real(step)).collect::<Vec<_>>();
         let paired = signed_rank(&from(-16.25, 41)) / signed_rank(&from(-15.75, 40));
         let apart = rank_sum(&from(-0.5, 21), &from(3.75, 20));
         let apart = apart / rank_sum(&from(0.0, 20), &from(3.75, 20));

@@ -25,15 +25,16 @@ impl Shift {
     pub fn of(before: &[&Figure], after: &[&Figure], is_paired: bool) -> Option<Shift> {
         let old = by_round(before)?;
         let new = by_round(after)?;
-        let rises: Vec<f64> = old.iter().filter_map(|(at, it)| Some(new.get(at)? - it)).collect();
+        let rises: Vec<f64> =
+            old.iter().filter_map(|(at, before)| Some(new.get(at)? - before)).collect();
         if is_paired && PAIRS_MIN <= rises.len() {
             let moved = spread(&rises)?;
-            let falls = rises.iter().map(|it| -it).collect::<Vec<_>>();
+            let falls = rises.iter().map(|rise| -rise).collect::<Vec<_>>();
             let chances = Some([signed_rank(&falls), signed_rank(&rises)]);
             let scatter = ranges(rises.len() - 1) * (moved.max - moved.min);
             return Some(Shift { moved, chances, scatter });
         }
-        let [old, new] = [old, new].map(|it| Vec::from_iter(it.into_values()));
+        let [old, new] = [old, new].map(|rounds| Vec::from_iter(rounds.into_values()));
         let a = spread(&old)?;
         let b = spread(&new)?;
         let rounds = old.len().min(new.len());
@@ -54,7 +55,7 @@ impl Shift {
 fn by_round(figures: &[&Figure]) -> Option<BTreeMap<u32, f64>> {
     let mut rounds = BTreeMap::<u32, Vec<f64>>::new();
     for figure in figures {
-        let value = figure.number().filter(|it| 0.0 < *it)?;
+        let value = figure.number().filter(|number| 0.0 < *number)?;
         rounds.entry(figure.place.round).or_default().push(value.ln());
     }
     rounds.into_iter().map(|(round, all)| Some((round, spread(&all)?.median))).collect()

@@ -33,7 +33,7 @@ impl Parent {
         let membership = fs::read_to_string(own).doing_to("read", own)?;
         let (mount, path, is_v2) = place(&membership);
         // A container may see its own cgroup at the root of the mount, whatever its path says.
-        let folder = Some(mount.join(path)).filter(|it| it.is_dir()).unwrap_or(mount);
+        let folder = Some(mount.join(path)).filter(|folder| folder.is_dir()).unwrap_or(mount);
         let mut parent = Parent { folder, is_v2, aside: None };
         let is_enabled = read(&parent.folder, "cgroup.subtree_control").contains("memory");
         if is_v2 && !is_enabled {
@@ -85,7 +85,9 @@ impl Cgroup {
     /// Processes that the kernel has killed at the cap.
     pub fn oom_kills(&self) -> u64 {
         let text = read(&self.folder, self.file("memory.oom_control", "memory.events"));
-        text.lines().find_map(|it| it.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or_default()
+        text.lines()
+            .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())
+            .unwrap_or_default()
     }
 
     fn file(&self, v1: &'static str, v2: &'static str) -> &'static str {
@@ -107,7 +109,10 @@ fn place(membership: &str) -> (PathBuf, &str, bool) {
     let path_of = |controller: &str| {
         membership.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            controllers.split(',').any(|it| it == controller).then(|| path.trim_start_matches('/'))
+            controllers
+                .split(',')
+                .any(|name| name == controller)
+                .then(|| path.trim_start_matches('/'))
         })
     };
     match path_of("memory") {
@@ -125,7 +130,7 @@ fn write(folder: &Path, name: &str, value: impl ToString) -> Result<(), Experime
     use std::io::Write;
     let path = folder.join(name);
     let file = fs::OpenOptions::new().write(true).open(&path);
-    file.and_then(|mut it| it.write_all(value.to_string().as_bytes())).doing_to("write", &path)
+    file.and_then(|mut file| file.write_all(value.to_string().as_bytes())).doing_to("write", &path)
 }
 
 #[cfg(test)]

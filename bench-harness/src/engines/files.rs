@@ -40,7 +40,7 @@ pub struct Segment {
 pub fn segments(directory: &Path) -> Result<Vec<Segment>, ExperimentError> {
     let mut segments = BTreeMap::new();
     for (name, size) in listing(directory)? {
-        let file = SegmentFile::parse(&name).filter(|it| it.suffix == Suffix::None);
+        let file = SegmentFile::parse(&name).filter(|file| file.suffix == Suffix::None);
         let Some(file) = file else { continue };
         let base = file.base.0;
         let segment = segments.entry(base).or_insert(Segment { base, ..Segment::default() });
@@ -51,7 +51,7 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, ExperimentError> {
             FileKind::TxnIndex | FileKind::Snapshot => {}
         }
     }
-    Ok(segments.into_values().filter(|it| it.log.is_some()).collect())
+    Ok(segments.into_values().filter(|segment| segment.log.is_some()).collect())
 }
 
 /// A partition's segments, once its rolls are complete. After two seconds it returns them as they
@@ -112,10 +112,12 @@ mod tests {
         write("00000000000000000007.log.deleted", 5);
         write("partition.metadata", 5);
         let segments = segments(folder.path()).expect("a listing");
-        let sizes = |size: Option<Size>| size.map(|it| it.bytes);
+        let sizes = |size: Option<Size>| size.map(|known| known.bytes);
         let shown: Vec<_> = segments
             .iter()
-            .map(|it| (it.base, sizes(it.log), sizes(it.index), sizes(it.time_index)))
+            .map(|segment| {
+                (segment.base, sizes(segment.log), sizes(segment.index), sizes(segment.time_index))
+            })
             .collect();
         assert_eq!(shown, [(0, Some(20), Some(8), Some(12)), (1028, Some(10), None, None)]);
         assert_eq!(listing(folder.path()).expect("a listing").len(), 6);

@@ -81,7 +81,7 @@ pub fn by_each(
     recorder: &mut Recorder,
     mut work: impl AsyncFnMut(&Reach<'_>, &mut Recorder) -> Result<(), ExperimentError>,
 ) -> Result<(), ExperimentError> {
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     let through = context.parameters.choice("through");
     if is_library && through != "wire" {
         recorder.vary("through", "library");

@@ -194,12 +194,12 @@ impl Server {
     /// and the threads that keep to a shard's core, stay. New threads take after the main one.
     pub fn spread_over(&self, cores: &[usize]) -> Result<(), ExperimentError> {
         let mut set = CpuSet::new();
-        cores.iter().for_each(|it| set.set(*it));
+        cores.iter().for_each(|core| set.set(*core));
         let threads = PathBuf::from(format!("/proc/{}/task", self.pid().as_raw_nonzero()));
         for thread in fs::read_dir(&threads).doing_to("list", &threads)?.flatten() {
             // A thread may have been ending when the others stopped.
             let Ok(name) = fs::read_to_string(thread.path().join("comm")) else { continue };
-            let id = thread.file_name().to_str().and_then(|it| Pid::from_raw(it.parse().ok()?));
+            let id = thread.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
             if id.is_some() && !name.starts_with("shard-") && !name.starts_with("iou-") {
                 match sched_setaffinity(id, &set) {
                     Err(rustix::io::Errno::SRCH) => {}
@@ -314,7 +314,7 @@ impl Drop for Server {
             drop(fs::remove_file(folder.join("pid")));
         }
         // A server that has said nothing leaves nothing.
-        if fs::metadata(&self.log).is_ok_and(|it| it.len() == 0) {
+        if fs::metadata(&self.log).is_ok_and(|metadata| metadata.len() == 0) {
             drop(fs::remove_file(&self.log));
         }
     }
@@ -353,7 +353,7 @@ fn ends_within(pid: Pid, patience: Duration) -> bool {
 /// A zombie is no longer alive: whoever started it hasn't looked yet.
 fn is_alive(pid: Pid) -> bool {
     let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
-    let state = |text: String| text.rsplit_once(") ").map(|it| it.1.starts_with('Z'));
+    let state = |text: String| text.rsplit_once(") ").map(|halves| halves.1.starts_with('Z'));
     text.ok().and_then(state) == Some(false)
 }
 
@@ -371,7 +371,7 @@ fn start_uringlog(
         command.args(["--shards", "1"]);
     }
     command.args(["--engine", engine.name(), "--durability", mode.name(), "--dir"]).arg(&data);
-    for (name, value) in settings.iter().filter(|it| **it != (SHARDS, "")) {
+    for (name, value) in settings.iter().filter(|setting| **setting != (SHARDS, "")) {
         command.arg("--set").arg(format!("{name}={value}"));
     }
     let (address, process) = spawn(command, engine.name(), log)?;
@@ -391,7 +391,9 @@ fn spawn(
     for line in BufReader::new(child.stdout.as_mut().expect("it is piped")).lines() {
         let line = line.doing("read what the server says")?;
         let ready = line.strip_prefix("ready: broker ");
-        if let Some((address, _)) = ready.and_then(|it| it.split_once(" on ")?.1.split_once(',')) {
+        if let Some((address, _)) =
+            ready.and_then(|line| line.split_once(" on ")?.1.split_once(','))
+        {
             return Ok((address.to_owned(), Process::Child(child)));
         }
     }
@@ -415,7 +417,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
         None => free_port()?,
     };
     let mut command = place.confinement.command(script);
-    command.envs(place.confinement.java.iter().map(|it| ("KAFKA_HEAP", it)));
+    command.envs(place.confinement.java.iter().map(|heap| ("KAFKA_HEAP", heap)));
     command.arg("start").arg(folder).arg(port.to_string());
     if *mode == Mode::Device {
         command.arg("log.flush.interval.messages=1");
@@ -453,7 +455,9 @@ pub fn script(path: &str) -> Result<PathBuf, ExperimentError> {
     starts
         .into_iter()
         .flatten()
-        .find_map(|start| start.ancestors().map(|it| it.join(path)).find(|it| it.is_file()))
+        .find_map(|start| {
+            start.ancestors().map(|folder| folder.join(path)).find(|file| file.is_file())
+        })
         .ok_or_else(|| {
             ExperimentError::Skipped(format!("{path} is not found; run in the project's folder"))
         })
@@ -461,7 +465,7 @@ pub fn script(path: &str) -> Result<PathBuf, ExperimentError> {
 
 /// Where a broker with these properties listens.
 fn port_of(properties: &str) -> Option<u16> {
-    let line = properties.lines().find_map(|it| it.strip_prefix("advertised.listeners="))?;
+    let line = properties.lines().find_map(|line| line.strip_prefix("advertised.listeners="))?;
     line.rsplit_once(':')?.1.trim().parse().ok()
 }
 
@@ -535,7 +539,7 @@ mod tests {
 
     #[test]
     fn the_script_is_found_and_a_process_knows_whether_it_lives() {
-        assert!(script(KAFKA_SCRIPT).is_ok_and(|it| it.is_file()));
+        assert!(script(KAFKA_SCRIPT).is_ok_and(|file| file.is_file()));
         assert!(is_alive(rustix::process::getpid()));
         let mut child = Command::new("true").spawn().expect("it starts");
         let pid = Pid::from_child(&child);

@@ -127,7 +127,7 @@ mod tests {
         write(0, &[one.as_bytes(), two.as_bytes()].concat());
         write(4, one.as_bytes());
         let found = batches(folder.path()).expect("three batches");
-        let shown: Vec<_> = found.iter().map(|it| (it.position, it.bytes())).collect();
+        let shown: Vec<_> = found.iter().map(|batch| (batch.position, batch.bytes())).collect();
         let first = one.size().0;
         let second = two.size().0;
         assert_eq!(shown, [(0, first), (first, second), (0, first)]);

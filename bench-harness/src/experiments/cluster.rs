@@ -109,18 +109,19 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let ours = Cluster::start(context, EngineName::Uring)?;
     ours.pause()?;
     let contenders = [Contender { name: "uring", cluster: &ours, ..plain }, plain, synced];
-    take_turns(context, recorder, &contenders, |it, turn, recorder| {
-        it.with_topic(&format!("turn-{turn}"), |topic| it.at_full_speed(topic, recorder))
+    take_turns(context, recorder, &contenders, |contender, turn, recorder| {
+        contender
+            .with_topic(&format!("turn-{turn}"), |topic| contender.at_full_speed(topic, recorder))
     })?;
     // The fixed rate comes last and keeps its topics, because a deletion disturbs the disk.
     warm::rest(context);
-    take_turns(context, recorder, &contenders, |it, turn, recorder| {
-        let topic = format!("{}-paced", it.name);
+    take_turns(context, recorder, &contenders, |contender, turn, recorder| {
+        let topic = format!("{}-paced", contender.name);
         if turn == 0 {
-            it.create_topic(&topic)?;
-            it.flat_out(&topic, 4)?;
+            contender.create_topic(&topic)?;
+            contender.flat_out(&topic, 4)?;
         }
-        it.at_rate(&topic, recorder)
+        contender.at_rate(&topic, recorder)
     })
 }
 
@@ -149,11 +150,14 @@ fn take_turns(
 fn warm_up(kafka: [&Contender<'_>; 3]) -> Result<(), ExperimentError> {
     let time = Duration::from_millis(kafka[0].number("kafka_warm_up_ms"));
     let started = Instant::now();
-    for (number, it) in kafka.iter().cycle().enumerate().take_while(|_| started.elapsed() < time) {
-        it.with_topic(&format!("warm-up-{number}"), |topic| {
-            (0..WARM_UP_TURNS_OF_A_TOPIC).try_for_each(|_| it.flat_out(topic, 1).map(drop))?;
+    for (number, contender) in
+        kafka.iter().cycle().enumerate().take_while(|_| started.elapsed() < time)
+    {
+        contender.with_topic(&format!("warm-up-{number}"), |topic| {
+            (0..WARM_UP_TURNS_OF_A_TOPIC)
+                .try_for_each(|_| contender.flat_out(topic, 1).map(drop))?;
             // A light load takes other paths, and leaves the compilers more of the cores.
-            it.load(topic, it.pace(), Duration::ZERO, it.turn_time()).map(drop)
+            contender.load(topic, contender.pace(), Duration::ZERO, contender.turn_time()).map(drop)
         })?;
     }
     Ok(())
@@ -178,7 +182,7 @@ impl Contender<'_> {
         // An acknowledgement then needs all three, whatever becomes of the ISR.
         let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
         let configs = configs.into_iter().chain(self.setting);
-        let configs = configs.map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        let configs = configs.map(|config| (config.0.to_owned(), config.1.to_owned())).collect();
         let topic = NewTopic { name: name.to_owned(), partitions, replication_factor: 3, configs };
         let broker = &self.cluster.brokers[0];
         block_on(async {
@@ -277,7 +281,7 @@ impl Contender<'_> {
         loop {
             let found: Result<u64, ExperimentError> =
                 (0..self.context.parameters.small("partitions")).map(of_partition).sum();
-            if found.as_ref().is_ok_and(|it| *it == expected) || until < Instant::now() {
+            if found.as_ref().is_ok_and(|actual| *actual == expected) || until < Instant::now() {
                 return found;
             }
             settle(self.context, &self.cluster.brokers)?;

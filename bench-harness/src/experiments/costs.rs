@@ -118,7 +118,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let asked = context.parameters.choice("part");
     let is_in_cell = |part: &&Part| {
         [part.name, "all"].contains(&asked)
-            && context.mode().is_some_and(|it| part.modes.contains(&it))
+            && context.mode().is_some_and(|mode| part.modes.contains(&mode))
             && (context.engine() != Some(EngineName::Kafka) || part.name == footprint::PART.name)
     };
     let parts = Vec::from_iter(PARTS.iter().filter(is_in_cell));
@@ -127,7 +127,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     }
     for part in parts {
         recorder.vary("part", part.name);
-        let heads = Vec::from_iter(["case"].into_iter().chain(part.columns.iter().map(|it| it.2)));
+        let heads =
+            Vec::from_iter(["case"].into_iter().chain(part.columns.iter().map(|column| column.2)));
         let table = Table::new(part.title, &heads);
         let mut rows = Rows { recorder: &mut *recorder, columns: part.columns, table };
         match (part.run)(context, &mut rows) {

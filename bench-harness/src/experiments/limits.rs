@@ -98,7 +98,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     refusal::run(context, &server, recorder)?;
     flush::through_the_wire(context, &server, recorder)?;
     server.stop()?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     if is_library {
         settings::run(context, recorder)?;
         flush::directly(context, recorder)?;

@@ -106,10 +106,12 @@ pub fn run(load: &Load) -> Result<(), ExperimentError> {
         Load::Fetch(options) => (Kind::Fetch, options),
         Load::EndToEnd(options) => (Kind::EndToEnd, options),
     };
-    let positive = [options.rate, options.seconds].iter().all(|it| 0 < *it)
-        && [options.connections, options.partitions, options.fetch_bytes].iter().all(|it| 0 < *it)
+    let positive = [options.rate, options.seconds].iter().all(|number| 0 < *number)
+        && [options.connections, options.partitions, options.fetch_bytes]
+            .iter()
+            .all(|number| 0 < *number)
         && STAMP_BYTES <= options.record_bytes
-        && [options.batch_records, options.in_flight].iter().all(|it| 0 < *it);
+        && [options.batch_records, options.in_flight].iter().all(|number| 0 < *number);
     if !positive {
         let text = "rate, times, connections, partitions and sizes are positive, and a record has \
                     16 bytes or more";

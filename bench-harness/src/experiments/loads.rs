@@ -138,11 +138,11 @@ const OVERLOAD_MAX: f64 = 2.0;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let chosen = context.parameters.choice("load");
-    let loads = LOADS.iter().copied().filter(|it| ["all", it.0].contains(&chosen));
+    let loads = LOADS.iter().copied().filter(|load| ["all", load.0].contains(&chosen));
     let mut loads = Vec::from_iter(loads);
-    let needs_client = loads.iter().any(|it| !it.1.is_keyed());
+    let needs_client = loads.iter().any(|load| !load.1.is_keyed());
     let client = needs_client.then(|| Librdkafka::find(context)).transpose();
-    loads.retain(|it| it.1.is_keyed() || client.is_ok());
+    loads.retain(|load| load.1.is_keyed() || client.is_ok());
     let work = Work { context, librdkafka: client.as_ref().ok().and_then(Option::as_ref) };
     warm::keep_heap();
     let cores = Cores(allowed_cores());
@@ -168,10 +168,10 @@ fn cgroups(
 ) -> Vec<Cgroup> {
     let cap = context.parameters.number("memory_cap");
     let cgroups: Result<Vec<Cgroup>, String> =
-        parent.map_err(ExperimentError::to_string).and_then(|it| {
-            let capped = |engine: &EngineName| it.capped(engine.name(), cap);
+        parent.map_err(ExperimentError::to_string).and_then(|folder| {
+            let capped = |engine: &EngineName| folder.capped(engine.name(), cap);
             let all: Result<_, ExperimentError> = context.engines.iter().map(capped).collect();
-            all.map_err(|it| it.to_string())
+            all.map_err(|error| error.to_string())
         });
     recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
     match &cgroups {
@@ -211,7 +211,7 @@ fn measure(
             let running = kafka.take_if(|_| engine == EngineName::Kafka);
             contenders.push(ready(work, engine, cgroup, running, cores, load)?);
         }
-        contenders.sort_by_key(|it| it.engine);
+        contenders.sort_by_key(|contender| contender.engine);
         warm::rest(context);
         let all = Vec::from_iter(&contenders);
         let maxima = take_turns(work, &all, load)?;
@@ -219,10 +219,11 @@ fn measure(
             findings.at_full_speed(name, load, contender, spent)?;
         }
         let rates = context.parameters.numbers("keyed_rates");
-        for rate in rates.into_iter().filter(|_| load == Load::Keyed) {
+        let rates = if load == Load::Keyed { rates } else { Vec::new() };
+        for rate in rates {
             let copes = |spent: &Spent| f64_of(rate) <= OVERLOAD_MAX * spent.moved.per_second();
-            let able = Vec::from_iter(all.iter().zip(&maxima).filter(|it| copes(it.1)));
-            let able = Vec::from_iter(able.into_iter().map(|it| *it.0));
+            let able = Vec::from_iter(all.iter().zip(&maxima).filter(|pair| copes(pair.1)));
+            let able = Vec::from_iter(able.into_iter().map(|pair| *pair.0));
             for (contender, spent) in able.iter().zip(take_turns(work, &able, Load::KeyedAt(rate))?)
             {
                 findings.at_rate(rate, contender.engine, &spent);

@@ -18,7 +18,7 @@ pub fn drop_file(path: &Path) -> Result<(), ExperimentError> {
 
 /// Brings a file to the device, so that [`drop_file`] drops all of it.
 pub fn sync_file(path: &Path) -> Result<(), ExperimentError> {
-    File::open(path).and_then(|it| it.sync_all()).doing_to("sync", path)
+    File::open(path).and_then(|file| file.sync_all()).doing_to("sync", path)
 }
 
 /// Brings everything to the device that the folder's file system has left to write.
@@ -44,7 +44,7 @@ pub fn device_bytes() -> u64 {
 /// The bytes that a process has read from devices so far, its kernel workers included.
 pub fn device_bytes_of(pid: Pid) -> u64 {
     let text = fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap_or_default();
-    proc_field(&text, "read_bytes").and_then(|it| it.parse().ok()).unwrap_or_default()
+    proc_field(&text, "read_bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or_default()
 }
 
 /// Memory that a process really has.

@@ -168,7 +168,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let runs = planned(context)?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     let parameters = &context.parameters;
     let through = parameters.choice("through");
     if is_library && (through == "library" || (through == "both" && parameters.flag("details"))) {

@@ -143,10 +143,10 @@ fn check(
     let slices = parse_log(&latency.log("append"));
     let slices =
         slices.ok_or_else(|| ExperimentError::Wrong("the log can't be read back".to_owned()))?;
-    let histogram = total(slices.iter().map(|it| &it.histogram));
+    let histogram = total(slices.iter().map(|slice| &slice.histogram));
     recorder.expect("appends", histogram.len(), every * delays, "as many as were made");
-    let high = histogram.iter_recorded().filter(|it| delay_ns <= it.value_iterated_to());
-    let high: u64 = high.map(|it| it.count_since_last_iteration()).sum();
+    let high = histogram.iter_recorded().filter(|bucket| delay_ns <= bucket.value_iterated_to());
+    let high: u64 = high.map(|bucket| bucket.count_since_last_iteration()).sum();
     recorder.figure("delayed_appends", high, unit::COUNT.told());
     let is_enough = delays <= high;
     recorder.expect(
@@ -164,7 +164,7 @@ fn check(
              give a longer one with --set delay_ms=N.",
         );
     }
-    let slowest = slices.iter().filter(|it| delay_ns <= it.histogram.max()).count();
+    let slowest = slices.iter().filter(|slice| delay_ns <= slice.histogram.max()).count();
     recorder.expect("slices_with_a_delay", 0 < slowest, true, "the delay that was put in");
     let told = u64_of(slowest);
     recorder.figure("slices_with_delay", told, unit::COUNT.told());

@@ -164,7 +164,7 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let workload = Workload::asked(&context.parameters, &KIB_RECORDS)?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     let through = context.parameters.choice("through");
     let details = context.parameters.flag("details");
     if is_library && (through == "library" || (through == "both" && details)) {

@@ -12,6 +12,6 @@ pub const THROUGH: Parameter = choice(
 
 /// Whether the cell's engine is a library, and [`THROUGH`] asks for it as one.
 pub fn uses_library(context: &Context) -> bool {
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     is_library && context.parameters.choice("through") != "wire"
 }

@@ -125,7 +125,7 @@ const PARTS: [(&str, Part, Pictures); 7] = [
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     uringlog::ring::limits::raise_nofile();
     let asked = context.parameters.choice("part");
-    for (name, part, pictures) in PARTS.iter().filter(|it| asked == "all" || asked == it.0) {
+    for (name, part, pictures) in PARTS.iter().filter(|known| asked == "all" || asked == known.0) {
         context.check()?;
         if *name != "disk" {
             need_ring()?;
@@ -133,7 +133,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         restore(context, recorder);
         recorder.vary("part", *name);
         part(context, recorder)?;
-        pictures().into_iter().for_each(|it| recorder.picture(it.only("part", *name)));
+        pictures().into_iter().for_each(|picture| recorder.picture(picture.only("part", *name)));
     }
     restore(context, recorder);
     cost::notes(recorder);

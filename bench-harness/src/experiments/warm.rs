@@ -56,11 +56,11 @@ pub fn keep_heap() {
 fn bytes_max() -> u64 {
     let number = |path: &str| {
         let text = fs::read_to_string(path).ok()?;
-        text.split_whitespace().find_map(|it| it.parse::<u64>().ok())
+        text.split_whitespace().find_map(|word| word.parse::<u64>().ok())
     };
     let machine = number("/proc/meminfo").map(|kib| kib << 10);
     let container = number("/sys/fs/cgroup/memory.max");
-    [machine, container].into_iter().flatten().map(|it| it / 4).fold(BYTES_MAX, u64::min)
+    [machine, container].into_iter().flatten().map(|bytes| bytes / 4).fold(BYTES_MAX, u64::min)
 }
 
 /// As much of it as can be had.
@@ -69,7 +69,7 @@ fn touched(bytes: u64) -> Vec<MmapMut> {
         let mut piece = MmapMut::map_anon(usize_of(PIECE_BYTES)).ok()?;
         // Without huge pages it only takes longer.
         let _ = piece.advise(Advice::HugePage);
-        piece.iter_mut().step_by(PAGE_BYTES).for_each(|it| *it = 1);
+        piece.iter_mut().step_by(PAGE_BYTES).for_each(|byte| *byte = 1);
         Some(piece)
     };
     (0..bytes.div_ceil(PIECE_BYTES)).map_while(piece).collect()

@@ -27,7 +27,7 @@ impl Blocks {
         for (op, result) in chain.ops.into_iter().zip(chain.results) {
             let expected: usize = match op {
                 Op::WriteBlocks { buffer, .. } => memory.insert(buffer).length(),
-                Op::Write { parts, .. } => parts.iter().map(|it| it.len()).sum(),
+                Op::Write { parts, .. } => parts.iter().map(|part| part.len()).sum(),
                 _ => 0,
             };
             let source = match usize::try_from(result) {

@@ -161,7 +161,7 @@ mod tests {
             builder.push(&NewRecord::value(Timestamp(9), &[1; 200]));
         }
         let mut bytes = builder.build().as_bytes().to_vec();
-        assert_eq!(check(&bytes).map(|it| (it.records, it.max_timestamp)), Some((3, 9)));
+        assert_eq!(check(&bytes).map(|batch| (batch.records, batch.max_timestamp)), Some((3, 9)));
         bytes[RECORDS_AT + 100] ^= 1;
         assert!(check(&bytes).is_none());
         for count in [2, 3, 4] {

@@ -98,7 +98,7 @@ pub fn is_measure(value: &Value) -> bool {
 pub fn to_text(figures: &[Figure]) -> String {
     let lines: Vec<_> = figures
         .iter()
-        .map(|it| serde_json::to_string(it).expect("figures hold strings and numbers only"))
+        .map(|figure| serde_json::to_string(figure).expect("figures hold strings and numbers only"))
         .collect();
     format!("[\n{}\n]\n", lines.join(",\n"))
 }

@@ -104,7 +104,7 @@ impl Latency {
         builder.add_comment("Values are nanoseconds; times count from the beginning.");
         let writer = builder.begin_log_with(&mut text, &mut serializer);
         let mut writer = writer.expect("memory takes everything");
-        for (number, slice) in (0u32..).zip(&self.slices).filter(|(_, it)| !it.is_empty()) {
+        for (number, slice) in (0u32..).zip(&self.slices).filter(|(_, slice)| !slice.is_empty()) {
             let written =
                 writer.write_histogram(slice, self.slice * number, self.slice, Tag::new(tag));
             written.expect("memory takes everything");
@@ -154,9 +154,9 @@ pub fn parse_log(text: &str) -> Option<Vec<Slice>> {
 
 /// A log with all values of the slices in one interval, which is much smaller.
 pub fn summed_log(slices: &[Slice], tag: &str) -> String {
-    let seconds = slices.last().map_or(0.0, |it| it.start + it.length);
+    let seconds = slices.last().map_or(0.0, |slice| slice.start + slice.length);
     let slice = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    let slices = vec![total(slices.iter().map(|it| &it.histogram))];
+    let slices = vec![total(slices.iter().map(|slice| &slice.histogram))];
     Latency { started: Instant::now(), slice, slices }.log(tag)
 }
 
@@ -223,7 +223,7 @@ mod tests {
         let latency = latency();
         let slices = parse_log(&latency.log("append")).expect("a log");
         assert_eq!(slices.len(), latency.slices.len());
-        assert_eq!(total(slices.iter().map(|it| &it.histogram)), latency.total());
+        assert_eq!(total(slices.iter().map(|slice| &slice.histogram)), latency.total());
         assert!((slices[1].start - latency.slice.as_secs_f64()).abs() < 1e-6);
         assert!((slices[1].length - latency.slice.as_secs_f64()).abs() < 1e-6);
         assert!(parse_log("nonsense,").is_none());

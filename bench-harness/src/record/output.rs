@@ -147,7 +147,7 @@ pub fn json_line(value: &impl Serialize) -> String {
 
 /// The text with hyphens for whatever is awkward in a file's name.
 pub fn file_name(text: &str) -> String {
-    text.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it), "-")
+    text.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter), "-")
 }
 
 #[cfg(test)]

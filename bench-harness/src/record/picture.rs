@@ -90,5 +90,5 @@ impl Kind {
 
 /// Names for a [`Kind`].
 pub fn names(names: &[&str]) -> Vec<String> {
-    names.iter().map(|it| (*it).to_owned()).collect()
+    names.iter().map(|name| (*name).to_owned()).collect()
 }

@@ -38,7 +38,7 @@ pub struct Table {
 impl Table {
     /// Without rows.
     pub fn new(title: &str, columns: &[&str]) -> Table {
-        let columns = columns.iter().map(|it| (*it).to_owned()).collect();
+        let columns = columns.iter().map(|column| (*column).to_owned()).collect();
         Table { title: title.to_owned(), columns, rows: Vec::new() }
     }
 
@@ -308,7 +308,7 @@ fn aligned(table: &Table) -> String {
     let widths: Vec<usize> = (0..table.columns.len()).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| {
-            let is_number = cell.starts_with(|it: char| it.is_ascii_digit());
+            let is_number = cell.starts_with(|letter: char| letter.is_ascii_digit());
             if is_number { format!("{cell:>width$}") } else { format!("{cell:width$}") }
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
@@ -347,19 +347,19 @@ mod tests {
         let (figures, outcome) = recorder.finish();
         outcome.expect("nothing is wrong");
         assert_eq!(figures[0].parameters["size"], 10);
-        let p50 = figures.iter().find(|it| it.figure == "append_p50").expect("a quantile");
+        let p50 = figures.iter().find(|figure| figure.figure == "append_p50").expect("a quantile");
         assert_eq!(p50.parameters["size"], 20);
         assert_eq!(p50.better, figure::Better::None, "one value is too few to judge");
         let names: Vec<_> = std::fs::read_dir(folder.path().join("out/test"))
             .expect("its folder")
-            .map(|it| it.expect("an entry").file_name().to_string_lossy().into_owned())
+            .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
             .collect();
-        let count = |end: &str| names.iter().filter(|it| it.ends_with(end)).count();
+        let count = |end: &str| names.iter().filter(|name| name.ends_with(end)).count();
         assert_eq!((count(".hlog"), count(".hgrm"), count(".jsonl")), (1, 1, 2), "{names:?}");
         let series = folder.path().join("out/test/series.jsonl");
         let series = std::fs::read_to_string(series).expect("series");
         let lines: Vec<Line> =
-            series.lines().map(|it| serde_json::from_str(it).expect("a line")).collect();
+            series.lines().map(|line| serde_json::from_str(line).expect("a line")).collect();
         assert_eq!(lines.len(), 3);
         assert!(matches!(&lines[1], Line::Event { label, .. } if label == "segment 2"));
         assert_eq!(lines[2].place(), Some(&place()));

@@ -199,37 +199,37 @@ impl Panel {
 
     /// Whether there is nothing to be seen.
     pub fn is_empty(&self) -> bool {
-        self.curves.iter().all(|it| it.points.is_empty())
+        self.curves.iter().all(|curve| curve.points.is_empty())
             && self.patches.is_empty()
             && self.bars.is_empty()
     }
 
     /// Groups of the bars, in their order.
     pub fn groups(&self) -> Vec<&str> {
-        unique(self.bars.iter().map(|it| it.group.as_str()))
+        unique(self.bars.iter().map(|bar| bar.group.as_str()))
     }
 
     /// Labels of bars and curves with the engine that decides their colour, in their order.
     pub fn legend(&self) -> Vec<(&str, &str)> {
-        let bars = self.bars.iter().map(|it| (it.label.as_str(), it.engine.as_str()));
-        let curves = self.curves.iter().map(|it| (it.label.as_str(), it.engine.as_str()));
+        let bars = self.bars.iter().map(|bar| (bar.label.as_str(), bar.engine.as_str()));
+        let curves = self.curves.iter().map(|curve| (curve.label.as_str(), curve.engine.as_str()));
         unique(bars.chain(curves))
     }
 
     /// Least and greatest x.
     pub fn x_range(&self) -> (f64, f64) {
-        let points = self.curves.iter().flat_map(|it| &it.points).map(|it| it.x);
-        let patches = self.patches.iter().flat_map(|it| [it.x.0, it.x.1]);
-        let marks = self.x.marks.iter().map(|it| it.0);
+        let points = self.curves.iter().flat_map(|curve| &curve.points).map(|point| point.x);
+        let patches = self.patches.iter().flat_map(|patch| [patch.x.0, patch.x.1]);
+        let marks = self.x.marks.iter().map(|mark| mark.0);
         range(points.chain(patches).chain(marks), &self.x)
     }
 
     /// Least and greatest y.
     pub fn y_range(&self) -> (f64, f64) {
-        let points = self.curves.iter().flat_map(|it| &it.points);
-        let points = points.flat_map(|it| [it.low, it.y, it.high]);
-        let patches = self.patches.iter().flat_map(|it| [it.y.0, it.y.1]);
-        let bars = self.bars.iter().flat_map(|it| [it.low, it.value, it.high]);
+        let points = self.curves.iter().flat_map(|curve| &curve.points);
+        let points = points.flat_map(|point| [point.low, point.y, point.high]);
+        let patches = self.patches.iter().flat_map(|patch| [patch.y.0, patch.y.1]);
+        let bars = self.bars.iter().flat_map(|bar| [bar.low, bar.value, bar.high]);
         range(points.chain(patches).chain(bars), &self.y)
     }
 }
@@ -247,7 +247,7 @@ pub fn unique<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 
 /// From 0 on a linear axis, but for time, which begins when the first thing happens.
 fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
-    let values: Vec<f64> = values.filter(|it| it.is_finite()).collect();
+    let values: Vec<f64> = values.filter(|value| value.is_finite()).collect();
     let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     if axis.scale == Scale::Seconds {
         let first = values.iter().copied().fold(f64::INFINITY, f64::min);
@@ -260,7 +260,7 @@ fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
     if !axis.is_log {
         return (0.0, if 0.0 < most { most * 1.05 } else { 1.0 });
     }
-    let least = values.iter().copied().filter(|it| 0.0 < *it).fold(f64::INFINITY, f64::min);
+    let least = values.iter().copied().filter(|value| 0.0 < *value).fold(f64::INFINITY, f64::min);
     if !least.is_finite() || least == most {
         let at = if least.is_finite() { least } else { 1.0 };
         return (at / 2.0, at * 2.0);
@@ -317,8 +317,8 @@ impl Axis {
         let computed = match self.is_log {
             // Half of all is the one that everybody looks for.
             true if self.scale == Scale::Percentile => {
-                let ticks = log_ticks(from, to).into_iter().filter(|it| 0.1 < (it - 2.0).abs());
-                ticks.chain([2.0]).filter(|it| *it <= to).collect()
+                let ticks = log_ticks(from, to).into_iter().filter(|tick| 0.1 < (tick - 2.0).abs());
+                ticks.chain([2.0]).filter(|tick| *tick <= to).collect()
             }
             true => log_ticks(from, to),
             false => linear_ticks(from, to),
@@ -344,10 +344,11 @@ fn linear_ticks(from: f64, to: f64) -> Vec<f64> {
 fn round_numbers(from: f64, to: f64, steps_max: f64) -> Vec<f64> {
     let rough = (to - from) / steps_max;
     let decade = 10f64.powf(rough.log10().floor());
-    let step = [1.0, 2.0, 5.0, 10.0].map(|it| it * decade).into_iter().find(|it| rough <= *it);
+    let step =
+        [1.0, 2.0, 5.0, 10.0].map(|factor| factor * decade).into_iter().find(|step| rough <= *step);
     let step = step.unwrap_or(decade);
     let ticks = (0u32..100).map(|number| (from / step).ceil() * step + step * f64::from(number));
-    ticks.take_while(|it| *it <= to).collect()
+    ticks.take_while(|tick| *tick <= to).collect()
 }
 
 /// Powers of ten; with 2 and 5 between them when there are few, every second or third when many.
@@ -359,9 +360,9 @@ fn log_ticks(from: f64, to: f64) -> Vec<f64> {
     let last = to.log10().ceil();
     let exponents = (0u32..64).map(|number| first + f64::from(number * every));
     let ticks = exponents
-        .take_while(|it| *it <= last)
-        .flat_map(|exponent| between.iter().map(move |it| it * 10f64.powf(exponent)));
-    let ticks: Vec<f64> = ticks.filter(|it| from <= *it && *it <= to).collect();
+        .take_while(|exponent| *exponent <= last)
+        .flat_map(|exponent| between.iter().map(move |factor| factor * 10f64.powf(exponent)));
+    let ticks: Vec<f64> = ticks.filter(|tick| from <= *tick && *tick <= to).collect();
     if ticks.len() < TICKS_MIN { linear_ticks(from, to) } else { ticks }
 }
 
@@ -392,7 +393,7 @@ mod tests {
     fn ticks_are_round_and_within_the_range() {
         let linear = Axis::linear("", Scale::Plain);
         let places =
-            |ticks: Vec<(f64, String)>| ticks.into_iter().map(|it| it.0).collect::<Vec<_>>();
+            |ticks: Vec<(f64, String)>| ticks.into_iter().map(|tick| tick.0).collect::<Vec<_>>();
         assert_eq!(places(linear.ticks((0.0, 10.0))), [0.0, 2.0, 4.0, 6.0, 8.0, 10.0]);
         let log = Axis::log("", Scale::Plain);
         assert_eq!(places(log.ticks((0.9, 1100.0))), [1.0, 10.0, 100.0, 1000.0]);
@@ -416,10 +417,10 @@ mod tests {
             Axis::log("", Scale::Percentile),
         ];
         for axis in axes {
-            for from in (-20..60).map(|it| 1.37f64.powi(it)) {
+            for from in (-20..60).map(|exponent| 1.37f64.powi(exponent)) {
                 for factor in [1.0, 1.01, 1.3, 2.2, 4.0, 9.0, 400.0, 1e5] {
                     let ticks = axis.ticks(range([from, from * factor].into_iter(), &axis));
-                    let texts = unique(ticks.iter().map(|it| &it.1));
+                    let texts = unique(ticks.iter().map(|tick| &tick.1));
                     assert!(TICKS_MIN <= texts.len(), "{from} x {factor}: {ticks:?}");
                 }
             }

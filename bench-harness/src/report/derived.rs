@@ -8,44 +8,48 @@ use crate::stats::spread;
 /// Adds them to a run's figures.
 pub fn add(figures: &mut Vec<Figure>) {
     let (mut loads, others): (Vec<_>, Vec<_>) =
-        figures.drain(..).partition(|it| it.place.experiment == "end-to-end");
+        figures.drain(..).partition(|figure| figure.place.experiment == "end-to-end");
     // A rate that only the good rounds reached would show the good rounds alone.
     let beyond: Vec<_> = named(&loads, "rate_beyond_maximum").map(point).collect();
-    let is_judged = |it: &Figure| it.figure.contains("_latency_") || it.better != Better::None;
-    loads.retain(|it| {
-        let is_fixed = it.parameters.contains_key("fixed_rate");
-        let is_beyond = is_fixed && is_judged(it) && beyond.contains(&point(it));
-        !is_beyond && !it.figure.ends_with("_at_rate")
+    let is_judged =
+        |figure: &Figure| figure.figure.contains("_latency_") || figure.better != Better::None;
+    loads.retain(|figure| {
+        let is_fixed = figure.parameters.contains_key("fixed_rate");
+        let is_beyond = is_fixed && is_judged(figure) && beyond.contains(&point(figure));
+        !is_beyond && !figure.figure.ends_with("_at_rate")
     });
     let added = at_median_rates(&loads);
     figures.extend(others.into_iter().chain(loads).chain(added));
 }
 
 fn named<'a>(figures: &'a [Figure], name: &'a str) -> impl Iterator<Item = &'a Figure> {
-    figures.iter().filter(move |it| it.figure == name)
+    figures.iter().filter(move |figure| figure.figure == name)
 }
 
 /// What the rounds of a point have in common.
-fn point(it: &Figure) -> String {
-    format!("{:?}", (&it.place.engine, &it.place.mode, &it.place.file_system, &it.parameters))
+fn point(figure: &Figure) -> String {
+    format!(
+        "{:?}",
+        (&figure.place.engine, &figure.place.mode, &figure.place.file_system, &figure.parameters)
+    )
 }
 
 /// A share of the maximum is another rate in each round. Drawn at those, rounds would join to a
 /// zigzag; so all stand at their median.
 fn at_median_rates(figures: &[Figure]) -> Vec<Figure> {
     let mut rates: BTreeMap<String, Vec<f64>> = BTreeMap::new();
-    for it in named(figures, "offered_rate") {
-        rates.entry(point(it)).or_default().extend(it.number());
+    for figure in named(figures, "offered_rate") {
+        rates.entry(point(figure)).or_default().extend(figure.number());
     }
     let ends = ["_latency_p50", "_latency_p99", "server_cpu_per_gb"];
     let moved = |of: &Figure| {
-        let mut it = of.clone();
-        it.parameters.remove("percent")?;
+        let mut figure = of.clone();
+        figure.parameters.remove("percent")?;
         let rate = spread(rates.get(&point(of))?)?.median;
-        it.parameters.insert("rate".to_owned(), rate.round().into());
-        it.figure += "_at_rate";
-        Some(it)
+        figure.parameters.insert("rate".to_owned(), rate.round().into());
+        figure.figure += "_at_rate";
+        Some(figure)
     };
-    let drawn = figures.iter().filter(|it| ends.iter().any(|end| it.figure.ends_with(end)));
+    let drawn = figures.iter().filter(|figure| ends.iter().any(|end| figure.figure.ends_with(end)));
     drawn.filter_map(moved).collect()
 }

@@ -88,9 +88,10 @@ impl Ruler<'_> {
 /// Curves or a heat map; returns where the plot ends.
 fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
     svg.text("faint", (MARGIN, top), &panel.y.title());
-    let curves: Vec<&Curve> = panel.curves.iter().filter(|it| !it.points.is_empty()).collect();
-    let names: Vec<_> = curves.iter().map(|it| wrapped(&it.label, 30)).collect();
-    let heights: Vec<f64> = names.iter().map(|it| LINE * count(it.len()) + 3.0).collect();
+    let curves: Vec<&Curve> =
+        panel.curves.iter().filter(|curve| !curve.points.is_empty()).collect();
+    let names: Vec<_> = curves.iter().map(|curve| wrapped(&curve.label, 30)).collect();
+    let heights: Vec<f64> = names.iter().map(|lines| LINE * count(lines.len()) + 3.0).collect();
     let top = top + 18.0;
     let bottom = top + height.max(heights.iter().sum());
     let right = WIDTH - MARGIN - LEADER - widest(names.iter().flatten());
@@ -101,14 +102,14 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
         svg.text("end y", (LEFT - 6.0, y.at(value)), &text);
     }
     x.draw_below(svg, top, bottom);
-    for it in &panel.patches {
-        let corners = [(x.at(it.x.0), y.at(it.y.1)), (x.at(it.x.1), y.at(it.y.0))];
-        svg.rectangle("c0", corners, 0.1 + 0.9 * it.heat);
+    for patch in &panel.patches {
+        let corners = [(x.at(patch.x.0), y.at(patch.y.1)), (x.at(patch.x.1), y.at(patch.y.0))];
+        svg.rectangle("c0", corners, 0.1 + 0.9 * patch.heat);
     }
     events(svg, panel, &x, top, bottom);
-    let last = curves.iter().filter_map(|it| it.points.last());
-    let ends: Vec<At> = last.map(|it| (x.at(it.x), y.at(it.y))).collect();
-    let wanted: Vec<_> = ends.iter().map(|it| it.1).zip(heights).collect();
+    let last = curves.iter().filter_map(|curve| curve.points.last());
+    let ends: Vec<At> = last.map(|point| (x.at(point.x), y.at(point.y))).collect();
+    let wanted: Vec<_> = ends.iter().map(|end| end.1).zip(heights).collect();
     for (number, level) in apart(&wanted, top, bottom).into_iter().enumerate() {
         let colour = colour(panel, &curves[number].engine);
         let end = ends[number];
@@ -125,13 +126,13 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
 
 /// The median as a line, in a band that holds all rounds.
 fn curve(svg: &mut Svg, of: &Curve, x: &Ruler, y: &Ruler, colour: &str, number: usize) {
-    if of.points.iter().any(|it| it.low < it.high) {
-        let upper = of.points.iter().map(|it| (x.at(it.x), y.at(it.high)));
-        let lower = of.points.iter().rev().map(|it| (x.at(it.x), y.at(it.low)));
+    if of.points.iter().any(|point| point.low < point.high) {
+        let upper = of.points.iter().map(|point| (x.at(point.x), y.at(point.high)));
+        let lower = of.points.iter().rev().map(|point| (x.at(point.x), y.at(point.low)));
         let class = if of.points.len() == 1 { "thin" } else { "band" };
         svg.path(&format!("{class} {colour}"), &upper.chain(lower).collect::<Vec<_>>());
     }
-    let places: Vec<At> = of.points.iter().map(|it| (x.at(it.x), y.at(it.y))).collect();
+    let places: Vec<At> = of.points.iter().map(|point| (x.at(point.x), y.at(point.y))).collect();
     svg.path(&format!("line {colour} d{}", number % 4), &places);
     let is_distribution = matches!(x.axis.scale, Scale::Percentile | Scale::Time);
     let has_all = places.len() <= MARKERS_MAX && !is_distribution;
@@ -181,15 +182,16 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
             svg.text("bold", (MARGIN, bottom + 12.0), format!("{} {group}", panel.x.label).trim());
             bottom += 22.0;
         }
-        for bar in panel.bars.iter().filter(|it| it.group == group) {
+        for bar in panel.bars.iter().filter(|bar| bar.group == group) {
             let name = wrapped(&bar.label, 46);
             let height = LINE * count(name.len().max(1)) + 6.0;
             rows.push((bar, name, bottom + height / 2.0));
             bottom += height;
         }
     }
-    let heads = panel.groups().into_iter().map(|it| width(&format!("{} {it}", panel.x.label)));
-    let names = heads.fold(widest(rows.iter().flat_map(|it| &it.1)), f64::max);
+    let heads =
+        panel.groups().into_iter().map(|group| width(&format!("{} {group}", panel.x.label)));
+    let names = heads.fold(widest(rows.iter().flat_map(|row| &row.1)), f64::max);
     let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
     let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
     if !is_bare(panel) {
@@ -204,7 +206,7 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
 }
 
 fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, colour: &str, level: f64) {
-    let [low, value, high] = [bar.low, bar.value, bar.high].map(|it| ruler.at(it));
+    let [low, value, high] = [bar.low, bar.value, bar.high].map(|number| ruler.at(number));
     // A length says nothing on an axis without a zero.
     match ruler.axis.is_log {
         true => svg.marker(colour, (value, level), 0),
@@ -219,15 +221,15 @@ fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, colour: &str, level: f64) {
 }
 
 fn widest<'a>(lines: impl Iterator<Item = &'a String>) -> f64 {
-    lines.map(|it| width(it)).fold(0.0, f64::max)
+    lines.map(|line| width(line)).fold(0.0, f64::max)
 }
 
 fn colour(panel: &Panel, engine: &str) -> String {
-    let is_drawn = |engine: &str| panel.legend().iter().any(|it| it.1 == engine);
-    let stand_in = STAND_INS.into_iter().find(|it| it.0 == engine && !is_drawn(it.1));
-    let engine = stand_in.map_or(engine, |it| it.1);
-    let all = unique(ENGINES.into_iter().chain(panel.legend().into_iter().map(|it| it.1)));
-    format!("c{}", all.iter().position(|it| *it == engine).unwrap_or_default() % COLOURS)
+    let is_drawn = |engine: &str| panel.legend().iter().any(|entry| entry.1 == engine);
+    let stand_in = STAND_INS.into_iter().find(|pair| pair.0 == engine && !is_drawn(pair.1));
+    let engine = stand_in.map_or(engine, |pair| pair.1);
+    let all = unique(ENGINES.into_iter().chain(panel.legend().into_iter().map(|entry| entry.1)));
+    format!("c{}", all.iter().position(|known| *known == engine).unwrap_or_default() % COLOURS)
 }
 
 #[cfg(test)]

@@ -18,20 +18,25 @@ const STYLE: &str = ":root{color-scheme:light dark}\
 
 /// With the pictures inside, and without links to files that won't travel with it.
 pub fn of(page: &Page) -> String {
-    let events = Parser::new_ext(&page.text, Options::ENABLE_TABLES).filter_map(|it| match it {
-        Event::Start(Tag::Image { link_type, dest_url, title, id }) => {
-            let svg = page.pictures.iter().find(|it| *it.0 == *dest_url).map_or("", |it| &it.1);
-            let dest_url = format!("data:image/svg+xml;base64,{}", STANDARD.encode(svg)).into();
-            Some(Event::Start(Tag::Image { link_type, dest_url, title, id }))
-        }
-        Event::Start(Tag::Link { .. }) | Event::End(TagEnd::Link) => None,
-        Event::Html(text) | Event::InlineHtml(text) => Some(Event::Text(text)),
-        // A figure stays on one line with its unit.
-        Event::Text(it) => {
-            Some(Event::Text(it.replace(" %", "\u{a0}%").replace(" MB", "\u{a0}MB").into()))
-        }
-        other => Some(other),
-    });
+    let events =
+        Parser::new_ext(&page.text, Options::ENABLE_TABLES).filter_map(|event| match event {
+            Event::Start(Tag::Image { link_type, dest_url, title, id }) => {
+                let svg = page
+                    .pictures
+                    .iter()
+                    .find(|picture| *picture.0 == *dest_url)
+                    .map_or("", |picture| &picture.1);
+                let dest_url = format!("data:image/svg+xml;base64,{}", STANDARD.encode(svg)).into();
+                Some(Event::Start(Tag::Image { link_type, dest_url, title, id }))
+            }
+            Event::Start(Tag::Link { .. }) | Event::End(TagEnd::Link) => None,
+            Event::Html(text) | Event::InlineHtml(text) => Some(Event::Text(text)),
+            // A figure stays on one line with its unit.
+            Event::Text(words) => {
+                Some(Event::Text(words.replace(" %", "\u{a0}%").replace(" MB", "\u{a0}MB").into()))
+            }
+            other => Some(other),
+        });
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\

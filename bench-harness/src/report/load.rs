@@ -80,12 +80,14 @@ impl Run {
             let path = entry.doing_to("list", folder)?.path();
             let mut of_experiment: Vec<Line> = each_line(&path.join(RECORD_FILE))?;
             of_experiment.extend(each_line(&path.join(SERIES_FILE))?);
-            if let Some(name) = path.file_name().filter(|_| !of_experiment.is_empty()) {
+            if let Some(name) = path.file_name()
+                && !of_experiment.is_empty()
+            {
                 lines.insert(name.to_string_lossy().into_owned(), of_experiment);
             }
         }
         let name = folder.canonicalize().doing_to("find", folder)?;
-        let label = name.file_name().map_or_else(String::new, |it| it.to_string_lossy().into());
+        let label = name.file_name().map_or_else(String::new, |file| file.to_string_lossy().into());
         Ok(Run {
             label,
             folder: folder.into(),
@@ -102,28 +104,28 @@ impl Run {
     pub fn drop_unfinished(&mut self) {
         // A cell that skips a part keeps the others, and does not fail by their checks.
         let is_wrong = |cell: &Place| {
-            self.lines(&cell.experiment).iter().any(|it| {
-                matches!(it, Line::Check { place, expected, measured, .. }
+            self.lines(&cell.experiment).iter().any(|line| {
+                matches!(line, Line::Check { place, expected, measured, .. }
                     if expected != measured && place.is_of(cell))
             })
         };
-        let unfinished = self.state.cells.iter().filter(|it| match it.state.as_str() {
+        let unfinished = self.state.cells.iter().filter(|cell| match cell.state.as_str() {
             "done" => false,
-            "skipped" => is_wrong(&it.place),
+            "skipped" => is_wrong(&cell.place),
             _ => true,
         });
-        let unfinished = Vec::from_iter(unfinished.map(|it| it.place.clone()));
-        let is_kept = |place: &Place| !unfinished.iter().any(|it| place.is_of(it));
-        self.figures.retain(|it| is_kept(&it.place));
+        let unfinished = Vec::from_iter(unfinished.map(|cell| cell.place.clone()));
+        let is_kept = |place: &Place| !unfinished.iter().any(|cell_place| place.is_of(cell_place));
+        self.figures.retain(|figure| is_kept(&figure.place));
         for lines in self.lines.values_mut() {
-            lines.retain(|it| it.place().is_none_or(is_kept));
+            lines.retain(|line| line.place().is_none_or(is_kept));
         }
     }
 
     /// Names of its experiments, some more than once.
     pub fn experiments(&self) -> impl Iterator<Item = &String> {
-        let cells = self.state.cells.iter().map(|it| &it.place.experiment);
-        self.lines.keys().chain(cells).filter(|it| !self.left_out.contains(it))
+        let cells = self.state.cells.iter().map(|cell| &cell.place.experiment);
+        self.lines.keys().chain(cells).filter(|name| !self.left_out.contains(name))
     }
 
     /// Lines of an experiment.
@@ -157,8 +159,8 @@ pub fn figures_of<'a>(
     runs: &'a [Run],
     experiment: &'a str,
 ) -> impl Iterator<Item = (&'a Run, &'a Figure)> {
-    let all = runs.iter().flat_map(|run| run.figures.iter().map(move |it| (run, it)));
-    all.filter(move |it| it.1.place.experiment == experiment)
+    let all = runs.iter().flat_map(|run| run.figures.iter().map(move |figure| (run, figure)));
+    all.filter(move |pair| pair.1.place.experiment == experiment)
 }
 
 /// A published set has its large files compressed.

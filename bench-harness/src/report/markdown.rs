@@ -16,7 +16,7 @@ use crate::stats::spread;
 /// Text that stays text, on one line, in a table too.
 pub fn plain(text: &str) -> String {
     let letters: Vec<char> = text.chars().collect();
-    let is_word = |at: usize| letters.get(at).is_some_and(|it| it.is_alphanumeric());
+    let is_word = |at: usize| letters.get(at).is_some_and(|letter| letter.is_alphanumeric());
     let mut escaped = String::new();
     for (at, letter) in letters.iter().copied().enumerate() {
         let is_emphasis = letter == '_' && !(is_word(at.wrapping_sub(1)) && is_word(at + 1));
@@ -30,17 +30,18 @@ pub fn plain(text: &str) -> String {
 
 /// Commands as a block, one a line.
 pub fn fenced(commands: &[&str]) -> String {
-    let lines = commands.iter().map(|it| format!("$ {}\n", it.replace(char::is_control, " ")));
+    let lines =
+        commands.iter().map(|command| format!("$ {}\n", command.replace(char::is_control, " ")));
     format!("```console\n{}```\n", lines.collect::<String>())
 }
 
 /// Without the columns and rows that are empty but for their heads.
 pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
-    rows.retain(|row| row[1..].iter().any(|it| !it.is_empty()));
+    rows.retain(|row| row[1..].iter().any(|cell| !cell.is_empty()));
     if rows.is_empty() {
         return String::new();
     }
-    let used = (0..heads.len()).filter(|at| rows.iter().any(|it| !it[*at].is_empty()));
+    let used = (0..heads.len()).filter(|at| rows.iter().any(|row| !row[*at].is_empty()));
     let used: Vec<usize> = used.collect();
     let rows = rows.iter().map(|row| used.iter().map(|at| row[*at].clone()).collect_vec());
     whole_table(&used.iter().map(|at| heads[*at]).collect_vec(), rows)
@@ -92,7 +93,7 @@ fn state(run: &Run) -> String {
     for skipped in &run.state.skipped {
         text += &format!("- skipped: {skipped}\n");
     }
-    for cell in run.state.cells.iter().filter(|it| it.state != "done") {
+    for cell in run.state.cells.iter().filter(|cell| cell.state != "done") {
         let reason = plain(cell.reason.as_deref().unwrap_or_default());
         text += &format!("- {}: **{}**: {reason}\n", plain(&cell.place.shown()), cell.state);
     }
@@ -107,8 +108,13 @@ fn machine(machine: &MachineRecord) -> String {
          io_uring: {}\n",
         machine.io_uring
     );
-    for it in &machine.file_systems {
-        text += &format!("- file system **{}**: {}; {}\n", plain(&it.label), it.kind, it.device);
+    for file_system in &machine.file_systems {
+        text += &format!(
+            "- file system **{}**: {}; {}\n",
+            plain(&file_system.label),
+            file_system.kind,
+            file_system.device
+        );
     }
     let MachineRecord { version, revision, rustc, build, .. } = machine;
     text += &format!("- uringlog {version}, revision {revision}, {build} build, {rustc}\n");
@@ -127,13 +133,13 @@ fn machine(machine: &MachineRecord) -> String {
 
 /// What the same work took before, between and after the cells.
 fn noise(noise: &[Noise]) -> String {
-    let cpu = noise.iter().map(|it| ("fixed arithmetic".to_owned(), f64_of(it.cpu_ns)));
-    let syncs = noise.iter().sorted_by_key(|it| it.file_system.clone()).map(|it| {
-        (format!("4 KiB and fdatasync on {}", plain(&it.file_system)), f64_of(it.sync_ns))
+    let cpu = noise.iter().map(|sample| ("fixed arithmetic".to_owned(), f64_of(sample.cpu_ns)));
+    let syncs = noise.iter().sorted_by_key(|sample| sample.file_system.clone()).map(|sample| {
+        (format!("4 KiB and fdatasync on {}", plain(&sample.file_system)), f64_of(sample.sync_ns))
     });
     let rows = grouped(cpu.chain(syncs)).into_iter().filter_map(|(what, values)| {
         let of = spread(&values)?;
-        let [median, min, max] = [of.median, of.min, of.max].map(|it| Scale::Time.shown(it));
+        let [median, min, max] = [of.median, of.min, of.max].map(|time| Scale::Time.shown(time));
         let percent = digits(100.0 * (of.max - of.min) / of.median);
         Some(vec![what, median, min, max, format!("{percent} %")])
     });
@@ -143,10 +149,10 @@ fn noise(noise: &[Noise]) -> String {
 
 /// One experiment: checks, tables, pictures, notes, all figures.
 pub fn experiment(runs: &[Run], name: &str, drawn: &[Drawn]) -> String {
-    let known = EXPERIMENTS.iter().find(|it| it.name == name);
-    let question = known.map_or("", |it| it.question);
+    let known = EXPERIMENTS.iter().find(|experiment| experiment.name == name);
+    let question = known.map_or("", |experiment| experiment.question);
     let mut text = format!("# {}\n\n{question}\n\n", plain(name));
-    for run in runs.iter().filter(|it| it.experiments().any(|it| it == name)) {
+    for run in runs.iter().filter(|run| run.experiments().any(|known| known == name)) {
         let label = plain(&run.label);
         let revision = plain(&run.machine.revision);
         text += &format!("[Run {label}](runs.md), revision {revision}:\n\n");
@@ -164,11 +170,13 @@ pub fn experiment(runs: &[Run], name: &str, drawn: &[Drawn]) -> String {
 
 fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
     let Drawn { picture, setting, path, .. } = drawn;
-    let cells = runs.iter().flat_map(|it| &it.state.cells).map(|it| &it.place);
-    let here = cells.filter(|it| {
-        it.experiment == name && it.mode == setting.mode && it.file_system == setting.file_system
+    let cells = runs.iter().flat_map(|run| &run.state.cells).map(|cell| &cell.place);
+    let here = cells.filter(|place| {
+        place.experiment == name
+            && place.mode == setting.mode
+            && place.file_system == setting.file_system
     });
-    let rounds = here.map(|it| it.round + 1).max().unwrap_or_default();
+    let rounds = here.map(|place| place.round + 1).max().unwrap_or_default();
     let mode = match setting.mode.as_str() {
         "none" => String::new(),
         mode => format!("{mode} mode; "),

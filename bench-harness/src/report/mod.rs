@@ -86,11 +86,12 @@ impl Layout {
 
     /// The way from the page's folder to another one.
     fn link(&self, to: &Path) -> String {
-        let whole =
-            |it: &Path| it.canonicalize().or_else(|_| path::absolute(it)).unwrap_or_default();
+        let whole = |folder: &Path| {
+            folder.canonicalize().or_else(|_| path::absolute(folder)).unwrap_or_default()
+        };
         let from = whole(&self.folder.join("."));
         let to = whole(to);
-        let same = from.iter().zip(&to).take_while(|it| it.0 == it.1).count();
+        let same = from.iter().zip(&to).take_while(|pair| pair.0 == pair.1).count();
         let up = from.iter().skip(same).map(|_| Path::new("..").as_os_str());
         let way: PathBuf = up.chain(to.iter().skip(same)).collect();
         way.to_string_lossy().into_owned()
@@ -126,8 +127,8 @@ pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
             layout.write(&layout.appendix(&name), &markdown::experiment(&runs, &name, &drawn))?;
         }
     }
-    let apart = options.folders.iter().map(|it| it.join(publish::CLUSTER_DATA));
-    for folder in apart.filter(|it| it.is_dir()) {
+    let apart = options.folders.iter().map(|folder| folder.join(publish::CLUSTER_DATA));
+    for folder in apart.filter(|folder| folder.is_dir()) {
         // A cluster that was measured apart is the newer one, and the first run counts.
         runs.insert(0, Run::load(&folder)?);
     }
@@ -152,20 +153,20 @@ fn data_of(folder: &Path) -> PathBuf {
 }
 
 fn runs(options: &Options) -> Result<Vec<Run>, ExperimentError> {
-    let runs = options.folders.iter().map(|it| Run::load(&data_of(it)));
+    let runs = options.folders.iter().map(|folder| Run::load(&data_of(folder)));
     let mut runs = runs.collect::<Result<Vec<Run>, ExperimentError>>()?;
     tell_apart(&mut runs);
     for what in &options.without {
         let (label, name) = what.rsplit_once('/').unwrap_or(("", what));
         let has = |run: &Run| {
-            (label.is_empty() || run.label == label) && run.experiments().any(|it| it == name)
+            (label.is_empty() || run.label == label) && run.experiments().any(|known| known == name)
         };
         if !runs.iter().any(has) {
             return Err(ExperimentError::Usage(format!("--without {what}: no run has that")));
         }
-        for run in runs.iter_mut().filter(|it| has(it)) {
+        for run in runs.iter_mut().filter(|run| has(run)) {
             run.lines.remove(name);
-            run.figures.retain(|it| it.place.experiment != name);
+            run.figures.retain(|figure| figure.place.experiment != name);
             run.left_out.push(name.to_owned());
         }
     }
@@ -178,7 +179,7 @@ fn runs(options: &Options) -> Result<Vec<Run>, ExperimentError> {
 /// Folders of different hosts may have the same name.
 fn tell_apart(runs: &mut [Run]) {
     for at in 1..runs.len() {
-        let same = runs[..at].iter().filter(|it| it.label == runs[at].label).count();
+        let same = runs[..at].iter().filter(|other| other.label == runs[at].label).count();
         if 0 < same {
             runs[at].label += &format!(" ({})", at + 1);
         }
@@ -188,7 +189,7 @@ fn tell_apart(runs: &mut [Run]) {
 /// Experiments of the runs, in the registry's order; those that it doesn't know any more are last.
 fn names(runs: &[Run]) -> Vec<String> {
     let there = runs.iter().flat_map(Run::experiments).cloned().unique();
-    let place = |name: &String| EXPERIMENTS.iter().position(|it| it.name == name);
+    let place = |name: &String| EXPERIMENTS.iter().position(|experiment| experiment.name == name);
     there.sorted_by_key(|name| (place(name).unwrap_or(usize::MAX), name.clone())).collect()
 }
 
@@ -216,7 +217,7 @@ fn pictures(runs: &[Run], experiment: &str) -> Vec<Picture> {
         Line::Picture { picture, .. } => Some(picture),
         _ => None,
     });
-    declared.unique_by(|it| it.name.clone()).cloned().collect()
+    declared.unique_by(|picture| picture.name.clone()).cloned().collect()
 }
 
 /// Values by key, in the order in which the keys come first.

@@ -31,9 +31,9 @@ pub fn check(out: &Path) -> Result<(), ExperimentError> {
     let own = listed(out);
     let is_foreign = |name: &&str| {
         let Ok(found) = out.join(name).symlink_metadata() else { return false };
-        found.is_symlink() || !own.iter().any(|it| it.starts_with(name))
+        found.is_symlink() || !own.iter().any(|path| path.starts_with(name))
     };
-    TOP.into_iter().find(is_foreign).map_or(Ok(()), |it| Err(in_the_way(&out.join(it))))
+    TOP.into_iter().find(is_foreign).map_or(Ok(()), |name| Err(in_the_way(&out.join(name))))
 }
 
 /// Makes the set of a run inside that run's folder, then puts it in place of the set in `out`.
@@ -45,8 +45,8 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Experimen
     check(out)?;
     let new = tempfile::tempdir_in(run).doing_to("make a folder in", run)?;
     let new = new.path();
-    let is_data = |it: &PathBuf| it.starts_with(DATA) && it != Path::new(LIST);
-    let is_kept = |it: &PathBuf| is_cluster && is_data(it) && !it.starts_with(CLUSTER_DATA);
+    let is_data = |path: &PathBuf| path.starts_with(DATA) && path != Path::new(LIST);
+    let is_kept = |path: &PathBuf| is_cluster && is_data(path) && !path.starts_with(CLUSTER_DATA);
     for name in listed(out).into_iter().filter(is_kept) {
         put(&new.join(&name), &fs::read(out.join(&name)).doing_to("read", &name)?)?;
     }
@@ -56,11 +56,11 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Experimen
     super::write(&super::Options { folders: vec![new.to_owned()], ..Default::default() })?;
     let names = files(new, Path::new(""));
     let mut old = listed(out);
-    if let Some(name) = names.iter().find(|it| out.join(it).exists() && !old.contains(it)) {
+    if let Some(name) = names.iter().find(|path| out.join(path).exists() && !old.contains(path)) {
         return Err(in_the_way(&out.join(name)));
     }
     // Until all is in place the list has the old files too, so that a kill leaves none unlisted.
-    old.retain(|it| it != Path::new(LIST));
+    old.retain(|path| path != Path::new(LIST));
     list(out, &[&old[..], &names].concat())?;
     for name in old {
         remove(out, &name)?;
@@ -91,16 +91,17 @@ fn condense(run: &Run, to: &Path) -> Result<(), ExperimentError> {
         put(&to.join(log.path()), latency::summed_log(&log.slices(), log.latency).as_bytes())?;
     }
     for (experiment, lines) in &run.lines {
-        let has_logs = logs.iter().any(|it| it.place.experiment == *experiment);
+        let has_logs = logs.iter().any(|log| log.place.experiment == *experiment);
         let kept = lines.iter().filter(|line| match line {
-            Line::Latency { file, .. } => logs.iter().any(|it| it.file == file),
+            Line::Latency { file, .. } => logs.iter().any(|log| log.file == file),
             Line::Sample { place, .. } | Line::Event { place, .. } => has_logs && place.round == 0,
             Line::Counter { .. } => false,
             Line::Check { .. } | Line::Table { .. } | Line::Note { .. } | Line::Picture { .. } => {
                 true
             }
         });
-        let text = kept.map(|it| serde_json::to_string(it).expect("it was read as JSON") + "\n");
+        let text =
+            kept.map(|line| serde_json::to_string(line).expect("it was read as JSON") + "\n");
         pack(&to.join(experiment).join(RECORD_FILE), &text.collect::<String>())?;
     }
     Ok(())
@@ -120,7 +121,7 @@ pub fn put(path: &Path, bytes: &[u8]) -> Result<(), ExperimentError> {
 }
 
 fn list(out: &Path, names: &[PathBuf]) -> Result<(), ExperimentError> {
-    let lines = names.iter().map(|it| format!("{}\n", it.display()));
+    let lines = names.iter().map(|path| format!("{}\n", path.display()));
     put(&out.join(LIST), format!("{LIST}\n{}", lines.collect::<String>()).as_bytes())
 }
 
@@ -128,11 +129,11 @@ fn list(out: &Path, names: &[PathBuf]) -> Result<(), ExperimentError> {
 fn listed(out: &Path) -> Vec<PathBuf> {
     let text = fs::read_to_string(out.join(LIST)).unwrap_or_default();
     let is_ours = text.lines().next() == Some(LIST);
-    let is_inside = |it: &PathBuf| {
-        TOP.iter().any(|top| it.starts_with(top))
-            && it.components().all(|part| matches!(part, Component::Normal(_)))
+    let is_inside = |path: &PathBuf| {
+        TOP.iter().any(|top| path.starts_with(top))
+            && path.components().all(|part| matches!(part, Component::Normal(_)))
     };
-    text.lines().map(PathBuf::from).filter(|it| is_ours && is_inside(it)).collect()
+    text.lines().map(PathBuf::from).filter(|path| is_ours && is_inside(path)).collect()
 }
 
 /// The files below a folder of `top`, as paths from `top`. Links are not followed.
@@ -156,7 +157,7 @@ fn remove(out: &Path, name: &Path) -> Result<(), ExperimentError> {
     if path.is_file() {
         fs::remove_file(&path).doing_to("remove", &path)?;
     }
-    for folder in name.ancestors().skip(1).filter(|it| !it.as_os_str().is_empty()) {
+    for folder in name.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
         // One that holds anything refuses, which is what is wanted.
         drop(fs::remove_dir(out.join(folder)));
     }

@@ -42,7 +42,8 @@ pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting
     let mut drawn = Vec::new();
     for setting in settings(runs, experiment) {
         let source = PictureData { runs, experiment, picture, setting: &setting };
-        let panels: Vec<Panel> = source.panels().into_iter().filter(|it| !it.is_empty()).collect();
+        let panels: Vec<Panel> =
+            source.panels().into_iter().filter(|panel| !panel.is_empty()).collect();
         if !panels.is_empty() {
             let subtitle = source.subtitle();
             drawn.push((setting, Chart { title: picture.title.clone(), subtitle, panels }));
@@ -52,10 +53,12 @@ pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting
 }
 
 fn settings(runs: &[Run], experiment: &str) -> BTreeSet<Setting> {
-    let figures = figures_of(runs, experiment).map(|it| &it.1.place);
-    let places = figures.chain(lines_of(runs, experiment).filter_map(|it| it.1.place()));
-    let setting =
-        |it: &Place| Setting { mode: it.mode.clone(), file_system: it.file_system.clone() };
+    let figures = figures_of(runs, experiment).map(|pair| &pair.1.place);
+    let places = figures.chain(lines_of(runs, experiment).filter_map(|pair| pair.1.place()));
+    let setting = |place: &Place| Setting {
+        mode: place.mode.clone(),
+        file_system: place.file_system.clone(),
+    };
     places.map(setting).collect()
 }
 
@@ -102,10 +105,12 @@ impl PictureData<'_> {
 
     /// A parameter in words, with its unit unless its name has it.
     fn worded(&self, parameter: &str) -> String {
-        let known = EXPERIMENTS.iter().filter(|it| it.name == self.experiment);
-        let known = known.flat_map(|it| it.parameters).find(|it| it.name == parameter);
+        let known = EXPERIMENTS.iter().filter(|experiment| experiment.name == self.experiment);
+        let known = known
+            .flat_map(|experiment| experiment.parameters)
+            .find(|declared| declared.name == parameter);
         let name = parameter.trim_start_matches("cost_").trim_start_matches("sweep_");
-        match (name, known.map_or("", |it| it.unit)) {
+        match (name, known.map_or("", |declared| declared.unit)) {
             ("rate" | "fixed_rate", _) => "offered requests/s".to_owned(),
             ("percent", _) => "percent of the maximum".to_owned(),
             ("intervals", _) => "index.interval.bytes".to_owned(),
@@ -125,17 +130,18 @@ impl PictureData<'_> {
 
     fn latencies(&self, names: &[String]) -> Vec<LatencyFile<'_>> {
         let all = self.runs.iter().flat_map(|run| run.latencies(self.experiment));
-        all.filter(|it| {
-            self.is_here(it.place, it.parameters) && names.iter().any(|name| name == it.latency)
+        all.filter(|line| {
+            self.is_here(line.place, line.parameters)
+                && names.iter().any(|name| name == line.latency)
         })
         .collect()
     }
 
     fn percentiles(&self, names: &[String]) -> Panel {
         let files = self.latencies(names);
-        let keyed = files.iter().map(|it| {
-            let key = key(it.run, it.place, it.latency, it.parameters, &[]);
-            (key, total(it.slices().iter().map(|slice| &slice.histogram)))
+        let keyed = files.iter().map(|file| {
+            let key = key(file.run, file.place, file.latency, file.parameters, &[]);
+            (key, total(file.slices().iter().map(|slice| &slice.histogram)))
         });
         let x = Axis::log("percentile", Scale::Percentile);
         let panel = Panel::new(x, Axis::log("latency", Scale::Time));
@@ -163,7 +169,7 @@ impl PictureData<'_> {
             let panel = panels.entry(self.title(run, place));
             let panel = panel.or_insert_with_key(|title| over_time(title, Axis::of_unit(unit)));
             let point = Point { x: *seconds, low: *value, y: *value, high: *value };
-            match panel.curves.iter_mut().find(|it| it.label == *name) {
+            match panel.curves.iter_mut().find(|curve| curve.label == *name) {
                 Some(curve) => curve.points.push(point),
                 None => {
                     let label = name.clone();
@@ -187,30 +193,32 @@ impl PictureData<'_> {
 
     fn heat_maps(&self, latency: &str) -> Vec<Panel> {
         let files = self.latencies(&[latency.to_owned()]);
-        let first = files.iter().filter(|it| it.place.round == 0);
-        let panels = first.unique_by(|it| self.title(it.run, it.place)).map(|it| Panel {
-            patches: patches(&it.slices()),
-            ..over_time(&self.title(it.run, it.place), Axis::log("latency", Scale::Time))
+        let first = files.iter().filter(|file| file.place.round == 0);
+        let panels = first.unique_by(|file| self.title(file.run, file.place)).map(|file| Panel {
+            patches: patches(&file.slices()),
+            ..over_time(&self.title(file.run, file.place), Axis::log("latency", Scale::Time))
         });
         panels.collect()
     }
 
     fn figures(&self, names: &[String]) -> Vec<(&Run, &Figure)> {
         let all = figures_of(self.runs, self.experiment);
-        all.filter(|(_, it)| self.is_here(&it.place, &it.parameters) && names.contains(&it.figure))
-            .collect()
+        all.filter(|(_, figure)| {
+            self.is_here(&figure.place, &figure.parameters) && names.contains(&figure.figure)
+        })
+        .collect()
     }
 
     fn scaling(&self, names: &[String], against: &str) -> Panel {
         let figures = self.figures(names);
-        let x_of = |it: &Figure| it.parameters.get(against).and_then(Value::as_f64);
-        let xs: Vec<f64> = figures.iter().filter_map(|(_, it)| x_of(it)).collect();
+        let x_of = |figure: &Figure| figure.parameters.get(against).and_then(Value::as_f64);
+        let xs: Vec<f64> = figures.iter().filter_map(|(_, figure)| x_of(figure)).collect();
         let stretched = Stretched::of(&xs);
-        let keyed = figures.iter().filter_map(|(run, it)| {
-            let key = key(run, &it.place, &it.figure, &it.parameters, &[against]);
-            Some((key, (x_of(it)?, it.number()?)))
+        let keyed = figures.iter().filter_map(|(run, figure)| {
+            let key = key(run, &figure.place, &figure.figure, &figure.parameters, &[against]);
+            Some((key, (x_of(figure)?, figure.number()?)))
         });
-        let unit = figures.first().map_or("", |it| it.1.unit.as_str());
+        let unit = figures.first().map_or("", |pair| pair.1.unit.as_str());
         let x = Axis { marks: stretched.marks(), ..Axis::log(&self.worded(against), Scale::Plain) };
         let mut panel = Panel::new(x, Axis::of_unit(unit).logarithmic());
         panel.events = self.marks_within(&xs);
@@ -226,13 +234,13 @@ impl PictureData<'_> {
     fn bars(&self, names: &[String], by: Option<&str>) -> Panel {
         let mut figures = self.figures(names);
         let has_group =
-            |it: &(&Run, &Figure)| by.is_some_and(|by| it.1.parameters.contains_key(by));
+            |pair: &(&Run, &Figure)| by.is_some_and(|by| pair.1.parameters.contains_key(by));
         if figures.iter().any(has_group) {
             figures.retain(has_group);
         }
-        let keyed = figures.iter().filter_map(|(run, it)| {
-            let key = key(run, &it.place, &it.figure, &it.parameters, &[]);
-            Some((key, it.number()?))
+        let keyed = figures.iter().filter_map(|(run, figure)| {
+            let key = key(run, &figure.place, &figure.figure, &figure.parameters, &[]);
+            Some((key, figure.number()?))
         });
         let grouped = grouped(keyed);
         let without = |key: &Key| {
@@ -241,8 +249,9 @@ impl PictureData<'_> {
             key
         };
         let labels = labels(&grouped.keys().map(without).collect_vec());
-        let unit = figures.first().map_or("", |it| it.1.unit.as_str());
-        let x = Axis::linear(&by.map(|it| self.worded(it) + ":").unwrap_or_default(), Scale::Plain);
+        let unit = figures.first().map_or("", |pair| pair.1.unit.as_str());
+        let x =
+            Axis::linear(&by.map(|name| self.worded(name) + ":").unwrap_or_default(), Scale::Plain);
         let mut panel = Panel::new(x, Axis::of_unit(unit));
         for ((key, values), label) in grouped.into_iter().zip(labels) {
             let Some(of) = spread(&values) else { continue };
@@ -295,14 +304,14 @@ fn key(run: &Run, place: &Place, name: &str, parameters: &Parameters, without: &
 
 /// As short as tells them apart: engine, then whatever of run, name and parameters differs.
 fn labels(keys: &[Key]) -> Vec<String> {
-    let mut varied = keys.iter().flat_map(|it| it.parameters.keys()).unique().collect_vec();
+    let mut varied = keys.iter().flat_map(|key| key.parameters.keys()).unique().collect_vec();
     varied.retain(|name| {
         let value = |key: &Key| key.parameters.get(*name).map(shown).unwrap_or_default();
         // What differs only from run to run is told by the run's name.
-        keys.windows(2).any(|it| it[0].run == it[1].run && value(&it[0]) != value(&it[1]))
+        keys.windows(2).any(|pair| pair[0].run == pair[1].run && value(&pair[0]) != value(&pair[1]))
     });
-    let runs = !keys.iter().map(|it| &it.run).all_equal();
-    let named = !keys.iter().map(|it| &it.name).all_equal();
+    let runs = !keys.iter().map(|key| &key.run).all_equal();
+    let named = !keys.iter().map(|key| &key.name).all_equal();
     let label = |key: &Key| {
         let mut parts = Vec::new();
         parts.extend(runs.then(|| key.run.clone()));
@@ -325,7 +334,7 @@ pub fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
     }
     let count = f64_of(histogram.len());
     let at = |step: i32| 10f64.powf(f64::from(step) / f64::from(POINTS_A_DECADE));
-    let steps = (0..).map(at).take_while(|it| *it < count).chain([count]);
+    let steps = (0..).map(at).take_while(|step| *step < count).chain([count]);
     let point = |x: f64| {
         let y = f64_of(histogram.value_at_quantile(1.0 - 1.0 / x));
         Point { x, low: y, y, high: y }
@@ -340,9 +349,9 @@ pub fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
 
 /// Median and range at each x, zero and "no limit" at their places.
 fn scaling_points(values: &[(f64, f64)], stretched: &Stretched) -> Vec<Point> {
-    let xs = values.iter().map(|it| it.0).sorted_by(f64::total_cmp).dedup();
+    let xs = values.iter().map(|pair| pair.0).sorted_by(f64::total_cmp).dedup();
     let point = |x: f64| {
-        let at: Vec<f64> = values.iter().filter(|it| it.0 == x).map(|it| it.1).collect();
+        let at: Vec<f64> = values.iter().filter(|pair| pair.0 == x).map(|pair| pair.1).collect();
         let of = spread(&at).expect("there is one with this x");
         Point { x: stretched.place(x), low: of.min, y: of.median, high: of.max }
     };
@@ -357,12 +366,12 @@ struct Stretched {
 
 impl Stretched {
     fn of(xs: &[f64]) -> Stretched {
-        let inner = || xs.iter().copied().filter(|it| 0.0 < *it && *it < NO_LIMIT);
+        let inner = || xs.iter().copied().filter(|value| 0.0 < *value && *value < NO_LIMIT);
         let least = inner().fold(f64::INFINITY, f64::min);
         let most = inner().fold(0.0, f64::max);
         let least = if least.is_finite() { least } else { 1.0 };
         let zero = xs.contains(&0.0).then_some(least / 10.0);
-        let no_limit = xs.iter().any(|it| NO_LIMIT <= *it).then_some(most.max(1.0) * 10.0);
+        let no_limit = xs.iter().any(|value| NO_LIMIT <= *value).then_some(most.max(1.0) * 10.0);
         Stretched { zero, no_limit }
     }
 
@@ -481,7 +490,7 @@ mod tests {
     }
 
     fn curves(panel: &Panel) -> Vec<&str> {
-        panel.curves.iter().map(|it| it.label.as_str()).collect()
+        panel.curves.iter().map(|curve| curve.label.as_str()).collect()
     }
 
     #[test]
@@ -513,10 +522,10 @@ mod tests {
         let panels = panels(&Picture::new("p", "", "", kind));
         assert_eq!(curves(&panels[0]), ["uring", "plain-file"]);
         let points = &panels[0].curves[1].points;
-        let xs: Vec<f64> = points.iter().map(|it| it.x).collect();
+        let xs: Vec<f64> = points.iter().map(|point| point.x).collect();
         assert_eq!(xs, [1.0, 10.0, 100.0]);
         assert_eq!((points[0].low, points[0].y, points[0].high), (3.0, 4.0, 5.0));
-        let marks: Vec<&str> = panels[0].x.marks.iter().map(|it| it.1.as_str()).collect();
+        let marks: Vec<&str> = panels[0].x.marks.iter().map(|mark| mark.1.as_str()).collect();
         assert_eq!(marks, ["0", "no limit"]);
     }
 
@@ -536,7 +545,7 @@ mod tests {
         let events = names(&["roll"]);
         let timeline = Kind::Timeline { series, events };
         let over_time = panels(&Picture::new("p", "", "", timeline));
-        let titles: Vec<&str> = over_time.iter().map(|it| it.title.as_str()).collect();
+        let titles: Vec<&str> = over_time.iter().map(|panel| panel.title.as_str()).collect();
         assert_eq!(titles, ["uring", "plain-file"]);
         assert_eq!(over_time[0].curves[0].points.len(), 1, "of the first round only");
         assert_eq!(over_time[0].events, [(1.0, "roll".to_owned())]);

@@ -105,7 +105,7 @@ pub fn wrapped(text: &str, letters: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
         for piece in word.chars().collect::<Vec<_>>().chunks(letters) {
-            match lines.last_mut().filter(|it| it.chars().count() + piece.len() < letters) {
+            match lines.last_mut().filter(|line| line.chars().count() + piece.len() < letters) {
                 Some(line) => line.extend([' '].iter().chain(piece)),
                 None => lines.push(piece.iter().collect()),
             }

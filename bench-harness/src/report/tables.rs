@@ -28,7 +28,7 @@ pub fn checks(runs: &[Run], name: &str) -> String {
         return String::new();
     }
     let all = all_cells(runs, name);
-    let rows = checks.into_iter().map(|it| [it.0, vec![where_alike(&it.1, all)]].concat());
+    let rows = checks.into_iter().map(|check| [check.0, vec![where_alike(&check.1, all)]].concat());
     whole_table(&["figure", "expected", "measured", "equal", "by", "in"], rows)
 }
 
@@ -56,7 +56,7 @@ pub fn recorded(runs: &[Run], name: &str) -> String {
 
 fn cell(runs: &[Run], run: &Run, place: &Place) -> String {
     let Place { engine, mode, file_system, .. } = place;
-    let cell = [engine, mode, file_system].into_iter().filter(|it| *it != "none").join(", ");
+    let cell = [engine, mode, file_system].into_iter().filter(|part| *part != "none").join(", ");
     plain(&if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell })
 }
 
@@ -91,9 +91,9 @@ fn brief(value: &Value) -> String {
 
 /// All figures, folded away: a column for each engine (and run).
 pub fn figures(runs: &[Run], name: &str) -> String {
-    let all = figures_of(runs, name).map(|(run, it)| match runs.len() {
-        1 => (it.place.engine.clone(), it),
-        _ => (format!("{}: {}", plain(&run.label), it.place.engine), it),
+    let all = figures_of(runs, name).map(|(run, figure)| match runs.len() {
+        1 => (figure.place.engine.clone(), figure),
+        _ => (format!("{}: {}", plain(&run.label), figure.place.engine), figure),
     });
     let (columns, all): (Vec<String>, Vec<&Figure>) = all.unzip();
     if all.is_empty() {
@@ -101,10 +101,11 @@ pub fn figures(runs: &[Run], name: &str) -> String {
     }
     let varied = varied(&all);
     let engines = columns.iter().map(String::as_str).unique().collect_vec();
-    let rows = all.iter().zip(&columns).map(|(it, column)| (row(it, &varied), (column, *it)));
+    let rows =
+        all.iter().zip(&columns).map(|(figure, column)| (row(figure, &varied), (column, *figure)));
     let rows = grouped(rows).into_iter().map(|(mut row, figures)| {
         for engine in &engines {
-            let own = figures.iter().filter(|it| it.0 == *engine).map(|it| it.1);
+            let own = figures.iter().filter(|pair| pair.0 == *engine).map(|pair| pair.1);
             row.push(value(&own.collect_vec()));
         }
         row
@@ -125,9 +126,10 @@ fn row(figure: &Figure, varied: &[String]) -> Vec<String> {
 
 /// Parameters that not all figures have alike.
 fn varied(figures: &[&Figure]) -> Vec<String> {
-    let names = figures.iter().flat_map(|it| it.parameters.keys()).unique().sorted();
-    let differs = |name: &String| !figures.iter().map(|it| it.parameters.get(name)).all_equal();
-    names.filter(|it| differs(it)).cloned().collect()
+    let names = figures.iter().flat_map(|figure| figure.parameters.keys()).unique().sorted();
+    let differs =
+        |name: &String| !figures.iter().map(|figure| figure.parameters.get(name)).all_equal();
+    names.filter(|name| differs(name)).cloned().collect()
 }
 
 fn constant(figures: &[&Figure], varied: &[String]) -> String {
@@ -141,7 +143,7 @@ fn constant(figures: &[&Figure], varied: &[String]) -> String {
 fn value(figures: &[&Figure]) -> String {
     let Some(first) = figures.first() else { return "-".to_owned() };
     let unit = first.unit.as_str();
-    let numbers: Option<Vec<f64>> = figures.iter().map(|it| it.number()).collect();
+    let numbers: Option<Vec<f64>> = figures.iter().map(|figure| figure.number()).collect();
     let Some(of) = numbers.as_deref().and_then(spread) else {
         return format!("{} {unit}", brief(&first.value));
     };

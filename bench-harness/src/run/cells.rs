@@ -61,7 +61,7 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     for experiment in &choice.experiments {
         let engines = axis(&choice.engines, experiment.engines);
         let modes = axis(&choice.modes, experiment.modes);
-        for engine in choice.engines.iter().filter(|it| !experiment.engines.contains(it)) {
+        for engine in choice.engines.iter().filter(|engine| !experiment.engines.contains(engine)) {
             if !experiment.engines.is_empty() {
                 left_out.push(format!("{}: there is no such thing on {engine}", experiment.name));
             }
@@ -72,7 +72,7 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         }
         let places = if experiment.file_systems { choice.file_systems } else { 1 };
         for (file_system, &mode, round) in iproduct!(0..places, &modes, 0..choice.rounds) {
-            for engine in order(engines.len(), round).into_iter().map(|it| engines[it]) {
+            for engine in order(engines.len(), round).into_iter().map(|index| engines[index]) {
                 let engines = choice.engines.clone();
                 let seconds = choice.seconds;
                 cells.push(Cell { experiment, engine, engines, mode, file_system, round, seconds });
@@ -87,7 +87,7 @@ fn axis<T: Copy + PartialEq>(asked: &[T], there: &[T]) -> Vec<Option<T>> {
     if there.is_empty() {
         return vec![None];
     }
-    asked.iter().filter(|it| there.contains(it)).map(|it| Some(*it)).collect()
+    asked.iter().filter(|choice| there.contains(choice)).map(|choice| Some(*choice)).collect()
 }
 
 #[cfg(test)]
@@ -122,8 +122,8 @@ mod tests {
         let (cells, left_out) = plan(&choice);
         let shown: Vec<_> = cells
             .iter()
-            .map(|it| {
-                let place = it.place(&labels);
+            .map(|cell| {
+                let place = cell.place(&labels);
                 let of = format!("{} {} {}", place.engine, place.mode, place.file_system);
                 format!("{} {of} {}", place.experiment, place.round)
             })

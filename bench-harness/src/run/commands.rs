@@ -16,11 +16,11 @@ use crate::report::load::Run;
 
 /// Runs the experiment `journal`, prints its report, and writes the files that `--out` names.
 pub fn journal(given: &journal::Options) -> Result<(), ExperimentError> {
-    let settings = given.settings().into_iter().map(|it| format!("--set={it}"));
+    let settings = given.settings().into_iter().map(|setting| format!("--set={setting}"));
     let words = ["journal".to_owned(), format!("--rounds={}", given.rounds)];
     temporary(words.into_iter().chain(settings), given.dirs.clone(), |folder, figures| {
         let page = |name| fs::read_to_string(folder.join("appendix").join(name));
-        let pages = ["journal.md", "runs.md"].map(|it| page(it).unwrap_or_default());
+        let pages = ["journal.md", "runs.md"].map(|name| page(name).unwrap_or_default());
         let report = pages.concat().replace("(runs.md)", "(#runs)");
         println!("{report}");
         let Some(path) = &given.out else { return Ok(()) };
@@ -37,21 +37,21 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), E
     let mut label = None;
     let mut out = None;
     let mut in_flight = Vec::new();
-    let pieces = |it: &str| if it.starts_with("--") { 2 } else { 1 };
-    let mut rest = arguments.iter().flat_map(|it| it.splitn(pieces(it), '=')).peekable();
+    let pieces = |word: &str| if word.starts_with("--") { 2 } else { 1 };
+    let mut rest = arguments.iter().flat_map(|word| word.splitn(pieces(word), '=')).peekable();
     while let Some(option) = rest.next() {
-        match (option, rest.next_if(|it| !it.starts_with('-'))) {
+        match (option, rest.next_if(|word| !word.starts_with('-'))) {
             ("--help" | "-h", _) => return Ok(()),
             ("--quick", None) => words.push(option.to_owned()),
-            ("--rounds", Some(it)) => words.push(format!("--rounds={it}")),
-            ("--run-ms", Some(it)) => words.push(format!("--set=point_ms={it}")),
-            ("--answer-bytes", Some(it)) => words.push(format!("--set=answer_bytes={it}")),
-            ("--dir", Some(it)) => dir = it,
-            ("--name", Some(it)) => label = Some(it.to_owned()),
-            ("--out", Some(it)) => out = Some(Path::new(it)),
-            ("--load", Some(it)) => {
-                eprintln!("--load {it}: only the third number, the requests in flight, is used");
-                in_flight.extend(it.split(':').nth(2));
+            ("--rounds", Some(value)) => words.push(format!("--rounds={value}")),
+            ("--run-ms", Some(value)) => words.push(format!("--set=point_ms={value}")),
+            ("--answer-bytes", Some(value)) => words.push(format!("--set=answer_bytes={value}")),
+            ("--dir", Some(value)) => dir = value,
+            ("--name", Some(value)) => label = Some(value.to_owned()),
+            ("--out", Some(value)) => out = Some(Path::new(value)),
+            ("--load", Some(value)) => {
+                eprintln!("--load {value}: only the third number, the requests in flight, is used");
+                in_flight.extend(value.split(':').nth(2));
                 words.push(format!("--set=in_flight={}", in_flight.join(",")));
             }
             _ => eprintln!("{option} has no equivalent there, and is ignored"),
@@ -61,7 +61,7 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), E
     temporary(words.into_iter(), vec![Where { path: dir.into(), label }], |_, figures| {
         let Some(path) = out else { return Ok(()) };
         let file = File::options().create(true).append(true).open(path);
-        file.and_then(|mut it| it.write_all(figures.as_bytes())).doing_to("write to", path)
+        file.and_then(|mut file| file.write_all(figures.as_bytes())).doing_to("write to", path)
     })
 }
 
@@ -79,8 +79,9 @@ fn temporary(
         super::run(Options { fs, out: Some(folder.clone()), is_temporary: true, ..options });
     let kept = Run::load(&folder).and_then(|run| {
         keep(&folder, &run.figures.iter().map(json_line).collect::<String>())?;
-        let skipped = run.state.cells.into_iter().find(|it| it.state == "skipped");
-        skipped.map_or(Ok(()), |it| Err(ExperimentError::Skipped(it.reason.unwrap_or_default())))
+        let skipped = run.state.cells.into_iter().find(|cell| cell.state == "skipped");
+        skipped
+            .map_or(Ok(()), |cell| Err(ExperimentError::Skipped(cell.reason.unwrap_or_default())))
     });
     outcome.and(kept)
 }

@@ -95,9 +95,9 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     check(options, &work)?;
     publish::check(&out)?;
     let is_measured = options.resume
-        && Run::load(&work).is_ok_and(|it| {
+        && Run::load(&work).is_ok_and(|run| {
             let command = without_option(&crate::machine::command());
-            it.state.state == State::Complete && it.state.command == command
+            run.state.state == State::Complete && run.state.command == command
         });
     if !is_measured {
         let narrowed = |choice: &mut Choice| narrow(choice, options);
@@ -109,8 +109,9 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         measured?;
     }
     publish::replace(&work, &out, options.cluster)?;
-    let raw =
-        (0..).map(|it| out.join(format!("run-{}-{it}", clock::stamp()))).find(|it| !it.exists());
+    let raw = (0..)
+        .map(|number| out.join(format!("run-{}-{number}", clock::stamp())))
+        .find(|path| !path.exists());
     let raw = raw.expect("there are numbers enough");
     fs::rename(&work, &raw).doing_to("rename", &work)?;
     println!("published: {}; raw data: {}", out.join("report.md").display(), raw.display());
@@ -132,25 +133,30 @@ fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {
 
 fn of_run(options: &Options, work: &Path) -> Result<super::Options, ExperimentError> {
     let engines = EngineName::KNOWN.iter().copied();
-    let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
+    let more = if options.quick { &[][..] } else { &SETTINGS_UNLESS_QUICK[..] };
     let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
     names.extend((!options.without_kafka).then_some("cluster"));
     // Scripts set parameters of `loads`, which then runs too and gets a table in the appendix.
-    let declared = Vec::from_iter(EXPERIMENTS.iter().map(|it| (*it).to_owned()));
-    let declared = Vec::from_iter(registry::chosen(&declared)?.iter().map(|it| it.declared()));
+    let declared = Vec::from_iter(EXPERIMENTS.iter().map(|name| (*name).to_owned()));
+    let declared =
+        Vec::from_iter(registry::chosen(&declared)?.iter().map(|experiment| experiment.declared()));
     let of_loads = [registry::chosen(&["loads".to_owned()])?[0].declared()];
-    let is_of_loads =
-        |it: &[Setting]| check_keys(&of_loads, it).is_ok() && check_keys(&declared, it).is_err();
+    let is_of_loads = |given: &[Setting]| {
+        check_keys(&of_loads, given).is_ok() && check_keys(&declared, given).is_err()
+    };
     names.extend((!options.cluster && options.set.chunks(1).any(is_of_loads)).then_some("loads"));
-    let settings = SETTINGS.iter().chain(more).filter(|_| !options.cluster);
-    let turns = TURNS.iter().filter(|it| names.contains(&it.0));
-    let turns = turns.filter_map(|it| Some(format!("{}.{}={}", it.0, it.1, options.rounds?)));
-    let settings = settings.map(|it| (*it).to_owned()).chain(turns);
-    let settings = settings.map(|it| it.parse().expect("key=value"));
+    let settings = if options.cluster { Vec::new() } else { [&SETTINGS[..], more].concat() };
+    let settings = settings.iter();
+    let turns = TURNS.iter().filter(|turn| names.contains(&turn.0));
+    let turns = turns.filter_map(|turn| Some(format!("{}.{}={}", turn.0, turn.1, options.rounds?)));
+    let settings = settings.map(|text| (*text).to_owned()).chain(turns);
+    let settings = settings.map(|text| text.parse().expect("key=value"));
     let place = |path: &PathBuf| Ok(Where { path: path.clone(), label: file_system(path)? });
     Ok(super::Options {
         names: names.iter().copied().map(str::to_owned).collect(),
-        engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
+        engines: engines
+            .filter(|engine| !options.without_kafka || *engine != EngineName::Kafka)
+            .collect(),
         durability: Mode::ALL.to_vec(),
         fs: options.dir.iter().map(place).collect::<Result<_, ExperimentError>>()?,
         quick: options.quick,
@@ -181,17 +187,17 @@ fn narrow(choice: &mut Choice, options: &Options) {
         "growth" | "cluster" => (&[Uring, Kafka], 1, None),
         _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
     };
-    choice.engines.retain(|it| engines.contains(it));
-    choice.modes.retain(|it| *it == Mode::Device || name == "costs");
+    choice.engines.retain(|engine| engines.contains(engine));
+    choice.modes.retain(|mode| *mode == Mode::Device || name == "costs");
     choice.rounds = choice.rounds.min(rounds_max);
-    choice.seconds = seconds.filter(|_| !options.quick);
+    choice.seconds = if options.quick { None } else { seconds };
 }
 
 /// A set with a gap is not published. What was skipped counts as failed, so `--resume` repeats it.
 fn whole(work: &Path) -> Result<(), ExperimentError> {
     let mut state = Run::load(work)?.state;
     let mut why = None;
-    for cell in state.cells.iter_mut().filter(|it| it.state == "skipped") {
+    for cell in state.cells.iter_mut().filter(|cell| cell.state == "skipped") {
         "failed".clone_into(&mut cell.state);
         why = Some(format!("{}: {}", cell.place.shown(), cell.reason.clone().unwrap_or_default()));
     }

@@ -11,7 +11,7 @@ use crate::{clock, measure};
 impl MachineRecord {
     /// Describes this machine and the run's options.
     pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, ExperimentError> {
-        let file_systems = places.iter().map(|it| FileSystem::of(&it.path, &it.label));
+        let file_systems = places.iter().map(|place| FileSystem::of(&place.path, &place.label));
         let probed = uringlog::ring::probe::probe();
         Ok(MachineRecord {
             host: rustix::system::uname().nodename().to_string_lossy().into_owned(),

@@ -52,7 +52,7 @@ pub fn run(options: Options) -> Result<(), ExperimentError> {
 /// `narrow` may change what was chosen, for one experiment at a time.
 fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
-    let declared: Vec<_> = experiments.iter().map(|it| it.declared()).collect();
+    let declared: Vec<_> = experiments.iter().map(|experiment| experiment.declared()).collect();
     check_keys(&declared, &options.set)?;
     for experiment in declared {
         Parameters::new(experiment, options.scale(), &options.set)?;
@@ -126,7 +126,7 @@ fn usable_engines(options: &Options) -> (Vec<EngineName>, Vec<String>) {
     let mut skipped = Vec::new();
     let mut engines = options.engines.clone();
     if options.wants_kafka() && machine::java() == "none" {
-        engines.retain(|it| *it != EngineName::Kafka);
+        engines.retain(|engine| *engine != EngineName::Kafka);
         skipped.push(
             "kafka: this column is skipped, as there is no java in the path (Debian: \
              apt-get install default-jdk-headless)"
@@ -138,9 +138,10 @@ fn usable_engines(options: &Options) -> (Vec<EngineName>, Vec<String>) {
 
 impl Run {
     fn all(mut self, cells: &[Cell]) -> Result<(), ExperimentError> {
-        let labels: Vec<String> = self.places.iter().map(|it| it.label.clone()).collect();
-        let is_over = |it: &&Cell| self.state.cells.iter().any(|of| of.place == it.place(&labels));
-        let cells: Vec<&Cell> = cells.iter().filter(|it| !is_over(it)).collect();
+        let labels: Vec<String> = self.places.iter().map(|place| place.label.clone()).collect();
+        let is_over =
+            |cell: &&Cell| self.state.cells.iter().any(|of| of.place == cell.place(&labels));
+        let cells: Vec<&Cell> = cells.iter().filter(|cell| !is_over(cell)).collect();
         self.announce(&cells);
         let bar = self.terminal.task(u64::try_from(cells.len()).unwrap_or(u64::MAX), "all cells");
         self.calibrate("before", 0);
@@ -261,7 +262,9 @@ impl Run {
             let spawned = thread.spawn_scoped(scope, || (cell.experiment.run)(&context, recorder));
             let panicked =
                 |_| Err(ExperimentError::Wrong("it panicked; see the message above".to_owned()));
-            spawned.doing("start a thread").and_then(|it| it.join().unwrap_or_else(panicked))
+            spawned
+                .doing("start a thread")
+                .and_then(|thread| thread.join().unwrap_or_else(panicked))
         });
         let carried_out = carried_out.map_err(|failure| match failure {
             ExperimentError::Interrupted | ExperimentError::Skipped(_) => failure,
@@ -273,7 +276,7 @@ impl Run {
 
     fn end(mut self) -> Result<(), ExperimentError> {
         let is_whole = self.state.cells.len() == self.state.planned
-            && self.state.cells.iter().all(|it| it.state == "done" || it.state == "skipped");
+            && self.state.cells.iter().all(|cell| cell.state == "done" || cell.state == "skipped");
         self.state.state = if is_whole { State::Complete } else { State::Partial };
         self.state.ended = Some(clock::now());
         self.output.write_state(&self.state)?;
@@ -282,7 +285,7 @@ impl Run {
         if !self.options.is_temporary {
             self.terminal.print(&format!("report: {}", report.display()));
         }
-        let failed = self.state.cells.iter().filter(|it| it.state == "failed").count();
+        let failed = self.state.cells.iter().filter(|cell| cell.state == "failed").count();
         match (self.interrupt.is_set(), failed) {
             (true, _) => Err(ExperimentError::Interrupted),
             (false, 0) => Ok(()),
@@ -297,7 +300,8 @@ impl Run {
 }
 
 fn estimate(cells: &[&Cell], scale: Scale) -> Duration {
-    let seconds = cells.iter().map(|it| it.seconds.unwrap_or(it.experiment.seconds.of(scale)));
+    let seconds =
+        cells.iter().map(|cell| cell.seconds.unwrap_or(cell.experiment.seconds.of(scale)));
     Duration::from_secs(seconds.sum())
 }
 

@@ -92,7 +92,7 @@ impl Options {
                 )));
             }
             tempfile::tempdir_in(&place.path).doing_to("write to", &place.path)?;
-            if self.fs[..number].iter().any(|it| it.label == place.label) {
+            if self.fs[..number].iter().any(|earlier| earlier.label == place.label) {
                 let label = &place.label;
                 let text = format!("--fs: two folders are called {label}; give each its own label");
                 return Err(ExperimentError::Usage(text));

@@ -48,11 +48,11 @@ pub fn reopen(
              begin a new one"
         ));
     }
-    state.cells.retain(|it| it.state == "done" || it.state == "skipped");
+    state.cells.retain(|cell| cell.state == "done" || cell.state == "skipped");
     state.state = State::Running;
-    let kept: Vec<&Place> = state.cells.iter().map(|it| &it.place).collect();
+    let kept: Vec<&Place> = state.cells.iter().map(|cell| &cell.place).collect();
     let mut figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
-    figures.retain(|it| is_of(&it.place, &kept));
+    figures.retain(|figure| is_of(&figure.place, &kept));
     prune(output, &kept)?;
     remove_cells(folder)?;
     output.write_figures(&figures)?;
@@ -72,11 +72,11 @@ pub fn check(folder: &Path) -> Result<(), ExperimentError> {
 
 /// How the run is begun, without the option that goes on with it.
 pub fn without_option(command: &str) -> String {
-    command.split(' ').filter(|it| *it != OPTION).collect::<Vec<_>>().join(" ")
+    command.split(' ').filter(|word| *word != OPTION).collect::<Vec<_>>().join(" ")
 }
 
 fn is_of(place: &Place, cells: &[&Place]) -> bool {
-    cells.iter().any(|it| place.is_of(it))
+    cells.iter().any(|cell| place.is_of(cell))
 }
 
 /// Lines of cells that are run again would stand there twice.

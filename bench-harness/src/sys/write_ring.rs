@@ -101,9 +101,9 @@ impl WriteRing {
     fn register(&self) -> io::Result<()> {
         let descriptors: Vec<_> = self.files.iter().map(AsRawFd::as_raw_fd).collect();
         self.ring.submitter().register_files(&descriptors)?;
-        let vector = |it: &Aligned| libc::iovec {
-            iov_base: it.bytes().as_ptr().cast_mut().cast(),
-            iov_len: it.length(),
+        let vector = |buffer: &Aligned| libc::iovec {
+            iov_base: buffer.bytes().as_ptr().cast_mut().cast(),
+            iov_len: buffer.length(),
         };
         let vectors: Vec<_> = self.buffers.iter().map(vector).collect();
         // SAFETY: the buffers live and stay in place as long as the ring, which is dropped with
@@ -260,7 +260,10 @@ mod tests {
                 ring.submit_and_wait().expect("completions");
                 ring.reap(&mut over);
             }
-            assert!(over.iter().all(|it| (it.write, it.sync) == (5000, 0)), "{setup:?}");
+            assert!(
+                over.iter().all(|outcome| (outcome.write, outcome.sync) == (5000, 0)),
+                "{setup:?}"
+            );
             assert_eq!(ring.under_way(), 0);
             for file in ring.files() {
                 assert_eq!(file.metadata().expect("its length").len(), 5000);

@@ -20,8 +20,10 @@ fn used_modules(code: &str) -> Vec<&str> {
             Some(group) => group.split(';').next().unwrap_or_default().split(',').collect(),
             None => vec![rest],
         };
-        let is_in_name = |it: char| it.is_alphanumeric() || it == '_';
-        used.extend(paths.iter().filter_map(|it| it.trim().split(|it| !is_in_name(it)).next()));
+        let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+        used.extend(
+            paths.iter().filter_map(|path| path.trim().split(|letter| !is_in_name(letter)).next()),
+        );
     }
     used
 }
@@ -34,7 +36,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
     let root = format!("\nuse {}", "super::".repeat(module.split('/').count()));
     let lines = text.lines().map(|line| line.split("//").next().unwrap_or_default());
     let code = format!("\n{}", Vec::from_iter(lines).join("\n")).replace(&root, "\nuse crate::");
-    let rank = |name: &str| layers().iter().position(|it| *it == name);
+    let rank = |name: &str| layers().iter().position(|layer| *layer == name);
     let is_forbidden = |used: &&str| match *used {
         "experiments" => !["experiments", "registry"].contains(&layer),
         _ => rank(layer) < rank(used),
@@ -47,7 +49,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
 fn imports_point_downwards_and_only_the_registry_knows_the_experiments() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
     let mut found = Vec::new();
-    for file in files(&sources, ".rs").iter().filter(|it| !it.ends_with("src/main.rs")) {
+    for file in files(&sources, ".rs").iter().filter(|file| !file.ends_with("src/main.rs")) {
         let path = file.strip_prefix(&sources).expect("it is inside").to_string_lossy();
         found.extend(violations(&path, &fs::read_to_string(file).expect("sources are text")));
     }
@@ -74,12 +76,14 @@ fn every_way_to_import_is_seen() {
 fn nothing_cites_an_unnamed_source_or_a_goal() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut all = vec![root.join("README.md")];
-    all.extend(["src", "tests", "benches"].iter().flat_map(|it| files(&root.join(it), ".rs")));
+    all.extend(
+        ["src", "tests", "benches"].iter().flat_map(|folder| files(&root.join(folder), ".rs")),
+    );
     let mut found = Vec::new();
-    for file in all.iter().filter(|it| !it.ends_with("layers.rs")) {
+    for file in all.iter().filter(|file| !file.ends_with("layers.rs")) {
         let name = file.strip_prefix(&root).expect("it is inside").display();
         let text = format!("{name} {}", fs::read_to_string(file).expect("sources are text"));
-        for word in text.to_lowercase().split(|it: char| !it.is_alphabetic()) {
+        for word in text.to_lowercase().split(|letter: char| !letter.is_alphabetic()) {
             if ["document", "programme", "goal"].contains(&word.trim_end_matches('s')) {
                 found.push(format!("{name}: {word}"));
             }

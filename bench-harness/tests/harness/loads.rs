@@ -60,12 +60,12 @@ fn values(out: &Path, figure: &str, parameters: &[(&str, Value)]) -> Vec<Value> 
 }
 
 fn numbers(out: &Path, figure: &str, parameters: &[(&str, Value)]) -> Vec<f64> {
-    values(out, figure, parameters).iter().map(|it| it.as_f64().expect("a number")).collect()
+    values(out, figure, parameters).iter().map(|value| value.as_f64().expect("a number")).collect()
 }
 
 fn pictures(out: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(out.join("pictures")).expect("pictures");
-    entries.map(|it| it.expect("an entry").path()).collect()
+    entries.map(|entry| entry.expect("an entry").path()).collect()
 }
 
 /// The server that a harness has started.
@@ -75,7 +75,8 @@ fn server_of(harness: &Child) -> Option<Pid> {
         let read = |name: &str| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
         let stat = read("stat");
         // Behind the name: the state, and the parent.
-        let is_child = stat.rsplit_once(") ").is_some_and(|it| it.1[1..].starts_with(&parent));
+        let is_child =
+            stat.rsplit_once(") ").is_some_and(|halves| halves.1[1..].starts_with(&parent));
         if is_child && read("cmdline").contains("\0serve\0") {
             return entry.file_name().to_str()?.parse().ok().and_then(Pid::from_raw);
         }
@@ -86,7 +87,7 @@ fn server_of(harness: &Child) -> Option<Pid> {
 /// Waits until a file of the run holds this.
 fn await_text(path: &Path, text: &str) {
     let until = Instant::now() + PATIENCE;
-    while !fs::read_to_string(path).is_ok_and(|it| it.contains(text)) {
+    while !fs::read_to_string(path).is_ok_and(|content| content.contains(text)) {
         assert!(Instant::now() < until, "{text} never came into {path:?}");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -128,7 +129,7 @@ fn stopped_at(
         }
         let is_running = harness.try_wait().expect("it is ours").is_none();
         if let Some(server) =
-            server.filter(|it| is_running && kill_process(*it, Signal::STOP).is_ok())
+            server.filter(|pid| is_running && kill_process(*pid, Signal::STOP).is_ok())
         {
             if requests.contains(&stored()) {
                 return Some((harness, server, began));
@@ -143,13 +144,13 @@ fn stopped_at(
 
 /// The segment bytes of the partitions whose names hold `topic`, unless they are deleted.
 fn segment_bytes(path: &Path, topic: &str) -> u64 {
-    if path.extension().is_some_and(|it| it == "log") {
+    if path.extension().is_some_and(|extension| extension == "log") {
         let folder = path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
         let counts = folder.contains(topic) && !folder.ends_with("-delete");
-        return if counts { path.metadata().map_or(0, |it| it.len()) } else { 0 };
+        return if counts { path.metadata().map_or(0, |metadata| metadata.len()) } else { 0 };
     }
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.map(|it| segment_bytes(&it.path(), topic)).sum()
+    entries.map(|entry| segment_bytes(&entry.path(), topic)).sum()
 }
 
 #[test]
@@ -168,15 +169,15 @@ fn shares_of_the_maximum_are_offered_and_the_server_is_looked_at() {
             assert!(0.0 < *maximum && (offered / maximum - 0.5).abs() < 1e-9, "{load}");
         }
         let at = |rate: u64| [("load", Value::from(load)), ("fixed_rate", rate.into())];
-        let reached = maxima.iter().filter(|it| 40.0 <= **it).count();
+        let reached = maxima.iter().filter(|speed| 40.0 <= **speed).count();
         assert_eq!(numbers(&out, "offered_rate", &at(40)), vec![40.0; reached], "{load}");
         assert_eq!(values(&out, "rate_beyond_maximum", &at(10_000_000)).len(), 2, "{load}");
         assert_eq!(values(&out, "generator_is_bottleneck", &of(100)).len(), 2, "{load}");
         assert_eq!(values(&out, "server_cpu_seconds", &of(100)).len(), 2, "{load}");
         let memory = numbers(&out, "server_memory", &of(100));
-        assert!(memory.iter().all(|it| (1e6..1e9).contains(it)), "{memory:?}");
+        assert!(memory.iter().all(|bytes| (1e6..1e9).contains(bytes)), "{memory:?}");
         let latency = format!("{}_latency_p50", load.replace('-', "_"));
-        assert!(numbers(&out, &latency, &of(50)).iter().all(|it| 0.0 < *it), "{load}");
+        assert!(numbers(&out, &latency, &of(50)).iter().all(|time| 0.0 < *time), "{load}");
     }
     let report = whole_report(&out);
     assert!(report.contains("| maximum_throughput |") && !report.contains('{'), "{report}");
@@ -287,7 +288,7 @@ fn a_killed_server_is_named_whatever_was_done_with_it() {
     let harness = spawn(&out, &[&["roll-by-size"], ONE].concat(), &set);
     let until = Instant::now() + PATIENCE;
     let has_log = |cell: fs::DirEntry| cell.path().join("server/data/segments-0-0").is_dir();
-    while !fs::read_dir(&out).is_ok_and(|it| it.flatten().any(has_log)) {
+    while !fs::read_dir(&out).is_ok_and(|entries| entries.flatten().any(has_log)) {
         assert!(Instant::now() < until, "there never was a log");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -307,7 +308,7 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
         // As a power failure would: nothing is written any more, and the second cell is lost.
         harness.kill().expect("it runs");
         harness.wait().expect("it ends");
-        Some(values(&out, "produce_latency_p50", &[])).filter(|it| it.len() < 2)
+        Some(values(&out, "produce_latency_p50", &[])).filter(|found| found.len() < 2)
     });
     assert_eq!(json(&out.join("run.json"))["state"], "running");
     assert_eq!(before.len(), 1);
@@ -316,8 +317,8 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
     assert!(text.contains("1 cells are done already"), "{text}");
     let after = values(&out, "produce_latency_p50", &[]);
     assert_eq!((after.len(), &after[0]), (2, &before[0]));
-    let left = fs::read_dir(&out).expect("it").map(|it| it.expect("an entry").file_name());
-    let left: Vec<_> = left.filter(|it| it.to_string_lossy().starts_with("bench-")).collect();
+    let left = fs::read_dir(&out).expect("it").map(|entry| entry.expect("an entry").file_name());
+    let left: Vec<_> = left.filter(|name| name.to_string_lossy().starts_with("bench-")).collect();
     assert!(left.is_empty(), "{left:?}");
 }
 
@@ -331,7 +332,7 @@ fn the_grid_has_every_engine_at_every_point() {
     for (load, partitions, engines) in cases {
         let point = [("load", Value::from(load)), ("partitions", Value::from(partitions))];
         let speeds = numbers(&out, "throughput", &point);
-        assert_eq!(speeds.iter().filter(|it| 0.0 < **it).count(), engines, "{point:?}");
+        assert_eq!(speeds.iter().filter(|speed| 0.0 < **speed).count(), engines, "{point:?}");
     }
 }
 
@@ -360,7 +361,7 @@ fn servers_that_stay_up_take_every_turn_of_every_load() {
     // The floor takes part in the small batches.
     for (load, turns) in [("large", 2), ("tail", 2), ("keyed", 4), ("paced", 2)] {
         let costs = numbers(&out, "cpu_per_batch", &[("load", Value::from(load))]);
-        assert_eq!(costs.iter().filter(|it| 0.0 < **it).count(), turns, "{load}");
+        assert_eq!(costs.iter().filter(|cost| 0.0 < **cost).count(), turns, "{load}");
     }
 }
 
@@ -403,7 +404,7 @@ fn cores_runs_three_loads_on_each_number_of_shards() {
     assert!(said.contains("shards busy"), "{said}");
     for shards in [1, 2] {
         let costs = numbers(&out, "cpu_per_gb", &[("shards", Value::from(shards))]);
-        assert_eq!(costs.iter().filter(|it| 0.0 < **it).count(), 3);
+        assert_eq!(costs.iter().filter(|cost| 0.0 < **cost).count(), 3);
     }
 }
 
@@ -444,7 +445,7 @@ fn a_soak_shows_slices_and_what_retention_left() {
         let list = values(&out, list, &[]);
         let list = list[0].as_array().expect("a list");
         assert_eq!(list.len().to_string(), format!("{slices:.0}"));
-        assert!(list.iter().all(|it| Some(0) < it.as_u64()), "{list:?}");
+        assert!(list.iter().all(|value| Some(0) < value.as_u64()), "{list:?}");
     }
     assert_eq!(pictures(&out).len(), 6, "{:?}", pictures(&out));
 }
@@ -462,7 +463,7 @@ fn a_soak_whose_server_is_killed_keeps_its_slices() {
     assert!(2 < slices[0].as_array().expect("a list").len(), "{slices:?}");
     assert!(0.0 < numbers(&out, "broken_off_after", &[])[0]);
     assert!(values(&out, "produce_to_consume_latency_p50", &[]).is_empty());
-    assert!(pictures(&out).iter().any(|it| it.to_string_lossy().contains("soak-memory")));
+    assert!(pictures(&out).iter().any(|picture| picture.to_string_lossy().contains("soak-memory")));
     let report = whole_report(&out);
     assert!(report.contains(": the soak broke off after"), "{report}");
 }

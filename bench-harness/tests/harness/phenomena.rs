@@ -11,7 +11,7 @@ use crate::support::{files, folder, harness, json, run, said, values, whole_repo
 /// A quick run that must succeed: where it is recorded, its figures, and what it said. Arguments
 /// and `NAME=VALUE` parameters are separated by spaces.
 fn quick(folder: &Path, arguments: &str, set: &str) -> (PathBuf, Value, String) {
-    let set = set.split_whitespace().flat_map(|it| ["--set", it]);
+    let set = set.split_whitespace().flat_map(|setting| ["--set", setting]);
     let arguments = Vec::from_iter(arguments.split_whitespace().chain(["--quick"]).chain(set));
     let (out, output) = run(folder, &arguments);
     assert!(output.status.success(), "{}", said(&output));
@@ -46,7 +46,7 @@ fn roll_by_size_cuts_where_kafka_does() {
     let active = values(&results, "active_index_bytes", &after_small);
     assert_eq!(active, vec![Value::from(10_485_760); 4]);
     let allocated = values(&results, "active_index_allocated_bytes", &after_small);
-    assert!(allocated.iter().all(|it| it.as_u64() < Some(1 << 20)), "{allocated:?}");
+    assert!(allocated.iter().all(|value| value.as_u64() < Some(1 << 20)), "{allocated:?}");
     // Writes that roll, with next segments prepared and not: of 1 and of 8 partitions.
     for form in ["unprepared", "prepared"] {
         let count = values(&results, &format!("write_that_rolls_{form}_count"), &[]);
@@ -64,7 +64,7 @@ fn roll_by_size_cuts_where_kafka_does() {
     for part in ["1044700", "What differs, and why", "](pictures/", "device mode; ", "Noise"] {
         assert!(report.contains(part), "{part} is not in the report");
     }
-    for title in report.lines().filter(|it| it.starts_with("**4,000 x 1,024 B after")) {
+    for title in report.lines().filter(|line| line.starts_with("**4,000 x 1,024 B after")) {
         let cells = title.split_once("** (").expect("it says which").1.trim_end_matches(')');
         let mut cells: Vec<&str> = cells.split("; ").collect();
         let count = cells.len();
@@ -114,7 +114,7 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
     let (out, results, _) = quick(folder.path(), arguments, set);
     for latency in ["wire_append_that_rolls", "read_at_offset_cold", "append_during_pass"] {
         let all = results.as_array().expect("results are a list").iter();
-        let found = Vec::from_iter(all.filter(|it| it["figure"] == format!("{latency}_p50")));
+        let found = Vec::from_iter(all.filter(|entry| entry["figure"] == format!("{latency}_p50")));
         assert_eq!(found.len(), 2, "{latency}");
         assert_eq!(found[0]["parameters"], found[1]["parameters"], "{latency}");
         assert_eq!(found[0]["parameters"]["through"], "wire", "{latency}");
@@ -126,7 +126,8 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
         ("interval-trade", "default, 4096"),
         ("stages-by-size", "renamed to .deleted"),
     ] {
-        let file = drawn.iter().find(|it| it.to_string_lossy().contains(picture)).expect(picture);
+        let file =
+            drawn.iter().find(|path| path.to_string_lossy().contains(picture)).expect(picture);
         assert!(fs::read_to_string(file).expect("a picture").contains(label), "{picture}");
     }
     let page = fs::read_to_string(out.join("report.md")).expect("a page");
@@ -165,7 +166,7 @@ fn roll_by_time_cuts_by_the_times_of_records_only() {
     let of = |figure: &str, parameter: &str, value: &str| {
         let found = values(&results, figure, &[(parameter, value.into())]);
         assert_eq!(found.len(), 8, "{figure}: {found:?}");
-        assert!(found.iter().all(|it| *it == found[0]), "{figure}: {found:?}");
+        assert!(found.iter().all(|value| *value == found[0]), "{figure}: {found:?}");
         found[0].clone()
     };
     assert_eq!(of("base_offsets", "timestamps", "falling"), Value::from(vec![0]));
@@ -186,7 +187,7 @@ fn roll_by_time_cuts_by_the_times_of_records_only() {
     let spread = together(10_000);
     let first = values(&results, "first_roll_ms", &[]);
     assert_eq!((spread.len(), first.len()), (4, 8));
-    assert!(spread.iter().all(|it| it.as_u64() < Some(8)), "{spread:?}");
+    assert!(spread.iter().all(|value| value.as_u64() < Some(8)), "{spread:?}");
     assert!(10 <= files(&out, ".svg").len(), "{:?}", files(&out, ".svg"));
 }
 
@@ -222,10 +223,10 @@ fn batch_on_disk_is_kafkas_byte_for_byte() {
     let packed = |codec: &str| values(&results, "packed_bytes", &[("codec", codec.into())]);
     assert_eq!(packed("none"), vec![Value::from(100_997); 8]);
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
-        assert!(packed(codec).iter().all(|it| it.as_u64() < Some(50_000)), "{codec}");
+        assert!(packed(codec).iter().all(|value| value.as_u64() < Some(50_000)), "{codec}");
         let stored = [("compression_type", codec.into())];
         let stored = values(&results, "repacked_bytes", &stored);
-        assert!(stored.len() == 4 && stored.iter().all(|it| it.as_u64() < Some(50_000)));
+        assert!(stored.len() == 4 && stored.iter().all(|value| value.as_u64() < Some(50_000)));
     }
     assert!(text.contains("1103641000  true"), "{text}");
     assert_eq!(files(&out, ".svg").len(), 12);
@@ -239,7 +240,7 @@ fn batch_on_disk_follows_its_parameters() {
     let (_, results, _) = quick(folder.path(), arguments, set);
     // 61 of the header; of a record 7 and, with so much in it, one more for its length; a key of 3;
     // two headers of 3 and 8; values of 64 bytes and more have a length of two bytes.
-    let bytes: Vec<u64> = [57, 58, 1023].map(|it| 61 + 8 + 3 + 22 + it).to_vec();
+    let bytes: Vec<u64> = [57, 58, 1023].map(|size| 61 + 8 + 3 + 22 + size).to_vec();
     let bytes: Value = vec![bytes[0], bytes[1], bytes[2] + 1].into();
     assert_eq!(values(&results, "batch_bytes", &[]), [bytes]);
 }
@@ -250,7 +251,7 @@ fn partitions_show_which_keys_move_and_that_offsets_count_no_records() {
     let (out, results, _) = quick(folder.path(), "partitions", "");
     let grown = |figure: &str, partitions: u64| {
         let found = values(&results, figure, &[("grown_partitions", partitions.into())]);
-        assert!(found.len() == 8 && found.iter().all(|it| *it == found[0]), "{found:?}");
+        assert!(found.len() == 8 && found.iter().all(|value| *value == found[0]), "{found:?}");
         found[0].clone()
     };
     assert_eq!((grown("moved_keys", 5), grown("moved_keys", 8)), (776.into(), 498.into()));
@@ -318,8 +319,8 @@ fn retention_through_the_wire_is_set_when_the_log_is_full() {
     assert_eq!(of("kept_bytes", "size"), [Value::from(2 * 69 * 15_196 + 59 * 15_196 + 10_151)]);
     for rule in ["time", "size"] {
         let drawn = files(&out, ".svg");
-        let is_it = |it: &Path| it.to_string_lossy().contains(&format!("stages-by-{rule}"));
-        assert!(drawn.iter().any(|it| is_it(it)), "{rule}: {drawn:?}");
+        let is_it = |path: &Path| path.to_string_lossy().contains(&format!("stages-by-{rule}"));
+        assert!(drawn.iter().any(|path| is_it(path)), "{rule}: {drawn:?}");
     }
 }
 
@@ -330,7 +331,7 @@ fn retention_takes_whole_segments_in_two_stages() {
     let (out, results, _) = quick(folder.path(), "retention --durability page-cache", set);
     let both = |figure: &str, parameters: &[(&str, Value)], expected: Value| {
         // Stages are seen by the library and through the wire, the rest in one way.
-        let ways = if parameters.iter().any(|it| it.0 == "rule") { 2 } else { 1 };
+        let ways = if parameters.iter().any(|parameter| parameter.0 == "rule") { 2 } else { 1 };
         assert_eq!(values(&results, figure, parameters), vec![expected; 2 * ways], "{figure}");
     };
     let by_time = [("rule", "time".into())];
@@ -375,7 +376,7 @@ fn offsets_say_what_a_consumer_may_read() {
     assert_eq!(released, [19; 4].map(Value::from));
     let early = values(&results, "readable_before_durable_max", &[]);
     assert_eq!(early[..2], [0; 2].map(Value::from));
-    assert!(early[2..].iter().all(|it| Some(0) < it.as_u64()), "{early:?}");
+    assert!(early[2..].iter().all(|value| Some(0) < value.as_u64()), "{early:?}");
     let committed = values(&results, "committed_offset", &[]);
     assert_eq!(committed, [4; 4].map(Value::from));
     let after_stop = values(&results, "recovery_point_after_stop", &[]);
@@ -392,7 +393,7 @@ fn uring_compares_the_same_work_in_every_way_and_says_where_the_ring_loses() {
     let results = json(&out.join("results.json"));
     let of = |way: &str, figure: &str, parameters: &[(&str, Value)]| -> Vec<f64> {
         let all = results.as_array().expect("results are a list").iter();
-        let ours: Value = all.filter(|it| it["engine"] == way).cloned().collect();
+        let ours: Value = all.filter(|entry| entry["engine"] == way).cloned().collect();
         values(&ours, figure, parameters).iter().filter_map(Value::as_f64).collect()
     };
     let synced = |sync: &str| [("sweep", "sync".into()), ("sync", sync.into())];
@@ -417,7 +418,7 @@ fn uring_compares_the_same_work_in_every_way_and_says_where_the_ring_loses() {
     }
     let compared = of("none", "points_compared", &[]);
     assert_eq!(compared.len(), 5, "plans, reads, queues, syncs, index: {compared:?}");
-    assert!(compared.iter().all(|it| 0.0 < *it));
+    assert!(compared.iter().all(|ratio| 0.0 < *ratio));
     let report = whole_report(&out);
     assert!(report.contains("the ring loses in"), "{report}");
     assert!(15 <= files(&out, ".svg").len(), "{:?}", files(&out, ".svg"));
@@ -448,7 +449,7 @@ fn a_sparse_index_names_the_batches_that_kafka_names() {
     // A tail lookup with the warm section stays in three pages of the index.
     let tail = [("targets", "tail".into()), ("search", "warm-section".into())];
     let pages = values(&results, "search_pages_in_all", &tail);
-    assert!(pages.iter().all(|it| it.as_u64() <= Some(3)), "{pages:?}");
+    assert!(pages.iter().all(|value| value.as_u64() <= Some(3)), "{pages:?}");
     assert!(7 <= files(&out, ".svg").len());
 }
 
@@ -460,8 +461,9 @@ fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
     let loads = |mode: &str| {
         ["with", "without", "direct"].map(|case| {
             let list = results.as_array().expect("results are a list").iter();
-            let rates = list.filter(|it| it["figure"] == "load_rate" && it["tier"] == mode);
-            rates.filter(|it| it["parameters"]["case"] == case).count()
+            let rates =
+                list.filter(|entry| entry["figure"] == "load_rate" && entry["tier"] == mode);
+            rates.filter(|entry| entry["parameters"]["case"] == case).count()
         })
     };
     assert_eq!((loads("page-cache"), loads("device")), ([2, 2, 2], [2, 2, 0]));
@@ -474,7 +476,7 @@ fn sealed_segments_hold_no_descriptors_after_a_start() {
     let set = "part=segments";
     let (_, results, _) = quick(folder.path(), arguments, set);
     let descriptors = values(&results, "descriptors", &[]);
-    let few = descriptors.iter().filter_map(Value::as_f64).filter(|it| *it < 100.0);
+    let few = descriptors.iter().filter_map(Value::as_f64).filter(|count| *count < 100.0);
     assert_eq!(few.count(), 3, "{descriptors:?}");
 }
 
@@ -484,10 +486,12 @@ fn a_restart_scans_what_the_checkpoint_does_not_know() {
     let (out, results, _) = quick(folder.path(), "restart --engines plain-file", "cost=false");
     let of = |mode: &str, case: &str, figure: &str| -> Value {
         let list = results.as_array().expect("results are a list").iter();
-        let mut found = list.filter(|it| {
-            it["tier"] == mode && it["parameters"]["case"] == case && it["figure"] == figure
+        let mut found = list.filter(|entry| {
+            entry["tier"] == mode
+                && entry["parameters"]["case"] == case
+                && entry["figure"] == figure
         });
-        let value = found.next().map(|it| it["value"].clone());
+        let value = found.next().map(|entry| entry["value"].clone());
         value.unwrap_or_else(|| panic!("{figure} of {case} in {mode}"))
     };
     // 267 batches, 66 of them in the last segment; 67 in the one before it, which ends where the

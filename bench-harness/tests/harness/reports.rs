@@ -21,7 +21,7 @@ const LOADS: [&str; 3] = ["keyed", "large", "tail"];
 fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     let mut all = Vec::new();
     for (round, (engine, factor)) in
-        (0..rounds).flat_map(|at| engines.iter().map(move |it| (at, it)))
+        (0..rounds).flat_map(|at| engines.iter().map(move |engine| (at, engine)))
     {
         let speed = factor * f64::from(8 + round) / 10.0;
         let mut add = |parameters: Value, figure: &str, unit: &str, value: f64| {
@@ -39,7 +39,11 @@ fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
 }
 
 fn record(run: &Path, figures: &[Value], command: &str, cells: Value) {
-    let rounds = figures.iter().filter_map(|it| it["round"].as_u64()).max().map_or(1, |it| it + 1);
+    let rounds = figures
+        .iter()
+        .filter_map(|figure| figure["round"].as_u64())
+        .max()
+        .map_or(1, |round| round + 1);
     let disk =
         json!({"label": "xfs", "kind": "xfs with a journal (rw)", "device": "", "free_bytes": 1});
     let machine = json!({"host": "h", "kernel": "k", "processor": "<b>|[x](y)\n", "cores": 2,
@@ -105,13 +109,13 @@ fn the_committed_data_confirm_every_claim_and_other_data_do_not() {
     let text = std::io::read_to_string(flate2::read::GzDecoder::new(packed)).expect("text");
     let mut figures: Vec<Value> = serde_json::from_str(&text).expect("figures");
     let used = ["throughput", "cpu_per_batch", "cpu_per_gb", "produce_p50", "produce_p99"];
-    figures.retain(|it| {
-        it["parameters"]["turn"].is_u64() && used.iter().any(|of| it["figure"] == *of)
+    figures.retain(|figure| {
+        figure["parameters"]["turn"].is_u64() && used.iter().any(|of| figure["figure"] == *of)
     });
     let page = check(&figures, &[]);
     assert!(!page.contains("does not confirm"), "rewrite the sentence in answer.rs: {page}");
     let (first_screen, _) = page.split_once("\n## ").expect("sections");
-    assert_eq!([".\n", ". ", "!["].map(|it| first_screen.matches(it).count()), [5, 0, 1]);
+    assert_eq!([".\n", ". ", "!["].map(|mark| first_screen.matches(mark).count()), [5, 0, 1]);
     for (experiment, engine, figure, factor, subject) in [
         ("one-host", "kafka", "throughput", 20.0, "one broker"),
         ("cluster", "uring", "cpu_per_gb", 10.0, "three brokers"),
@@ -121,9 +125,9 @@ fn the_committed_data_confirm_every_claim_and_other_data_do_not() {
         ("growth", "uring", "cpu_per_batch", 3.0, "more partitions"),
     ] {
         let mut changed = figures.clone();
-        for it in changed.iter_mut().filter(|it| it["experiment"] == experiment) {
-            if it["engine"] == engine && it["figure"] == figure {
-                it["value"] = (factor * it["value"].as_f64().expect("a number")).into();
+        for entry in changed.iter_mut().filter(|figure| figure["experiment"] == experiment) {
+            if entry["engine"] == engine && entry["figure"] == figure {
+                entry["value"] = (factor * entry["value"].as_f64().expect("a number")).into();
             }
         }
         let page = check(&changed, &[&format!("does not confirm the usual finding on {subject}.")]);
@@ -138,11 +142,11 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     check(&two, &["Few rounds", "2×, may be noise", "the usual finding on one broker"]);
 
     let mut all = of(4.0, 2.0);
-    for it in all.iter_mut().filter(|it| it["engine"] == "plain-pool") {
-        let round = it["round"].as_u64().expect("one");
-        match it["figure"].as_str() {
-            Some("produce_p99") => it["better"] = "none".into(),
-            Some("throughput") => it["value"] = (100_000_000_u64 << round).into(),
+    for figure in all.iter_mut().filter(|figure| figure["engine"] == "plain-pool") {
+        let round = figure["round"].as_u64().expect("one");
+        match figure["figure"].as_str() {
+            Some("produce_p99") => figure["better"] = "none".into(),
+            Some("throughput") => figure["value"] = (100_000_000_u64 << round).into(),
             _ => {}
         }
     }
@@ -194,10 +198,10 @@ fn publish(out: &Path, figures: &[Value]) -> String {
     let name = out.file_name().expect("it has one").to_string_lossy();
     let command = format!("bench-harness figures --quick --without-kafka --out {name}");
     record(&out.join("run-figures"), figures, &command, json!([]));
-    let lines = [2, 3, 4].map(|it| {
-        let place = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": it,
+    let lines = [2, 3, 4].map(|number| {
+        let place = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": number,
             "file_system": "xfs", "title": "TLS", "columns": ["case", "MB/s"], "text": "TLS: So.",
-            "rows": [["on", it.to_string()]]});
+            "rows": [["on", number.to_string()]]});
         ["table", "note"].map(|kind| format!("{{\"kind\":{kind:?},{}\n", &place.to_string()[1..]))
     });
     put(&out.join("run-figures/costs/record.jsonl"), lines.concat().concat());
@@ -209,7 +213,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     let folder = folder();
     let out = folder.path();
     let foreign = ["differ.md", "mine/report.md", "mine/run.json"];
-    foreign.iter().for_each(|it| put(&out.join(it), "text"));
+    foreign.iter().for_each(|name| put(&out.join(name), "text"));
     let told = publish(out, &of(4.0, 2.0));
     assert!(told.contains("published: "), "{told}");
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
@@ -224,7 +228,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     put(&out.join("data/files.txt"), read("data/files.txt") + "differ.md\ndata/../differ.md\n");
     assert!(publish(out, &[]).contains("published: "));
     assert_eq!(files(&out.join("pictures"), ".svg"), [out.join("pictures/mine.svg")]);
-    assert!(foreign.iter().all(|it| out.join(it).exists()));
+    assert!(foreign.iter().all(|name| out.join(name).exists()));
 }
 
 #[test]
@@ -263,14 +267,15 @@ fn the_committed_pages_are_what_their_data_gives() {
     let results = results();
     let copy = folder();
     let list = fs::read_to_string(results.join("data/files.txt")).expect("a published set");
-    let (data, pages): (Vec<_>, Vec<_>) = list.lines().partition(|it| it.starts_with("data/"));
+    let (data, pages): (Vec<_>, Vec<_>) = list.lines().partition(|line| line.starts_with("data/"));
     for name in data {
         put(&copy.path().join(name), fs::read(results.join(name)).expect(name));
     }
     page(copy.path());
     assert!(pages.contains(&"report.html"));
     for name in pages {
-        let [old, new] = [&results, copy.path()].map(|it| fs::read(it.join(name)).expect(name));
+        let [old, new] =
+            [&results, copy.path()].map(|folder| fs::read(folder.join(name)).expect(name));
         assert!(old == new, "{name} is out of date; renew it: bench-harness report results");
     }
 }
@@ -348,7 +353,7 @@ fn pairs_take_turns_and_leave_two_runs() {
     let output = pairs(program, run);
     let told = said(&output);
     assert!(output.status.success() && told.contains("1 figures: 0 worse"), "{told}");
-    let turns: Vec<_> = told.lines().filter_map(|it| it.strip_prefix("pair ")).collect();
+    let turns: Vec<_> = told.lines().filter_map(|line| line.strip_prefix("pair ")).collect();
     assert_eq!(turns, ["1 of 2: a", "1 of 2: b", "2 of 2: b", "2 of 2: a"]);
     let state = json(&out.path().join("b/run.json"));
     assert_eq!((&state["state"], &state["cells"][1]["round"]), (&json!("complete"), &json!(1)));

@@ -19,7 +19,7 @@ fn the_self_test_finds_the_delay() {
     let [delay, p99, max] = ["delay", "append_p99", "append_max"].map(|figure| {
         let values = values(&results, figure, &[]);
         assert_eq!(values.len(), 2, "{figure}");
-        values.iter().map(|it| it.as_u64().expect("nanoseconds")).collect::<Vec<_>>()
+        values.iter().map(|value| value.as_u64().expect("nanoseconds")).collect::<Vec<_>>()
     });
     let stands_out = |cell: usize| p99[cell] < delay[cell] && delay[cell] <= max[cell];
     assert!((0..2).all(stands_out), "{p99:?} {delay:?} {max:?}");
@@ -42,7 +42,7 @@ fn every_experiment_is_run_by_a_test() {
     for name in names {
         // As the first argument in a list, or in the text that `quick` takes.
         let forms = [format!("[{name:?}"), format!("(), {name:?}"), format!("(), \"{name} ")];
-        let is_run = |test: &&str| forms.iter().any(|it| test.contains(it));
+        let is_run = |test: &&str| forms.iter().any(|form| test.contains(form));
         assert!(tests.iter().any(is_run), "no test runs {name}");
     }
 }
@@ -84,13 +84,14 @@ fn the_journal_command_takes_ratios_round_by_round_and_writes_both_files() {
     let figures = json_lines(&folder.path().join("journal.jsonl"));
     let of = |way: &str, figure: &str| -> Vec<f64> {
         let all = figures.as_array().expect("a list").iter();
-        let own = all.filter(|it| it["engine"] == way && it["figure"] == figure);
-        own.filter_map(|it| it["value"].as_f64()).collect()
+        let own = all.filter(|entry| entry["engine"] == way && entry["figure"] == figure);
+        own.filter_map(|entry| entry["value"].as_f64()).collect()
     };
     // Half a MiB in turns of 32 and of 192 KiB.
     assert_eq!(of("linked", "turns"), [16.0, 3.0, 16.0, 3.0]);
     for measure in ["throughput", "p50", "cpu"] {
-        let [own, other] = ["journal", "linked"].map(|it| of(it, &format!("append_{measure}")));
+        let [own, other] =
+            ["journal", "linked"].map(|variant| of(variant, &format!("append_{measure}")));
         let ratios = of("journal", &format!("{measure}_to_linked"));
         let is_right = |at: usize| (own[at] / other[at] / ratios[at] - 1.0).abs() < 1e-3;
         assert!((0..4).all(is_right), "{measure}: {own:?} / {other:?} is not {ratios:?}");
@@ -174,13 +175,13 @@ fn an_interrupted_run_leaves_a_readable_part() {
     let state = json(&out.join("run.json"));
     assert_eq!((&state["state"], &state["planned"]), (&"partial".into(), &2.into()));
     let cells = state["cells"].as_array().expect("cells");
-    assert!(cells.iter().all(|it| it["state"] == "interrupted"), "{cells:?}");
+    assert!(cells.iter().all(|cell| cell["state"] == "interrupted"), "{cells:?}");
     let report = fs::read_to_string(out.join("report.md")).expect("a report");
     assert!(report.contains("**Partial:"), "{report}");
     resumes_with_the_same_command_only(&out);
     // Nothing is left of the cell's data.
-    let left = fs::read_dir(&out).expect("it").map(|it| it.expect("an entry").file_name());
-    let left: Vec<_> = left.filter(|it| it.to_string_lossy().starts_with("bench-")).collect();
+    let left = fs::read_dir(&out).expect("it").map(|entry| entry.expect("an entry").file_name());
+    let left: Vec<_> = left.filter(|name| name.to_string_lossy().starts_with("bench-")).collect();
     assert!(left.is_empty(), "{left:?}");
 }
 
@@ -198,7 +199,7 @@ fn a_run_that_was_cut_short_is_completed() {
     let arguments = ["self-test", "--quick", "--set", "delays=1"];
     let (out, output) = run(folder.path(), &arguments);
     assert!(output.status.success(), "{}", said(&output));
-    let figures = |text: &str| text.lines().filter(|it| it.contains("append_p50")).count();
+    let figures = |text: &str| text.lines().filter(|line| line.contains("append_p50")).count();
     let whole = fs::read_to_string(out.join("results.json")).expect("results");
     assert_eq!(figures(&whole), 2);
     // As if the second cell had been killed in its middle.
@@ -217,7 +218,7 @@ fn a_run_that_was_cut_short_is_completed() {
     let results = fs::read_to_string(out.join("results.json")).expect("results");
     assert_eq!(figures(&results), 2, "each cell once");
     let record = fs::read_to_string(out.join("self-test/record.jsonl")).expect("lines");
-    let latencies = record.lines().filter(|it| it.contains("\"kind\":\"latency\"")).count();
+    let latencies = record.lines().filter(|line| line.contains("\"kind\":\"latency\"")).count();
     assert_eq!(latencies, 2, "{record}");
     let output = harness(&again);
     assert!(said(&output).contains("the run is complete"), "{}", said(&output));

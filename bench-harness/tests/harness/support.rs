@@ -40,24 +40,24 @@ pub fn json(path: &Path) -> Value {
 /// Reads a file of JSON lines as a list.
 pub fn json_lines(path: &Path) -> Value {
     let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{path:?}: {error}"));
-    text.lines().map(|it| serde_json::from_str::<Value>(it).expect("a line of JSON")).collect()
+    text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON")).collect()
 }
 
 /// Values of a figure, those whose parameters agree.
 pub fn values(results: &Value, figure: &str, parameters: &[(&str, Value)]) -> Vec<Value> {
     let list = results.as_array().expect("results are a list").iter();
-    let is_it = |it: &&Value| {
-        it["figure"] == figure
-            && parameters.iter().all(|(name, value)| it["parameters"][name] == *value)
+    let is_it = |entry: &&Value| {
+        entry["figure"] == figure
+            && parameters.iter().all(|(name, value)| entry["parameters"][name] == *value)
     };
-    list.filter(is_it).map(|it| it["value"].clone()).collect()
+    list.filter(is_it).map(|entry| entry["value"].clone()).collect()
 }
 
 /// The appendix and the page as one text.
 pub fn whole_report(out: &Path) -> String {
     let mut pages = files(out, ".md");
     pages.sort();
-    pages.iter().map(|it| fs::read_to_string(it).expect("a page")).collect()
+    pages.iter().map(|path| fs::read_to_string(path).expect("a page")).collect()
 }
 
 /// Files below a folder with this ending.

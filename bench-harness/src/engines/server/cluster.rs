@@ -88,7 +88,7 @@ fn up(
     nodes: &[(PathBuf, u16)],
     java: &[(&str, &str)],
 ) -> Result<Vec<Server>, ExperimentError> {
-    let started = finish(kafka("up")?.args(nodes.iter().map(|it| &it.0)).envs(java.to_vec()));
+    let started = finish(kafka("up")?.args(nodes.iter().map(|node| &node.0)).envs(java.to_vec()));
     let adopt = |(folder, port): &(PathBuf, u16)| {
         let pid = Pid::from_raw(fs::read_to_string(folder.join("pid")).ok()?.trim().parse().ok()?)?;
         Some(Server {

@@ -39,15 +39,15 @@ pub async fn run(
 fn values(parameters: &Parameters, seed: u64) -> Vec<Vec<u8>> {
     let size = parameters.length("codec_record_size");
     let kind = parameters.choice("codec_values");
-    (0..parameters.number("codec_records")).map(|it| value(kind, size, seed ^ it)).collect()
+    (0..parameters.number("codec_records")).map(|number| value(kind, size, seed ^ number)).collect()
 }
 
 /// Makes a value of exactly `size` bytes. JSON is cut off at that size.
 fn value(kind: &str, size: usize, seed: u64) -> Vec<u8> {
     let random = |length| batches::bytes(length, seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let field = |(number, it): (usize, u8)| {
-        let whole = 900 + u16::from(it);
-        format!(r#"{{"field":{number},"reading":{whole}.{it},"unit":"hPa"}},"#).into_bytes()
+    let field = |(number, noise): (usize, u8)| {
+        let whole = 900 + u16::from(noise);
+        format!(r#"{{"field":{number},"reading":{whole}.{noise},"unit":"hPa"}},"#).into_bytes()
     };
     let mut value = match kind {
         "zeros" => vec![0; size],
@@ -210,7 +210,7 @@ mod tests {
         assert_ne!(value("json", 1000, 5), value("json", 1000, 6));
         assert_ne!(value("random", 1000, 5), value("random", 1000, 6));
         let sizes = ["zeros", "json", "random"].map(|kind| {
-            let values: Vec<_> = (0..10).map(|it| value(kind, 1000, it)).collect();
+            let values: Vec<_> = (0..10).map(|number| value(kind, 1000, number)).collect();
             packed(&values, Codec::Zstd, Timestamp(0)).as_bytes().len()
         });
         assert!(sizes[0] < sizes[1] && 2 * sizes[1] < sizes[2], "{sizes:?}");

@@ -59,9 +59,9 @@ pub async fn run(
     }
     let stored = stored::batches(&sink.directory(0))?;
     let list = |of: &dyn Fn(&StoredBatch) -> u64| stored.iter().map(of).collect::<Vec<u64>>();
-    let positions = list(&|it| it.position);
+    let positions = list(&|batch| batch.position);
     let lengths = list(&StoredBatch::bytes);
-    let crcs = list(&|it| u64::from(it.header.crc));
+    let crcs = list(&|batch| u64::from(batch.header.crc));
     let overhead = overhead(&stored)?;
     if is_known {
         recorder.expect("positions", positions.clone(), vec![0, 74, 148, 217], KAFKA);
@@ -70,7 +70,7 @@ pub async fn run(
         recorder.expect("crcs", crcs.clone(), CRCS.to_vec(), KAFKA);
     }
     let segments = files::segments(&sink.directory(0))?;
-    let log = segments.iter().filter_map(|it| it.log).map(|it| it.bytes).sum::<u64>();
+    let log = segments.iter().filter_map(|segment| segment.log).map(|size| size.bytes).sum::<u64>();
     recorder.figure("positions", positions, unit::POSITION);
     recorder.figure("batch_bytes", lengths, unit::BYTES);
     recorder.figure("base_offsets", list(&StoredBatch::base_offset), unit::OFFSET);
@@ -93,7 +93,7 @@ fn known() -> Vec<RecordBatch> {
 fn as_set(context: &Context) -> Vec<RecordBatch> {
     let parameters = &context.parameters;
     let bytes = |length: usize| batches::bytes(length, context.seed);
-    let [key, header] = ["key_size", "header_size"].map(|it| bytes(parameters.length(it)));
+    let [key, header] = ["key_size", "header_size"].map(|name| bytes(parameters.length(name)));
     let key = (!key.is_empty()).then_some(key.as_slice());
     let headers = vec![(&b"h"[..], Some(header.as_slice())); parameters.length("headers")];
     // The same in every run, and so are the checksums.
@@ -141,13 +141,13 @@ fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), Experim
         "isvalid",
     ];
     let mut table = Table::new("The batches, as Kafka's tool shows them", &columns);
-    for it in stored {
-        let header = &it.header;
+    for batch in stored {
+        let header = &batch.header;
         let last = header.base_offset + i64::from(header.last_offset_delta);
         let transactional = header.is_transactional();
         let control = header.is_control();
-        let magic = it.as_bytes()[16];
-        let codec = it.codec()?;
+        let magic = batch.as_bytes()[16];
+        let codec = batch.codec()?;
         let cells: [&dyn Display; 15] = [
             &header.base_offset,
             &last,
@@ -157,7 +157,7 @@ fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), Experim
             &header.leader_epoch,
             &transactional,
             &control,
-            &it.position,
+            &batch.position,
             &header.max_timestamp.0,
             &header.size.0,
             &magic,
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_known_batches_have_kafkas_checksums() {
-        let crcs: Vec<u64> = known().iter().map(|it| u64::from(it.header().crc)).collect();
+        let crcs: Vec<u64> = known().iter().map(|batch| u64::from(batch.header().crc)).collect();
         assert_eq!(crcs, CRCS);
     }
 

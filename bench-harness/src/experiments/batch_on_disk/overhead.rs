@@ -83,7 +83,7 @@ async fn sizes_on_disk(
             recorder.figure("overhead_per_record", each, BYTES_PER_RECORD);
             recorder.figure("overhead_share", share, unit::RATIO);
             let share = format!("{:.1} %", 100.0 * share);
-            let cells = [size, records, bytes].map(|it| it.to_string());
+            let cells = [size, records, bytes].map(|number| number.to_string());
             table.row(cells.into_iter().chain([format!("{each:.2}"), share]).collect());
         }
     }

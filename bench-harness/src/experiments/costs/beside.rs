@@ -88,7 +88,7 @@ fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentErro
         let create = || block_on(Sink::wire(server, TOPIC, partitions, &[])).map(|_| None);
         let case = format!("creating {partitions} partitions");
         row(context, rows, &case, server, Kind::Fetch, create)?;
-        let is_made = |it: &u32| server.data.join(format!("{TOPIC}-{it}")).is_dir();
+        let is_made = |partition: &u32| server.data.join(format!("{TOPIC}-{partition}")).is_dir();
         rows.expect(
             "partitions",
             u64_of((0..partitions).filter(is_made).count()),
@@ -113,7 +113,9 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentEr
                     context.check()?;
                     let mut batch = BatchBuilder::new(Codec::None);
                     let now = uringlog::now();
-                    for key in (first..first + 5000).map(|it| (it % (records / 4)).to_be_bytes()) {
+                    for key in
+                        (first..first + 5000).map(|number| (number % (records / 4)).to_be_bytes())
+                    {
                         batch.push(&NewRecord {
                             key: Some(&key),
                             ..NewRecord::value(now, &[7; 100])
@@ -187,7 +189,7 @@ fn backups(context: &Context, rows: &mut Rows<'_>, load: Load<'_>) -> Result<(),
         })?;
         rows.expect("all_is_copied", bytes <= copied, true);
         row(context, rows, &format!("later backups of {what}"), server, Kind::Produce, || {
-            repeat(context, || back_up(server).map(|it| copied = it)).map(Some)
+            repeat(context, || back_up(server).map(|bytes| copied = bytes)).map(Some)
         })?;
         rows.expect("all_is_copied", bytes <= copied, false);
         Ok(())
@@ -200,7 +202,8 @@ fn back_up(server: &Server) -> Result<u64, ExperimentError> {
     command.args(["backup", "--json"]).arg(&server.data).arg(server.data.with_file_name("backup"));
     let output = command.output().doing("run the backup")?;
     let summary = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default();
-    summary["copied_bytes"].as_u64().filter(|_| output.status.success()).ok_or_else(|| {
+    let copied = if output.status.success() { summary["copied_bytes"].as_u64() } else { None };
+    copied.ok_or_else(|| {
         ExperimentError::Wrong(format!(
             "the backup failed: {}",
             String::from_utf8_lossy(&output.stderr)

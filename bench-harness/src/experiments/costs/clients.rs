@@ -135,7 +135,7 @@ pub fn paced_beside<T>(
                     && *due.get_or_insert(tally.scheduled_count()) <= tally.responses();
                 if is_over { Err(ExperimentError::Interrupted) } else { context.check() }
             };
-            block_on(drive(plan, &mut watch)).map(|it| it.tally)
+            block_on(drive(plan, &mut watch)).map(|observed| observed.tally)
         });
         let outcome = begun.recv().map(|()| work());
         drop(working);
@@ -196,10 +196,10 @@ pub fn free_address() -> Result<String, ExperimentError> {
 pub fn metric(address: &str, name: &str) -> Result<u64, ExperimentError> {
     let page = Http::open(address)?.ask("GET /metrics", &[])?;
     let name = format!("uringlog_{name}");
-    let series = page.lines().filter(|it| it.starts_with(&name));
-    let values = series.filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
+    let series = page.lines().filter(|line| line.starts_with(&name));
+    let values = series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok());
     values
-        .reduce(|sum, it| sum + it)
+        .reduce(|sum, value| sum + value)
         .ok_or_else(|| ExperimentError::Wrong(format!("no metric {name}")))
 }
 
@@ -230,10 +230,12 @@ impl Http {
              Content-Length: {}\r\n\r\n",
             body.len()
         );
-        [head.as_bytes(), body].iter().try_for_each(|it| self.0.get_mut().write_all(it))?;
-        let lines = (&mut self.0).lines().take_while(|it| !it.as_ref().is_ok_and(String::is_empty));
+        [head.as_bytes(), body].iter().try_for_each(|part| self.0.get_mut().write_all(part))?;
+        let lines =
+            (&mut self.0).lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
         let lines = lines.collect::<io::Result<Vec<String>>>()?;
-        let length = lines.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let length =
+            lines.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut response = String::new();
         (&mut self.0).take(length.unwrap_or(0)).read_to_string(&mut response)?;
         Ok((lines.into_iter().next().unwrap_or_default(), response))

@@ -39,7 +39,8 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
             let connection = connect(server).await?;
             // Kafka's script writes this file when it has formatted and launches the broker.
             let launched = fs::metadata(server.data.with_file_name("pid"));
-            let start = launched.and_then(|it| it.modified()).unwrap_or(asked).elapsed();
+            let start =
+                launched.and_then(|metadata| metadata.modified()).unwrap_or(asked).elapsed();
             let start = start.unwrap_or_default().as_secs_f64();
             settle(context)?;
             let ended = || ExperimentError::Wrong("the server has ended".to_owned());

@@ -92,7 +92,7 @@ fn post_at_once(
     };
     thread::scope(|scope| {
         let threads = Vec::from_iter((0..CONNECTIONS).map(|_| scope.spawn(each)));
-        threads.into_iter().try_for_each(|it| it.join().expect("a client doesn't panic"))
+        threads.into_iter().try_for_each(|thread| thread.join().expect("a client doesn't panic"))
     })?;
     Ok(began.elapsed())
 }

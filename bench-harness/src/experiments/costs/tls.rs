@@ -45,7 +45,9 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
         ];
         let properties =
             [("security.protocol", protocol), ("ssl.ca.location", certificate.as_str())];
-        let properties = BTreeMap::from(properties.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        let properties = BTreeMap::from(
+            properties.map(|property| (property.0.to_owned(), property.1.to_owned())),
+        );
         let security = Security::from_properties(&properties)?;
         with_server(context, &settings, |server| {
             block_on(async {
@@ -59,7 +61,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
                 let before = server.cpu();
                 let fetched = fetch_all(context, &client, load).await?;
                 let cpu = [produce_cpu, ns(server.cpu() - before)];
-                rows.add(case, &cpu.map(|it| it / f64_of(bytes)));
+                rows.add(case, &cpu.map(|time| time / f64_of(bytes)));
                 rows.expect("batches_fetched", fetched, batches);
                 rows.expect("is_on_its_listener", connection.address() == address, true);
                 Ok(())
@@ -104,5 +106,5 @@ fn certificate(context: &Context) -> Result<[String; 2], ExperimentError> {
             String::from_utf8_lossy(&made.stderr)
         )));
     }
-    Ok(["key.pem", "cert.pem"].map(|it| context.folder.join(it).display().to_string()))
+    Ok(["key.pem", "cert.pem"].map(|name| context.folder.join(name).display().to_string()))
 }

@@ -32,9 +32,9 @@ pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Experi
         let mut options = library::options(context)?;
         options.directory = context.folder.join(format!("flush-{every}"));
         let (latency, started) = library::with_engine(context, options, async |engine| {
-            let change = |it: &mut LogConfig| {
-                it.flush_messages = every;
-                it.batch_bytes_max = ByteCount(BATCH_BYTES_MAX);
+            let change = |config: &mut LogConfig| {
+                config.flush_messages = every;
+                config.batch_bytes_max = ByteCount(BATCH_BYTES_MAX);
             };
             let sink = Sink::library(context, engine, "flush", 1, change).await?;
             let count = context.parameters.number("flush_appends");

@@ -68,8 +68,8 @@ impl LogOnDisk {
     }
 
     fn closed_index_bytes(&self) -> u64 {
-        let closed = self.segments.split_last().map_or(&[][..], |it| it.1);
-        closed.iter().filter_map(|it| it.index).map(|it| it.bytes).sum()
+        let closed = self.segments.split_last().map_or(&[][..], |split| split.1);
+        closed.iter().filter_map(|segment| segment.index).map(|size| size.bytes).sum()
     }
 
     fn expect_segments(&self, expected: u64, recorder: &mut Recorder) {
@@ -192,7 +192,7 @@ fn first_kept(hours: u64) -> u64 {
     let span = DAY_HOURS + 1;
     // Record n is count - 1 - n hours and a half old.
     let is_gone = |segment: &u64| hours <= count - segment * span;
-    (1..=count / span).filter(is_gone).map(|it| it * span).max().unwrap_or_default()
+    (1..=count / span).filter(is_gone).map(|number| number * span).max().unwrap_or_default()
 }
 
 /// Until retention has moved the log's start as far as it is to and the files have followed, and
@@ -208,7 +208,8 @@ async fn after_passes(
     while Instant::now() < until {
         context.check()?;
         let LogOnDisk { segments, log_start } = LogOnDisk::of(log).await?;
-        if expected <= log_start && segments.first().is_some_and(|it| expected <= it.base) {
+        if expected <= log_start && segments.first().is_some_and(|segment| expected <= segment.base)
+        {
             break;
         }
         tokio::time::sleep(pass / 4).await;

@@ -53,7 +53,9 @@ fn take(run: &Run, mut records: &[u8]) -> Option<i64> {
         next = header.last_offset().and_then(|last| i64::try_from(last.0 + 1).ok()).or(next);
         let payload = &batch[uringlog::format::batch::HEADER_BYTES..];
         let first = RecordsIter::new(&header, payload).next().and_then(Result::ok);
-        if let Some(due) = first.and_then(|it| it.value).and_then(|it| due_of(run.id, it)) {
+        if let Some(due) =
+            first.and_then(|record| record.value).and_then(|value| due_of(run.id, value))
+        {
             run.answered(due, batch.len());
         }
     }

@@ -222,8 +222,9 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
     for (connection, partitions) in connections {
         let (queue, due) = mpsc::unbounded_channel();
         queues.push(queue);
-        let end_of = |it: &i32| ends[usize::try_from(*it).expect("not negative")];
-        let partitions = partitions.iter().map(|it| (*it, end_of(it))).collect();
+        let end_of = |partition: &i32| ends[usize::try_from(*partition).expect("not negative")];
+        let partitions =
+            partitions.iter().map(|partition| (*partition, end_of(partition))).collect();
         tokio::task::spawn_local(send::serve(run.clone(), connection, partitions, due));
     }
     Ok(measured(&run, queues, watch).await)
@@ -424,7 +425,8 @@ async fn connect(
 
 /// Where each partition ends now.
 async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, ExperimentError> {
-    let Some(client) = client.filter(|_| plan.reach != Reach::Keyed) else {
+    let client = if plan.reach == Reach::Keyed { None } else { client };
+    let Some(client) = client else {
         // Nobody reads them, and asking would add to the server's CPU time.
         return Ok((0..plan.partitions).map(|_| 0).collect());
     };
@@ -451,7 +453,9 @@ mod tests {
     fn connections_share_the_partitions() {
         let of = |partitions, connections, reach| {
             let plan = Plan { partitions, connections, reach, ..Plan::new(Kind::Produce, "", "") };
-            (0..plan.connections).map(|it| partitions_of(&plan, it)).collect::<Vec<_>>()
+            (0..plan.connections)
+                .map(|connection| partitions_of(&plan, connection))
+                .collect::<Vec<_>>()
         };
         assert_eq!(of(5, 2, Reach::ItsShare), [vec![0, 2, 4], vec![1, 3]]);
         assert_eq!(of(2, 3, Reach::ItsShare), [[0], [1], [0]]);

@@ -53,8 +53,8 @@ pub fn encode(
 
 /// Fails unless the response acknowledges so many batches.
 pub fn check(body: BytesMut, batches: usize) -> Result<(), ExperimentError> {
-    let codes = error_codes(body).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
-    match codes.iter().find(|it| **it != 0) {
+    let codes = error_codes(body).map_err(|error| ExperimentError::Wrong(error.to_string()))?;
+    match codes.iter().find(|code| **code != 0) {
         Some(code) => Err(ExperimentError::Wrong(format!("a batch was refused with error {code}"))),
         None if codes.len() == batches => Ok(()),
         None => Err(ExperimentError::Wrong(format!(

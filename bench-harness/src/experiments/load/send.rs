@@ -41,9 +41,10 @@ pub async fn serve(
         let request = match run.plan.kind {
             Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
             Kind::Produce if 1 < batches => {
-                let next = partitions[turn..].iter().chain(&partitions).map(|it| it.0);
+                let next =
+                    partitions[turn..].iter().chain(&partitions).map(|partition| partition.0);
                 let request = multi_batch::encode(&connection, &run.plan, next, &batch);
-                request.map(|it| (it, batches * batch.len()))
+                request.map(|encoded| (encoded, batches * batch.len()))
             }
             Kind::Produce | Kind::EndToEnd => produce(&run, &connection, partition, batch),
         };

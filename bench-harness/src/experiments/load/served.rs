@@ -67,8 +67,8 @@ impl Observed {
 
     /// The most that was resident, in bytes.
     pub fn memory(&self) -> Option<u64> {
-        let all = self.samples.iter().map(|it| it.1).chain(self.end);
-        all.map(|it| it.memory_bytes).max()
+        let all = self.samples.iter().map(|sample| sample.1).chain(self.end);
+        all.map(|usage| usage.memory_bytes).max()
     }
 
     /// The figures of an open loop that went on to its end; its latencies are named after `load`.

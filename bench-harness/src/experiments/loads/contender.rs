@@ -77,7 +77,7 @@ impl Cores {
     /// Claims them as uringlog does. Otherwise the first server alone would pin its shards.
     pub fn claim(&self) -> Vec<UnixDatagram> {
         let name = |core: &usize| SocketAddr::from_abstract_name(format!("uringlog/core/{core}"));
-        self.0.iter().filter_map(|it| UnixDatagram::bind_addr(&name(it).ok()?).ok()).collect()
+        self.0.iter().filter_map(|core| UnixDatagram::bind_addr(&name(core).ok()?).ok()).collect()
     }
 
     pub fn of_server(&self) -> &[usize] {
@@ -198,7 +198,8 @@ impl Spent {
     ) -> Result<(), ExperimentError> {
         let pids = Vec::from_iter(servers.iter().map(Server::pid));
         let resident = move || pids.iter().copied().map(memory_of).sum::<Option<u64>>();
-        let read = || servers.iter().map(|it| page_cache::device_bytes_of(it.pid())).sum::<u64>();
+        let read =
+            || servers.iter().map(|server| page_cache::device_bytes_of(server.pid())).sum::<u64>();
         let compilers = || servers.iter().map(compiler_cpu).sum::<Duration>();
         let clocks = || [cpu(servers), compilers(), machine_cpu(), process_cpu()];
         settle(context, servers)?;
@@ -255,9 +256,10 @@ pub fn compiler_cpu(server: &Server) -> Duration {
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid().as_raw_nonzero()));
     let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
         let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
-        let (_, fields) = stat.rsplit_once(") ").filter(|it| it.0.contains("CompilerThre"))?;
+        let (_, fields) =
+            stat.rsplit_once(") ").filter(|halves| halves.0.contains("CompilerThre"))?;
         let times = fields.split(' ').skip(11).take(2);
-        times.map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+        times.map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()
     });
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
@@ -265,6 +267,6 @@ pub fn compiler_cpu(server: &Server) -> Duration {
 /// Confines the calling thread, and so whatever it starts, to these cores.
 pub fn run_on(cores: &[usize]) -> Result<(), ExperimentError> {
     let mut set = CpuSet::new();
-    cores.iter().for_each(|it| set.set(*it));
+    cores.iter().for_each(|core| set.set(*core));
     sched_setaffinity(None, &set).doing("choose the cores of a thread")
 }

@@ -83,9 +83,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let half = cores.len() / 2;
     let mut counts = context.parameters.numbers("shards");
     if !context.parameters.is_any_set(&["shards"]) {
-        counts.retain(|it| usize_of(*it) <= half.max(1));
+        counts.retain(|count| usize_of(*count) <= half.max(1));
     }
-    if half < 2 || counts.iter().any(|it| half < usize_of(*it)) {
+    if half < 2 || counts.iter().any(|count| half < usize_of(*count)) {
         let text = "This host has too few cores to show scaling: that takes two for each shard.";
         recorder.note(text);
         context.tell(text);
@@ -104,10 +104,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         recorder.figure("cpu_per_gb", cpu, unit::CPU_SECONDS_PER_GB);
         recorder.figure("shard_busy", busy, unit::RATIO);
         recorder.figure("generator_busy", generator, unit::RATIO);
-        let shown = [throughput / 1e6, cpu, busy, generator].map(|it| format!("{it:.2}"));
+        let shown = [throughput / 1e6, cpu, busy, generator].map(|number| format!("{number:.2}"));
         table.row([name.to_owned(), shards.to_string()].into_iter().chain(shown).collect());
     }
-    table.rows.sort_by_key(|it| (it[0].clone(), it[1].parse::<u64>().ok()));
+    table.rows.sort_by_key(|row| (row[0].clone(), row[1].parse::<u64>().ok()));
     recorder.table(table);
     for (name, ..) in LOADS {
         let see = "Where the line flattens while neither shards nor generators are busy, the \
@@ -161,12 +161,12 @@ fn measure(
                 Plan { bootstrap: server.address.clone(), topic: topic(core), ..plan.clone() };
             scope.spawn(move || pin(core).and_then(|()| drive_whole(context, plan)))
         }));
-        threads.into_iter().map(|it| it.join().expect("a load doesn't panic")).try_collect()
+        threads.into_iter().map(|thread| thread.join().expect("a load doesn't panic")).try_collect()
     })?;
     let cpu = server.cpu().saturating_sub(cpu);
     let busy = cpu.div_duration_f64(started.elapsed()) / f64_of(shards);
     server.discard()?;
-    let bytes = all.iter().map(|it| it.tally.bytes_ever()).sum::<u64>();
+    let bytes = all.iter().map(|observed| observed.tally.bytes_ever()).sum::<u64>();
     let generator = all.iter().map(Measured::busy).fold(0.0, f64::max);
     let throughput = all.iter().map(Measured::bytes_rate).sum();
     Ok([throughput, cpu.as_secs_f64() * 1e9 / f64_of(bytes.max(1)), busy, generator])

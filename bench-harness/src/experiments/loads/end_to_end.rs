@@ -196,13 +196,15 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             name(kind),
             plan.record_bytes
         );
-        let maximum = Points::in_table(context, recorder, &title, |it| {
-            sweep.measure(it, &mut server, &plan)
+        let maximum = Points::in_table(context, recorder, &title, |points| {
+            sweep.measure(points, &mut server, &plan)
         })?;
         recorder.forget("varied");
         // The base is a point of each factor.
-        let factors = sweeps.iter().filter(|it| it.kind == kind).map(|it| it.varied).unique();
-        let factors = factors.filter(|it| *it != "nothing" && [*it, "nothing"].contains(&varied));
+        let factors =
+            sweeps.iter().filter(|sweep| sweep.kind == kind).map(|sweep| sweep.varied).unique();
+        let factors =
+            factors.filter(|factor| *factor != "nothing" && [*factor, "nothing"].contains(&varied));
         for (factor, bytes) in iproduct!(factors, maximum) {
             recorder.figure(&format!("throughput_by_{factor}"), bytes, unit::BYTES_PER_SECOND);
         }
@@ -222,21 +224,23 @@ fn sweeps(parameters: &Parameters, scale: Scale) -> Vec<Sweep<'_>> {
     };
     let mut shapes = vec![base];
     if matches!((parameters.choice("vary"), scale), ("always", _) | ("in-full-runs", Scale::Full)) {
-        let others = |name, own| parameters.numbers(name).into_iter().filter(move |it| *it != own);
+        let others =
+            |name, own| parameters.numbers(name).into_iter().filter(move |number| *number != own);
         for batch_records in others("batch_records_sweep", base.batch_records) {
             shapes.push(Sweep { varied: "batch_records", batch_records, ..base });
         }
         for partitions in others("partitions_sweep", base.partitions) {
             shapes.push(Sweep { varied: "partitions", partitions, ..base });
         }
-        for acks in ACKS.iter().filter(|it| **it != base.acks) {
+        for acks in ACKS.iter().filter(|acks| **acks != base.acks) {
             shapes.push(Sweep { varied: "acks", acks, ..base });
         }
     }
     let all = iproduct!(shapes, KINDS).map(|(shape, kind)| Sweep { kind, ..shape });
-    let chosen = all.filter(|it| ["all", name(it.kind)].contains(&parameters.choice("loads")));
+    let chosen =
+        all.filter(|sweep| ["all", name(sweep.kind)].contains(&parameters.choice("loads")));
     // A fetch has no acks.
-    chosen.filter(|it| it.varied != "acks" || it.kind != Kind::Fetch).collect()
+    chosen.filter(|sweep| sweep.varied != "acks" || sweep.kind != Kind::Fetch).collect()
 }
 
 impl Sweep<'_> {
@@ -249,7 +253,7 @@ impl Sweep<'_> {
     fn rates(&self, parameters: &Parameters) -> Vec<u64> {
         let is_wanted = parameters.number("rate") == 0 || parameters.is_any_set(&["rates"]);
         let rates = parameters.numbers("rates").into_iter().sorted().dedup();
-        rates.filter(|it| self.varied == "nothing" && is_wanted && 0 < *it).collect()
+        rates.filter(|rate| self.varied == "nothing" && is_wanted && 0 < *rate).collect()
     }
 
     fn plan(&self, parameters: &Parameters, server: &Server, topic: &str) -> Plan {
@@ -333,7 +337,8 @@ fn offer(
     if plan.kind == Kind::Fetch {
         return points.measure(server, plan, label);
     }
-    plan.topic += &format!("-{}", label.replace(|it: char| !it.is_ascii_alphanumeric(), ""));
+    plan.topic +=
+        &format!("-{}", label.replace(|letter: char| !letter.is_ascii_alphanumeric(), ""));
     if limit(&mut plan, points.context.parameters.number("point_mib_max") * MIB) {
         let text = "Points that would have written more than point_mib_max are as much shorter.";
         points.recorder.note(text);
@@ -370,8 +375,8 @@ fn estimate(parameters: &Parameters, sweeps: &[Sweep<'_>]) -> Duration {
     const SERVER: Duration = Duration::from_millis(400);
     let maximum = parameters.seconds("maximum_seconds") * u32::from(parameters.number("rate") == 0);
     let point = parameters.seconds("warm_up_seconds") + parameters.seconds("seconds") + BESIDE_EACH;
-    sweeps.iter().fold(SERVER, |time, it| {
-        let points = it.percents(parameters).len() + it.rates(parameters).len();
+    sweeps.iter().fold(SERVER, |time, sweep| {
+        let points = sweep.percents(parameters).len() + sweep.rates(parameters).len();
         time + maximum + BESIDE_EACH + point * u32::try_from(points).unwrap_or(u32::MAX)
     })
 }
@@ -392,7 +397,8 @@ mod tests {
     use super::*;
 
     fn parameters(scale: Scale, settings: &[&str]) -> Parameters {
-        let settings: Vec<_> = settings.iter().map(|it| it.parse().expect("a setting")).collect();
+        let settings: Vec<_> =
+            settings.iter().map(|text| text.parse().expect("a setting")).collect();
         Parameters::new(EXPERIMENT.declared(), scale, &settings).expect("values within bounds")
     }
 
@@ -402,18 +408,18 @@ mod tests {
         let parameters = parameters(Scale::Quick, &set);
         let sweeps = sweeps(&parameters, Scale::Quick);
         let base = sweeps[0];
-        let differs = |it: &Sweep<'_>| {
+        let differs = |sweep: &Sweep<'_>| {
             [
-                it.batch_records != base.batch_records,
-                it.partitions != base.partitions,
-                it.acks != base.acks,
+                sweep.batch_records != base.batch_records,
+                sweep.partitions != base.partitions,
+                sweep.acks != base.acks,
             ]
         };
         for shape in &sweeps {
-            let differing = differs(shape).iter().filter(|it| **it).count();
+            let differing = differs(shape).iter().filter(|is_different| **is_different).count();
             assert_eq!(differing, usize::from(shape.varied != "nothing"), "{shape:?}");
         }
-        let of = |varied: &str| sweeps.iter().filter(|it| it.varied == varied).count();
+        let of = |varied: &str| sweeps.iter().filter(|sweep| sweep.varied == varied).count();
         // Three loads; a fetch has no acks, of which there are two others.
         let counts = ["nothing", "batch_records", "partitions", "acks"].map(of);
         assert_eq!(counts, [3, 3, 3, 4]);

@@ -128,7 +128,7 @@ impl<'a> Findings<'a> {
             }
             Load::KeyedOnAllShards if of.engine != EngineName::Kafka => {
                 let files = files::listing(&of.server.data)?;
-                let journals = files.iter().filter(|it| it.0.ends_with(".journal"));
+                let journals = files.iter().filter(|file| file.0.ends_with(".journal"));
                 self.recorder.figure("shards", journals.count(), unit::COUNT.told());
             }
             Load::Tail(_) | Load::Keyed | Load::KeyedAt(_) | Load::KeyedOnAllShards => {}
@@ -156,15 +156,15 @@ impl<'a> Findings<'a> {
 fn uncached_share(contender: &Contender<'_>) -> Result<f64, ExperimentError> {
     let folder = contender.server.data.join(LARGE_FOLDER);
     let segments = files::segments(&folder)?;
-    let sizes = segments.iter().filter_map(|it| Some((it.base, it.log?.bytes)));
-    let newest = sizes.rev().find(|it| NEWEST_BYTES <= it.1);
+    let sizes = segments.iter().filter_map(|segment| Some((segment.base, segment.log?.bytes)));
+    let newest = sizes.rev().find(|segment| NEWEST_BYTES <= segment.1);
     let (base, length) =
         newest.ok_or_else(|| ExperimentError::Wrong("the log is empty".to_owned()))?;
     let path = folder.join(format!("{base:020}.log"));
     let mut buffer = vec![0; usize_of(NEWEST_BYTES)];
     let before = page_cache::device_bytes();
     let read =
-        File::open(&path).and_then(|it| it.read_exact_at(&mut buffer, length - NEWEST_BYTES));
+        File::open(&path).and_then(|file| file.read_exact_at(&mut buffer, length - NEWEST_BYTES));
     read.doing_to("read", &path)?;
     Ok((f64_of(page_cache::device_bytes() - before) / f64_of(NEWEST_BYTES)).min(1.0))
 }

@@ -77,7 +77,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     let chosen = context.parameters.choice("shape");
-    let loads = SHAPES[1..].iter().copied().filter(|it| ["all", *it].contains(&chosen));
+    let loads = SHAPES[1..].iter().copied().filter(|shape| ["all", *shape].contains(&chosen));
     let loads = Vec::from_iter(loads);
     let progress = context.progress(u64_of(loads.len()), "loads");
     let ratio = "÷ floor";
@@ -102,7 +102,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let acknowledged = floor.warm_up_bytes + floor.spent.moved.bytes;
         let stored = stored_bytes(context, &floor.server, &plan, acknowledged)?;
         recorder.expect("stored_bytes", stored, acknowledged, "the floor stores every batch");
-        entrants.into_iter().try_for_each(|it| it.server.discard())?;
+        entrants.into_iter().try_for_each(|entrant| entrant.server.discard())?;
         progress.advance(1);
     }
     recorder.as_engine("none");
@@ -151,7 +151,7 @@ fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>
     for at in rounds::order(context.engines.len() + 1, context.round) {
         entrants.push(Entrant::start(context, context.engines.get(at).copied(), cores, plan)?);
     }
-    entrants.sort_by_key(|it| (it.name != FLOOR, it.name));
+    entrants.sort_by_key(|entrant| (entrant.name != FLOOR, entrant.name));
     for at in rounds::turns(entrants.len(), context.round, context.parameters.length("turns")) {
         let entrant = &mut entrants[at];
         entrant.server.resume()?;

@@ -54,9 +54,11 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let parameters = &context.parameters;
     let widths = parameters.numbers("partitions");
     let sizes = parameters.numbers("batch_records");
-    let loads = LOADS[1..].iter().filter(|it| ["all", **it].contains(&parameters.choice("loads")));
+    let loads =
+        LOADS[1..].iter().filter(|load| ["all", **load].contains(&parameters.choice("loads")));
     let points = iproduct!(loads.copied(), widths.iter().copied(), sizes);
-    let points = Vec::from_iter(points.filter(|it| it.0 != "round-trip" || it.1 == widths[0]));
+    let points =
+        Vec::from_iter(points.filter(|point| point.0 != "round-trip" || point.1 == widths[0]));
     let progress = context.progress(u64_of(points.len()), "points of the grid");
     let setups = [EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool]
         .map(|engine| Setup { name: engine.name(), engine, settings: &[] });

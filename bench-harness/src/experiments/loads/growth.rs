@@ -55,7 +55,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         Entrant { name, server }
     }));
     let mut plan = plan(context, recorder);
-    entrants.iter().try_for_each(|it| it.create_topic(&plan))?;
+    entrants.iter().try_for_each(|entrant| entrant.create_topic(&plan))?;
     for partitions in parameters.numbers("partitions").into_iter().sorted().dedup() {
         let before = plan.partitions;
         plan.partitions = i32::try_from(partitions).expect("bounded by the table");
@@ -93,7 +93,7 @@ fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), Experimen
 /// Returns the plan for one partition, and records its description.
 fn plan(context: &Context, recorder: &mut Recorder) -> Plan {
     let [rate, turns, ms] =
-        ["requests", "turns", "turn_ms"].map(|it| context.parameters.number(it));
+        ["requests", "turns", "turn_ms"].map(|name| context.parameters.number(name));
     let counted = Duration::from_millis(ms);
     recorder.note(&format!(
         "Eight producers together send {rate} requests a second. A request has ten batches of two \

@@ -76,7 +76,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let large = large(context);
     let keyed = keyed(context);
     for plan in [&large, &keyed] {
-        entrants.iter().try_for_each(|it| it.create_topic(plan))?;
+        entrants.iter().try_for_each(|entrant| entrant.create_topic(plan))?;
     }
     run_on(cores.of_server())?;
     let floor = Server::start_floor(context, keyed.partitions)?;
@@ -84,7 +84,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let with_floor = [&entrants[..], &[Entrant { name: FLOOR, server: &floor }]].concat();
     let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large.clone() };
     // Java compiles by the number of calls, which large batches would take many minutes to reach.
-    for kafka in entrants.iter().filter(|it| it.name == KAFKA_NO_SYNC) {
+    for kafka in entrants.iter().filter(|entrant| entrant.name == KAFKA_NO_SYNC) {
         kafka.warm_up(context, &cores, &keyed)?;
         kafka.warm_up(context, &cores, &Plan { batch_records: 4, ..tail.clone() })?;
     }
@@ -93,7 +93,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         [("large", &large, &entrants), ("tail", &tail, &entrants), ("keyed", &keyed, &with_floor)]
     {
         recorder.vary("load", load);
-        entrants.iter().try_for_each(|it| it.warm_up(context, &cores, plan))?;
+        entrants.iter().try_for_each(|entrant| entrant.warm_up(context, &cores, plan))?;
         steady::compare(context, recorder, entrants, plan, context.parameters.length("turns"))?;
     }
     recorder.vary("load", "paced");
@@ -126,7 +126,9 @@ fn large(context: &Context) -> Plan {
     let kept = context.parameters.number("memory_cap");
     let settings = [("retention.bytes", kept), ("file.delete.delay.ms", 0)];
     Plan {
-        topic_settings: settings.map(|it| (it.0.to_owned(), it.1.to_string())).to_vec(),
+        topic_settings: settings
+            .map(|setting| (setting.0.to_owned(), setting.1.to_string()))
+            .to_vec(),
         batch_records: 990,
         record_bytes: 1000,
         ..at_full_speed(context, "large")

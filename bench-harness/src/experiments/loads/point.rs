@@ -248,9 +248,11 @@ fn row(label: &str, observed: &Observed) -> Vec<String> {
         ms(0.99),
         ms(0.999),
         ms(1.0),
-        or_none(cost.map(|it| format!("{:.2}", it.cores()))),
-        or_none(cost.filter(|it| 0 < it.bytes).map(|it| format!("{:.2}", it.per_gigabyte()))),
-        or_none(observed.memory().map(|it| format!("{:.1}", f64_of(it) / 1e6))),
+        or_none(cost.map(|cost| format!("{:.2}", cost.cores()))),
+        or_none(
+            cost.filter(|cost| 0 < cost.bytes).map(|cost| format!("{:.2}", cost.per_gigabyte())),
+        ),
+        or_none(observed.memory().map(|bytes| format!("{:.1}", f64_of(bytes) / 1e6))),
         format!("{:.0} %", 100.0 * measured.busy()),
         mark,
     ]

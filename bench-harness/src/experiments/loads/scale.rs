@@ -82,7 +82,7 @@ fn measure(points: &mut Points<'_>) -> Result<(), ExperimentError> {
             false => points.measure(&mut server, plan, &case)?,
         };
         server.discard()?;
-        let Some(cpu) = observed.cost().map(|it| it.per_gigabyte()) else {
+        let Some(cpu) = observed.cost().map(|cost| cost.per_gigabyte()) else {
             return Err(ExperimentError::Wrong(
                 "nothing was counted; raise --set point_ms".to_owned(),
             ));

@@ -75,7 +75,7 @@ pub fn compare(
     pin(cores[cores.len() - 1])?;
     let all = measure(context, &contenders, plan, count)?;
     run_on(&cores)?;
-    let rates = Vec::from_iter(all.iter().map(|it| it.bytes_per_second.clone()));
+    let rates = Vec::from_iter(all.iter().map(|turns| turns.bytes_per_second.clone()));
     let mut table = Table::new(title, &["engine", "MB/s", "CPU s/GB"]);
     for (setup, turns) in setups.iter().zip(&all) {
         let throughput = typical(&turns.bytes_per_second, &rates);
@@ -95,7 +95,7 @@ pub fn compare(
     recorder.as_engine("none");
     recorder.table(table);
     recorder.flush();
-    contenders.into_iter().try_for_each(|it| it.server.discard())
+    contenders.into_iter().try_for_each(|contender| contender.server.discard())
 }
 
 fn measure(
@@ -148,17 +148,18 @@ fn turn(
 /// than a turn now and then, whoever has it. So each turn is held against the fastest engine's turn
 /// beside it, and only the middle half of these ratios counts.
 fn typical(own: &[f64], all: &[Vec<f64>]) -> f64 {
-    let fastest = (0..own.len()).map(|turn| all.iter().map(|it| it[turn]).fold(0.0, f64::max));
+    let fastest =
+        (0..own.len()).map(|turn| all.iter().map(|turns| turns[turn]).fold(0.0, f64::max));
     let middle = |mut values: Vec<f64>| {
         values.sort_by(f64::total_cmp);
         geometric_mean(&values[values.len() / 4..values.len() - values.len() / 4])
     };
-    middle(own.iter().zip(fastest.clone()).map(|(own, it)| own / it).collect())
+    middle(own.iter().zip(fastest.clone()).map(|(own, best)| own / best).collect())
         * middle(fastest.collect())
 }
 
 fn geometric_mean(values: &[f64]) -> f64 {
-    (values.iter().map(|it| it.ln()).sum::<f64>() / f64_of(u64_of(values.len()))).exp()
+    (values.iter().map(|value| value.ln()).sum::<f64>() / f64_of(u64_of(values.len()))).exp()
 }
 
 #[cfg(test)]
@@ -168,8 +169,9 @@ mod tests {
     #[test]
     fn a_steady_gap_shows_through_drift_and_a_stall_of_either_engine() {
         let drifting = [100.0, 140.0, 90.0, 200.0, 120.0, 80.0, 150.0, 110.0];
-        let mut all = [drifting.map(|it| 0.95 * it).to_vec(), drifting.to_vec()];
-        (all[0][3], all[1][5]) = (9.0, 2.0);
+        let mut all = [drifting.map(|value| 0.95 * value).to_vec(), drifting.to_vec()];
+        all[0][3] = 9.0;
+        all[1][5] = 2.0;
         let ratio = typical(&all[0], &all) / typical(&all[1], &all);
         assert_eq!(format!("{ratio:.4}"), "0.9500");
     }

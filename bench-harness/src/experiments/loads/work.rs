@@ -75,8 +75,9 @@ impl Work<'_> {
             ("retention.bytes", 2 * segment),
             ("file.delete.delay.ms", 0),
         ];
-        let configs = retention.iter().filter(|_| load == Load::Retention);
-        let configs = Vec::from_iter(configs.map(|it| (it.0.to_owned(), it.1.to_string())));
+        let configs = if load == Load::Retention { retention.iter() } else { [].iter() };
+        let configs =
+            Vec::from_iter(configs.map(|config| (config.0.to_owned(), config.1.to_string())));
         contender.awake(|| {
             for name in load.topics().iter().copied() {
                 let partitions = if name == KEYED {
@@ -99,14 +100,14 @@ impl Work<'_> {
     /// Deletes them on a server that stays, and waits until their files are gone.
     pub fn clear(&self, contender: &Contender<'_>, load: Load) -> Result<(), ExperimentError> {
         let server = &contender.server;
-        let is_left = |name: &str| load.topics().iter().any(|it| name.starts_with(it));
+        let is_left = |name: &str| load.topics().iter().any(|topic| name.starts_with(topic));
         let until = Instant::now() + PATIENCE;
         contender.awake(|| {
             for name in load.topics() {
                 block_on(async { Ok(server.client().await?.delete_topic(name).await?) })?;
             }
             let list = || fs::read_dir(&server.data).doing_to("list", &server.data);
-            while list()?.flatten().any(|it| is_left(&it.file_name().to_string_lossy())) {
+            while list()?.flatten().any(|entry| is_left(&entry.file_name().to_string_lossy())) {
                 self.context.check()?;
                 if until < Instant::now() {
                     return Err(ExperimentError::Wrong(format!(
@@ -235,7 +236,7 @@ impl Work<'_> {
     ) -> Result<(), ExperimentError> {
         let oldest = || -> Result<u64, ExperimentError> {
             let names = files::listing(&server.data.join(LARGE_FOLDER))?;
-            let bases = names.iter().filter_map(|it| it.0.split_once(".log")?.0.parse().ok());
+            let bases = names.iter().filter_map(|file| file.0.split_once(".log")?.0.parse().ok());
             Ok(bases.min().unwrap_or_default())
         };
         let before = oldest()?;

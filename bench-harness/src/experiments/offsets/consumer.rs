@@ -57,7 +57,7 @@ pub fn end_of(mut records: &[u8]) -> Result<Option<u64>, ExperimentError> {
         })?;
         let Some((_, rest)) = records.split_at_checked(usize_of(header.size.0)) else { break };
         records = rest;
-        end = header.last_offset().map(|it| it.0 + 1).or(end);
+        end = header.last_offset().map(|last| last.0 + 1).or(end);
     }
     Ok(end)
 }

@@ -30,13 +30,13 @@ const RECORDS: Unit = Unit { name: "records", better: Better::None };
 
 type Series = (&'static str, fn(&Sample) -> u64);
 const OFFSETS: [Series; 7] = [
-    ("next offset", |it| it.cursors.next.0),
-    ("log end", |it| it.cursors.log_end.0),
-    ("high watermark", |it| it.cursors.high_watermark.0),
-    ("position", |it| it.position),
-    ("position of a slow consumer", |it| it.slow_position),
-    ("recovery point", |it| it.cursors.recovery_point.0),
-    ("log start", |it| it.cursors.log_start.0),
+    ("next offset", |moment| moment.cursors.next.0),
+    ("log end", |moment| moment.cursors.log_end.0),
+    ("high watermark", |moment| moment.cursors.high_watermark.0),
+    ("position", |moment| moment.position),
+    ("position of a slow consumer", |moment| moment.slow_position),
+    ("recovery point", |moment| moment.cursors.recovery_point.0),
+    ("log start", |moment| moment.cursors.log_start.0),
 ];
 const DISTANCES: [&str; 3] =
     ["appended, not readable", "readable, not durable", "readable, not consumed"];
@@ -92,7 +92,7 @@ impl Sample {
         let is_log = log_start <= high_watermark && high_watermark <= log_end && log_end <= next;
         let is_disk = recovery_point <= durable_end && durable_end <= log_end;
         let positions = [self.position, self.slow_position];
-        is_log && is_disk && positions.iter().all(|it| *it <= high_watermark.0)
+        is_log && is_disk && positions.iter().all(|position| *position <= high_watermark.0)
     }
 }
 
@@ -327,7 +327,7 @@ fn pictures(recorder: &mut Recorder) {
         "A partition's offsets over time",
         "A producer appends, one consumer keeps up, another pauses, and retention deletes segments \
          (marked).",
-        Kind::timeline(&OFFSETS.map(|it| it.0), &["log start moves"]),
+        Kind::timeline(&OFFSETS.map(|offset| offset.0), &["log start moves"]),
     ));
     recorder.picture(Picture::new(
         "distances-over-time",

@@ -185,26 +185,41 @@ fn table(moments: &[Moment; 3], recorder: &mut Recorder) {
     let mut table = Table::new("The offsets of a partition", &columns);
     type Value = fn(&Moment) -> u64;
     let rows: [(&str, &str, Value, &str); 7] = [
-        ("log start", "broker", |it| it.cursors.log_start.0, "first record that can be read"),
+        (
+            "log start",
+            "broker",
+            |moment| moment.cursors.log_start.0,
+            "first record that can be read",
+        ),
         (
             "high watermark",
             "leader",
-            |it| it.cursors.high_watermark.0,
+            |moment| moment.cursors.high_watermark.0,
             "consumers read up to here: acknowledged as the tier promises",
         ),
-        ("log end", "broker", |it| it.cursors.log_end.0, "end of what is known to be written"),
-        ("next", "broker", |it| it.cursors.next.0, "what the next record gets"),
-        ("durable end", "broker", |it| it.cursors.durable_end.0, "what is on the device ends here"),
+        (
+            "log end",
+            "broker",
+            |moment| moment.cursors.log_end.0,
+            "end of what is known to be written",
+        ),
+        ("next", "broker", |moment| moment.cursors.next.0, "what the next record gets"),
+        (
+            "durable end",
+            "broker",
+            |moment| moment.cursors.durable_end.0,
+            "what is on the device ends here",
+        ),
         (
             "recovery point",
             "broker",
-            |it| it.cursors.recovery_point.0,
+            |moment| moment.cursors.recovery_point.0,
             "a restart need not look at what lies before it",
         ),
-        ("position", "consumer", |it| it.position, "what the consumer gets next"),
+        ("position", "consumer", |moment| moment.position, "what the consumer gets next"),
     ];
     for (name, keeper, value, means) in rows {
-        let values = moments.iter().map(|it| value(it).to_string());
+        let values = moments.iter().map(|moment| value(moment).to_string());
         let cells = [name.to_owned(), keeper.to_owned()].into_iter().chain(values);
         table.row(cells.chain([means.to_owned()]).collect());
     }

@@ -120,7 +120,7 @@ async fn committed(client: &Client, offset: u64) -> Result<i64, ExperimentError>
     client.commit_offsets(GROUP, &[commit]).await?;
     let found = client.committed_offsets_of(GROUP, &place).await?;
     let nothing = || ExperimentError::Wrong("what was committed is not there".to_owned());
-    found.first().map(|it| it.offset).ok_or_else(nothing)
+    found.first().map(|partition| partition.offset).ok_or_else(nothing)
 }
 
 /// Reads the recovery point of the topic's only partition.
@@ -128,7 +128,7 @@ fn recovery_point(path: &Path) -> Result<u64, ExperimentError> {
     let bytes = std::fs::read(path).doing_to("read", path)?;
     let wrong = |what: String| ExperimentError::Wrong(format!("{}: {what}", path.display()));
     let offsets = checkpoint::parse_offsets(&bytes).map_err(|error| wrong(error.to_string()))?;
-    let of_topic = offsets.iter().find(|it| it.topic.as_str() == TOPIC);
+    let of_topic = offsets.iter().find(|entry| entry.topic.as_str() == TOPIC);
     let found = of_topic.ok_or_else(|| wrong(format!("it has no entry for {TOPIC}")))?;
     Ok(found.offset.0)
 }

@@ -103,7 +103,7 @@ fn record(made: Made, seen: Seen, recorder: &mut Recorder) {
         "Offsets, records, control records, offsets without anything",
         "The first bar is what \"end minus start\" says, the second what there is to read; the \
          other two are the difference.",
-        Kind::Bars { figures: names(&counts.map(|it| it.0)), by: None },
+        Kind::Bars { figures: names(&counts.map(|count| count.0)), by: None },
     ));
     recorder.note(
         "The log with gaps is made as a file, batch by batch as a compacting Kafka leaves it, so \
@@ -127,7 +127,7 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
         let span = numbers.end - numbers.start;
         let mut payload = Vec::new();
         let mut count = 0_i32;
-        for number in numbers.filter(|it| is_kept(*it)) {
+        for number in numbers.filter(|number| is_kept(*number)) {
             let key = format!("user-{}", number % keys);
             let delta = i32::try_from(number - first).expect("at most 10,000");
             let key = Some(key.as_bytes());
@@ -183,7 +183,8 @@ mod tests {
     use crate::parameters::Scale;
 
     fn made(settings: &[&str]) -> (usize, Made) {
-        let settings: Vec<_> = settings.iter().map(|it| it.parse().expect("a setting")).collect();
+        let settings: Vec<_> =
+            settings.iter().map(|text| text.parse().expect("a setting")).collect();
         let parameters =
             Parameters::new(super::super::EXPERIMENT.declared(), Scale::Quick, &settings);
         let (bytes, made) = log(&parameters.expect("in bounds"), Timestamp(1));

@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 100_000;
 pub fn check(context: &Context) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let before = parameters.number("partitions");
-    match parameters.numbers("grown_partitions").into_iter().find(|it| *it < before) {
+    match parameters.numbers("grown_partitions").into_iter().find(|count| *count < before) {
         None => Ok(()),
         Some(after) => Err(ExperimentError::Usage(format!(
             "grown_partitions={after} is below partitions={before}: a topic can only get more"
@@ -73,7 +73,8 @@ pub async fn run(
         let moved = figures(context, before, *after, &found, recorder);
         let share = format!("{:.1} %", 100.0 * f64_of(moved) / f64_of(keys));
         let even = format!("{:.1} %", 100.0 * even_share(before, *after));
-        let used = spread(&found, count, |it| it.after).iter().filter(|it| 0 < **it).count();
+        let used =
+            spread(&found, count, |key| key.after).iter().filter(|count| 0 < **count).count();
         let growth = format!("{before} -> {after}");
         table.row(vec![growth, used.to_string(), moved.to_string(), share, even]);
         if grown.first() == Some(after) {
@@ -114,19 +115,20 @@ async fn send(
             sink.append(partition, full.build()).await?;
         }
     }
-    for (partition, batch) in (0..).zip(open).filter(|(_, it)| 0 < it.count()) {
+    for (partition, batch) in (0..).zip(open).filter(|(_, builder)| 0 < builder.count()) {
         sink.append(partition, batch.build()).await?;
     }
     Ok(())
 }
 
 fn read_back(sink: &Sink, keys: u64) -> Result<Vec<KeyPartitions>, ExperimentError> {
-    let numbers: BTreeMap<Vec<u8>, usize> = (0..keys).map(|it| (key(it), usize_of(it))).collect();
+    let numbers: BTreeMap<Vec<u8>, usize> =
+        (0..keys).map(|number| (key(number), usize_of(number))).collect();
     let mut found = vec![KeyPartitions::default(); usize_of(keys)];
     for partition in 0..sink.partitions() {
         for batch in stored::batches(&sink.directory(partition))? {
             batch.each_record(|record| {
-                let Some(number) = record.key.and_then(|it| numbers.get(it)) else { return };
+                let Some(number) = record.key.and_then(|bytes| numbers.get(bytes)) else { return };
                 let place = match record.value {
                     Some(b"before") => &mut found[*number].before,
                     _ => &mut found[*number].after,
@@ -145,18 +147,18 @@ fn figures(
     found: &[KeyPartitions],
     recorder: &mut Recorder,
 ) -> u64 {
-    let both = found.iter().filter(|it| it.before.is_some() && it.after.is_some()).count();
+    let both = found.iter().filter(|key| key.before.is_some() && key.after.is_some()).count();
     recorder.expect("keys_with_both_records", both, found.len(), RULE);
-    let moved = u64_of(found.iter().filter(|it| it.before != it.after).count());
-    let count = |it: u64| u32::try_from(it).expect("at most 1,000");
-    let spread_before = spread(found, count(before), |it| it.before);
-    let spread_after = spread(found, count(after), |it| it.after);
+    let moved = u64_of(found.iter().filter(|key| key.before != key.after).count());
+    let count = |count: u64| u32::try_from(count).expect("at most 1,000");
+    let spread_before = spread(found, count(before), |key| key.before);
+    let spread_after = spread(found, count(after), |key| key.after);
     recorder.figure("keys_per_partition", spread_before, unit::COUNT);
     recorder.figure("keys_per_partition_grown", spread_after, unit::COUNT);
     recorder.figure("moved_keys", moved, unit::COUNT);
     recorder.figure("moved_share", f64_of(moved) / f64_of(u64_of(found.len())), unit::RATIO);
     let example = found.get(context.parameters.length("example_key"));
-    if let Some((was, is)) = example.and_then(|it| it.before.zip(it.after)) {
+    if let Some((was, is)) = example.and_then(|key| key.before.zip(key.after)) {
         recorder.figure("example_key_partition", was, unit::COUNT);
         recorder.figure("example_key_partition_grown", is, unit::COUNT);
     }
@@ -169,7 +171,7 @@ fn spread(
     partitions: u32,
     of: impl Fn(&KeyPartitions) -> Option<u32>,
 ) -> Vec<u64> {
-    let mut counts: BTreeMap<u32, u64> = (0..partitions).map(|it| (it, 0)).collect();
+    let mut counts: BTreeMap<u32, u64> = (0..partitions).map(|partition| (partition, 0)).collect();
     for partition in found.iter().filter_map(of) {
         *counts.entry(partition).or_default() += 1;
     }
@@ -193,7 +195,9 @@ fn first_keys(context: &Context, after: u64, found: &[KeyPartitions], recorder: 
     let before = context.parameters.number("partitions");
     let title = format!("Keys and their partitions, {before} and then {after}");
     let mut table = Table::new(&title, &["key", "murmur2", "before", "after"]);
-    let shown = |it: Option<u32>| it.map_or("none".to_owned(), |it| it.to_string());
+    let shown = |partition: Option<u32>| {
+        partition.map_or("none".to_owned(), |partition| partition.to_string())
+    };
     let first = (0..SHOWN.min(u64_of(found.len())))
         .chain((SHOWN <= example && example < u64_of(found.len())).then_some(example));
     for number in first {
@@ -232,14 +236,14 @@ mod tests {
 
     #[test]
     fn a_key_moves_with_the_number_of_partitions() {
-        let places: Vec<_> = (1..=12).map(|it| partition_of_key(&key(7), it)).collect();
+        let places: Vec<_> = (1..=12).map(|count| partition_of_key(&key(7), count)).collect();
         assert_eq!(places, [0, 0, 2, 0, 4, 2, 2, 4, 2, 4, 7, 8]);
     }
 
     #[test]
     fn keys_are_counted_by_partition() {
-        let found =
-            [Some(1), Some(3), Some(1), None].map(|it| KeyPartitions { before: it, after: None });
-        assert_eq!(spread(&found, 4, |it| it.before), [0, 2, 0, 1]);
+        let found = [Some(1), Some(3), Some(1), None]
+            .map(|partition| KeyPartitions { before: partition, after: None });
+        assert_eq!(spread(&found, 4, |key| key.before), [0, 2, 0, 1]);
     }
 }

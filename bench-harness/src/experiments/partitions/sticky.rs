@@ -70,8 +70,8 @@ impl Producer {
     /// Every batch that has a record: `linger.ms` is over.
     fn flush(&mut self) -> Vec<(u32, RecordBatch)> {
         let filled: Vec<usize> =
-            (0..self.open.len()).filter(|it| 0 < self.open[*it].count()).collect();
-        filled.into_iter().map(|it| self.close(it)).collect()
+            (0..self.open.len()).filter(|partition| 0 < self.open[*partition].count()).collect();
+        filled.into_iter().map(|partition| self.close(partition)).collect()
     }
 
     fn close(&mut self, at: usize) -> (u32, RecordBatch) {
@@ -137,8 +137,8 @@ async fn produce(
     sink: &Sink,
     partitioner: Partitioner,
 ) -> Result<(Latency, f64), ExperimentError> {
-    let [records, linger, batch_bytes] =
-        ["sticky_records", "linger_records", "batch_bytes"].map(|it| context.parameters.number(it));
+    let [records, linger, batch_bytes] = ["sticky_records", "linger_records", "batch_bytes"]
+        .map(|name| context.parameters.number(name));
     let value = batches::bytes(context.parameters.length("record_size"), context.seed);
     let partitions = u64::from(sink.partitions());
     let mut producer = Producer::new(partitioner, partitions, batch_bytes, context.seed);
@@ -239,18 +239,18 @@ mod tests {
             }
         }
         batches.extend(producer.flush());
-        batches.into_iter().map(|(at, it)| (at, it.header().record_count)).collect()
+        batches.into_iter().map(|(at, batch)| (at, batch.header().record_count)).collect()
     }
 
     #[test]
     fn dealing_makes_small_batches_and_the_others_large_ones() {
         let dealt = sent(Partitioner::Dealing, 12);
         assert_eq!(dealt.len(), 20);
-        assert!(dealt.iter().all(|it| it.1 == 3), "{dealt:?}");
+        assert!(dealt.iter().all(|batch| batch.1 == 3), "{dealt:?}");
         let turns = sent(Partitioner::Turns, 12);
         assert_eq!(turns, [(0, 12), (1, 12), (2, 12), (3, 12), (0, 12)]);
         let sticky = sent(Partitioner::Sticky, 12);
-        assert_eq!(sticky.iter().map(|it| it.1).collect::<Vec<_>>(), [12; 5]);
+        assert_eq!(sticky.iter().map(|batch| batch.1).collect::<Vec<_>>(), [12; 5]);
         // 1,800 bytes are two batches of 12 records.
         assert_eq!(sticky[0].0, sticky[1].0);
     }
@@ -258,7 +258,10 @@ mod tests {
     #[test]
     fn a_batch_that_has_no_room_is_sent_without_waiting() {
         let turns = sent(Partitioner::Turns, 1000);
-        assert!(turns.len() == 4 && turns[..3].iter().all(|it| it.1 == turns[0].1), "{turns:?}");
-        assert_eq!(turns.iter().map(|it| it.1).sum::<i32>(), 60);
+        assert!(
+            turns.len() == 4 && turns[..3].iter().all(|batch| batch.1 == turns[0].1),
+            "{turns:?}"
+        );
+        assert_eq!(turns.iter().map(|batch| batch.1).sum::<i32>(), 60);
     }
 }

@@ -39,7 +39,7 @@ impl Before {
         let directory = Scene::directory(data, 0);
         let mut segments = Vec::new();
         for segment in files::segments(&directory)? {
-            let bytes = segment.log.map_or(0, |it| it.bytes);
+            let bytes = segment.log.map_or(0, |size| size.bytes);
             let batches = index::batches(&scene::log_path(&directory, segment.base), bytes)?;
             segments.push((segment.base, bytes, u64_of(batches.len())));
         }
@@ -73,7 +73,7 @@ pub fn run(
     })?;
     let before = Before::read(&scene.prepare(Case::Killed)?, workload.records)?;
     recorder.figure("records_acknowledged", before.records, unit::COUNT);
-    let bases: Vec<u64> = before.segments.iter().map(|it| it.0).collect();
+    let bases: Vec<u64> = before.segments.iter().map(|segment| segment.0).collect();
     recorder.figure("base_offsets", bases, unit::OFFSET);
     let mut table = Table::new(
         "What a start scans and rebuilds",
@@ -124,8 +124,8 @@ fn opened(
     let points = scene::recovery_points(&scene.prepare(case)?, partitions);
     let known: Vec<u64> = points.iter().flatten().copied().collect();
     recorder.figure("recovery_points", known, unit::OFFSET.told());
-    let mut cells = vec![points[0].map_or("none".to_owned(), |it| it.to_string())];
-    if context.engine().is_none_or(|it| it.of_library().is_none()) {
+    let mut cells = vec![points[0].map_or("none".to_owned(), |offset| offset.to_string())];
+    if context.engine().is_none_or(|engine| engine.of_library().is_none()) {
         cells.resize(9, "-".to_owned());
         return Ok(cells);
     }
@@ -147,29 +147,34 @@ fn opened(
 }
 
 fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
-    let ends: Vec<u64> = opened.reports.iter().map(|it| it.log_end.0).collect();
+    let ends: Vec<u64> = opened.reports.iter().map(|report| report.log_end.0).collect();
     recorder.figure("log_end_offsets", ends, unit::OFFSET.told());
-    let rebuilt = opened.reports.first().map(|it| &it.indexes_rebuilt);
-    let rebuilt: Vec<u64> = rebuilt.into_iter().flatten().map(|it| it.0).collect();
+    let rebuilt = opened.reports.first().map(|report| &report.indexes_rebuilt);
+    let rebuilt: Vec<u64> = rebuilt.into_iter().flatten().map(|base| base.0).collect();
     recorder.figure("rebuilt_index_bases", rebuilt, unit::OFFSET.told());
-    let torn = |it: &RecoveryReport| it.truncated.iter().map(|tail| tail.bytes.0).sum::<u64>();
+    let torn =
+        |report: &RecoveryReport| report.truncated.iter().map(|tail| tail.bytes.0).sum::<u64>();
     let journals = || opened.journals.journals.iter();
     let counts = [
-        ("segments", opened.sum(|it| u64_of(it.segments)), TOLD),
-        ("segments_walked", opened.sum(|it| u64_of(it.walked)), TOLD),
-        ("headers_read", opened.sum(|it| it.batches), TOLD),
-        ("checked_bytes", opened.sum(|it| it.checked.0), unit::BYTES.told()),
+        ("segments", opened.sum(|report| u64_of(report.segments)), TOLD),
+        ("segments_walked", opened.sum(|report| u64_of(report.walked)), TOLD),
+        ("headers_read", opened.sum(|report| report.batches), TOLD),
+        ("checked_bytes", opened.sum(|report| report.checked.0), unit::BYTES.told()),
         ("indexes_rebuilt", opened.rebuilt(), TOLD),
         ("cut_off_bytes", opened.sum(torn), unit::BYTES.told()),
-        ("journal_records_replayed", journals().map(|it| it.records).sum(), TOLD),
-        ("journal_bytes_restored", journals().map(|it| it.written.0).sum(), unit::BYTES.told()),
+        ("journal_records_replayed", journals().map(|journal| journal.records).sum(), TOLD),
+        (
+            "journal_bytes_restored",
+            journals().map(|journal| journal.written.0).sum(),
+            unit::BYTES.told(),
+        ),
     ];
     for (name, value, unit) in counts {
         recorder.figure(name, value, unit);
     }
     // All but the journal's records have a column.
-    let shown = counts.iter().filter(|it| it.0 != "journal_records_replayed");
-    shown.map(|it| it.1.to_string()).collect()
+    let shown = counts.iter().filter(|count| count.0 != "journal_records_replayed");
+    shown.map(|count| count.1.to_string()).collect()
 }
 
 /// What must be so wherever no journal changes what lies in the files: in the page cache's mode.
@@ -185,16 +190,16 @@ fn check(
         return;
     }
     let (all, batches) =
-        before.segments.iter().fold((0, 0), |sum, it| (sum.0 + it.1, sum.1 + it.2));
+        before.segments.iter().fold((0, 0), |sum, segment| (sum.0 + segment.1, sum.1 + segment.2));
     match case {
         Case::KilledBeforeCheckpoint => {
-            recorder.expect("checked_bytes", opened.sum(|it| it.checked.0), all, RULE);
-            recorder.expect("headers_read", opened.sum(|it| it.batches), batches, RULE);
+            recorder.expect("checked_bytes", opened.sum(|report| report.checked.0), all, RULE);
+            recorder.expect("headers_read", opened.sum(|report| report.batches), batches, RULE);
         }
-        Case::Killed if before.segments.iter().any(|it| Some(it.0) == point) => {
-            let behind = before.segments.iter().filter(|it| point <= Some(it.0));
-            let behind: u64 = behind.map(|it| it.1).sum();
-            recorder.expect("checked_bytes", opened.sum(|it| it.checked.0), behind, RULE);
+        Case::Killed if before.segments.iter().any(|segment| Some(segment.0) == point) => {
+            let behind = before.segments.iter().filter(|segment| point <= Some(segment.0));
+            let behind: u64 = behind.map(|segment| segment.1).sum();
+            recorder.expect("checked_bytes", opened.sum(|report| report.checked.0), behind, RULE);
         }
         Case::IndexRemoved => {
             let segments = u64_of(before.segments.len());
@@ -251,7 +256,7 @@ fn started(
 fn rebuilt(data: &Path, before: &Before, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let after = indexes(data)?;
     let lengths = |of: &BTreeMap<u64, Vec<u8>>| -> Vec<u64> {
-        of.values().map(|it| u64_of(it.len())).collect()
+        of.values().map(|batches| u64_of(batches.len())).collect()
     };
     recorder.figure("index_bytes_before", lengths(&before.indexes), unit::BYTES);
     recorder.figure("index_bytes_after", lengths(&after), unit::BYTES.told());

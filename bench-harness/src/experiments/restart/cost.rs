@@ -46,7 +46,7 @@ fn measure(
         Scene::make(context, partitions, &settings, async |sink| fill(context, sink, bytes).await)?;
     let configure = |config: &mut LogConfig| config.segment_bytes.0 = segment_bytes;
     let is_quick = context.scale == Scale::Quick;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_library = context.engine().is_some_and(|engine| engine.of_library().is_some());
     for case in if is_quick || !is_library { FEW_CASES } else { CASES } {
         recorder.vary("case", case.name());
         let mut opening = Latency::new();
@@ -57,7 +57,7 @@ fn measure(
                 let data = scene.prepare(*case)?;
                 let opened = open::open(context, &data, partitions, configure)?;
                 opening.record(opened.took);
-                let checked = opened.sum(|it| it.checked.0);
+                let checked = opened.sum(|report| report.checked.0);
                 recorder.figure("cost_checked_bytes", checked, unit::BYTES.told());
             }
             if is_library && is_quick {

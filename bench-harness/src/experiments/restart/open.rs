@@ -33,7 +33,7 @@ impl Opened {
 
     /// Segments whose indexes were built anew.
     pub fn rebuilt(&self) -> u64 {
-        self.sum(|it| u64_of(it.indexes_rebuilt.len()))
+        self.sum(|report| u64_of(report.indexes_rebuilt.len()))
     }
 }
 
@@ -48,7 +48,7 @@ pub fn open(
     const SHARDS: u32 = 1;
     let path = data.join(properties::FILE_NAME);
     let bytes = std::fs::read(&path).doing_to("read", &path)?;
-    let known = properties::parse(&bytes).ok().and_then(|it| it.directory_id);
+    let known = properties::parse(&bytes).ok().and_then(|meta| meta.directory_id);
     let id = known.ok_or_else(|| wrong(&path, "no directory id"))?;
     let is_marked = data.join(clean_shutdown::FILE_NAME).exists();
     let points = recovery_points(data, partitions);

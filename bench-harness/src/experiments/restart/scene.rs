@@ -135,8 +135,8 @@ impl<'a> Scene<'a> {
             let mut is_reached = points.iter().all(Option::is_some);
             for (partition, point) in (0..self.partitions).zip(points) {
                 let segments = files::segments(&sink.directory(partition))?;
-                let last = segments.last().map_or(0, |it| it.base);
-                is_reached &= point.is_some_and(|it| last <= it);
+                let last = segments.last().map_or(0, |segment| segment.base);
+                is_reached &= point.is_some_and(|offset| last <= offset);
             }
             if is_reached {
                 return Ok(());
@@ -176,7 +176,7 @@ impl<'a> Scene<'a> {
     /// Starts the server on what was prepared.
     pub fn start(&self) -> Result<Server, ExperimentError> {
         // A background sync would make what a start scans depend on when the kill comes.
-        let is_ours = self.context.engine().is_some_and(|it| it.of_library().is_some());
+        let is_ours = self.context.engine().is_some_and(|engine| engine.of_library().is_some());
         let own = is_ours.then_some(("uringlog.sync.interval.ms", "0"));
         start(self.context, SERVER, &[SETTINGS, own.as_slice()].concat())
     }
@@ -199,7 +199,7 @@ impl<'a> Scene<'a> {
         for partition in 0..self.partitions {
             let directory = Scene::directory(data, partition);
             for (name, _) in files::listing(&directory)? {
-                let file = SegmentFile::parse(&name).filter(|it| it.suffix == Suffix::None);
+                let file = SegmentFile::parse(&name).filter(|file| file.suffix == Suffix::None);
                 if let Some(file) = file {
                     what(&directory.join(name), file.kind)?;
                 }
@@ -214,8 +214,8 @@ impl<'a> Scene<'a> {
         let segments = files::segments(&directory)?;
         let last =
             segments.last().ok_or_else(|| ExperimentError::Wrong("no segment".to_owned()))?;
-        let bytes = last.log.map_or(0, |it| it.bytes);
-        let Some(left) = bytes.checked_sub(self.torn_bytes).filter(|it| 0 < *it) else {
+        let bytes = last.log.map_or(0, |size| size.bytes);
+        let Some(left) = bytes.checked_sub(self.torn_bytes).filter(|rest| 0 < *rest) else {
             return Err(ExperimentError::Usage(format!(
                 "torn_bytes={}: the last segment has {bytes} bytes only; lower it",
                 self.torn_bytes
@@ -238,10 +238,12 @@ pub fn start(
         "never" => "false",
         other => other,
     };
-    let is_ours = context.engine().is_some_and(|it| it.of_library().is_some());
+    let is_ours = context.engine().is_some_and(|engine| engine.of_library().is_some());
     let own = [("journal.enable", journal), ("journal.bytes", JOURNAL_BYTES)];
-    let own = own.into_iter().filter(|_| is_ours);
-    let settings: Vec<(&str, &str)> = settings.iter().copied().chain(own).collect();
+    let mut settings: Vec<(&str, &str)> = settings.to_vec();
+    if is_ours {
+        settings.extend(own);
+    }
     Server::start_writing_through(context, folder, &settings)
 }
 
@@ -254,8 +256,10 @@ pub fn log_path(directory: &Path, base: u64) -> PathBuf {
 pub fn recovery_points(data: &Path, partitions: u32) -> Vec<Option<u64>> {
     let bytes = fs::read(data.join(CHECKPOINT)).unwrap_or_default();
     let known = parse_offsets(&bytes).unwrap_or_default();
-    let of_topic = || known.iter().filter(|it| it.topic.as_str() == TOPIC);
-    let of = |number: u32| of_topic().find(|it| it.partition.0 == number).map(|it| it.offset.0);
+    let of_topic = || known.iter().filter(|entry| entry.topic.as_str() == TOPIC);
+    let of = |number: u32| {
+        of_topic().find(|entry| entry.partition.0 == number).map(|entry| entry.offset.0)
+    };
     (0..partitions).map(of).collect()
 }
 
@@ -302,7 +306,7 @@ pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, ExperimentErro
         let before = offset;
         while let Ok(header) = BatchHeader::decode(rest) {
             let Some(behind) = rest.get(usize_of(header.size.0)..) else { break };
-            let last = header.last_offset().map_or(0, |it| it.0);
+            let last = header.last_offset().map_or(0, |offset| offset.0);
             records += u64::try_from(header.record_count).unwrap_or_default();
             offset = last + 1;
             rest = behind;

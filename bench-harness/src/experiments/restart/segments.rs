@@ -40,7 +40,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     let title = format!("a clean start with {sealed} sealed segments: seconds, bytes, count");
     let mut table = Table::new(&title, &[&["case"][..], &FIGURES].concat());
     let repeats = context.parameters.number("startup_repeats");
-    let starts = STARTS.into_iter().flat_map(|start| (0..repeats).map(move |it| (it, start)));
+    let starts =
+        STARTS.into_iter().flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
     for (end, (repeat, (case, is_cold, lacks_snapshots))) in (sealed + 2..).zip(starts) {
         if is_cold {
             drop_cache(context, &folder)?;
@@ -56,9 +57,11 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
         let began = Instant::now();
         server.stop()?;
         let memory = used.memory_bytes.saturating_sub(bare.memory_bytes) / sealed;
-        let times = [ready, first_ack, began.elapsed()].map(|it| (it.as_secs_f64(), unit::SECONDS));
+        let times =
+            [ready, first_ack, began.elapsed()].map(|time| (time.as_secs_f64(), unit::SECONDS));
         let held = [(memory, unit::BYTES), (used.descriptors, unit::COUNT)];
-        let figures = times.into_iter().chain(held.map(|(it, unit)| (f64_of(it), unit.told())));
+        let figures =
+            times.into_iter().chain(held.map(|(amount, unit)| (f64_of(amount), unit.told())));
         let mut row = vec![case.to_owned()];
         for (name, (value, unit)) in FIGURES.into_iter().zip(figures) {
             recorder.figure(name, value, unit);
@@ -97,7 +100,7 @@ fn multiply(folder: &Path, copies: u64) -> Result<(), ExperimentError> {
 fn remove_snapshots(folder: &Path) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(folder).doing_to("list", folder)? {
         let path = entry.doing_to("list", folder)?.path();
-        if path.extension().is_some_and(|it| it == "snapshot") {
+        if path.extension().is_some_and(|extension| extension == "snapshot") {
             fs::remove_file(&path).doing_to("remove", &path)?;
         }
     }

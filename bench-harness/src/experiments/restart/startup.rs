@@ -47,8 +47,8 @@ const TIMES: [&str; 4] = ["first_ack", "all_ready", "longest_connect", "longest_
 
 /// Every pair of partitions and bytes.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
-    let all =
-        ["startup_partitions", "startup_bytes"].map(|it| (it, context.parameters.numbers(it)));
+    let all = ["startup_partitions", "startup_bytes"]
+        .map(|name| (name, context.parameters.numbers(name)));
     for partitions in &all[0].1 {
         for bytes in &all[1].1 {
             recorder.vary("startup_partitions", *partitions);
@@ -77,7 +77,8 @@ fn starts(
     let title = format!("seconds of a start: {bytes} bytes, partitions: {partitions}");
     let mut table = Table::new(&title, &[&["case"][..], &TIMES].concat());
     let repeats = context.parameters.number("startup_repeats");
-    let starts = STARTS.into_iter().flat_map(|start| (0..repeats).map(move |it| (it, start)));
+    let starts =
+        STARTS.into_iter().flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
     for (repeat, (case, is_killed, is_cold)) in starts {
         if 1 < repeats {
             recorder.vary("repeat", repeat);
@@ -97,11 +98,11 @@ fn starts(
         recorder.vary("case", case);
         let times;
         (server, times) = timed_start(context, &address, partitions - 1)?;
-        let seconds = times.map(|it| it.as_secs_f64());
+        let seconds = times.map(|time| time.as_secs_f64());
         for (name, took) in TIMES.into_iter().zip(seconds) {
             recorder.figure(name, took, unit::SECONDS);
         }
-        let cells = seconds.map(|it| format!("{it:.3}"));
+        let cells = seconds.map(|time| format!("{time:.3}"));
         table.row([case.to_owned()].into_iter().chain(cells).collect());
         acknowledged += 1;
         let lost = acknowledged.saturating_sub(stored(&server, partitions)?);

@@ -44,7 +44,7 @@ pub fn run(
     bytes: u64,
     recorder: &mut Recorder,
 ) -> Result<(), ExperimentError> {
-    if context.engine().is_none_or(|it| it.of_library().is_none()) {
+    if context.engine().is_none_or(|engine| engine.of_library().is_none()) {
         return Err(ExperimentError::Skipped("only uringlog syncs in the background".to_owned()));
     }
     let is_short = context.parameters.number("syncs_warm_up_bytes") == 0;
@@ -79,7 +79,7 @@ fn measure(
     // Before the warm-up: a pause behind it would let the device catch up.
     let warm = Warm::touch(bytes);
     let [warm_up, rate] =
-        ["syncs_warm_up_bytes", "syncs_rate"].map(|it| context.parameters.number(it));
+        ["syncs_warm_up_bytes", "syncs_rate"].map(|name| context.parameters.number(name));
     let path = server.data.with_extension("direct");
     let (tell, told) = mpsc::channel();
     let (latency, measured) = std::thread::scope(|scope| {
@@ -102,7 +102,7 @@ fn measure(
             stolen: machine_stolen().saturating_sub(stolen).div_duration_f64(took),
         };
         drop(sent);
-        direct.map_or(Ok(()), |it| it.join().expect("it doesn't panic"))?;
+        direct.map_or(Ok(()), |thread| thread.join().expect("it doesn't panic"))?;
         Ok::<_, ExperimentError>((latency, measured))
     })?;
     recorder.latency("load", &latency);
@@ -140,12 +140,12 @@ fn table(partitions: u32, bytes: u64, all: &[Vec<Measured>]) -> Table {
         };
         table.row(vec![
             case.to_owned(),
-            format!("{:.0}", middle(|it| it.bytes_per_second) / 1e6),
-            ratio(|it| it.bytes_per_second),
-            format!("{:.0}", middle(|it| it.p99_ns) / 1e3),
-            ratio(|it| it.p99_ns),
-            format!("{:.2}", middle(|it| it.written)),
-            format!("{:.2}", middle(|it| it.stolen)),
+            format!("{:.0}", middle(|turn| turn.bytes_per_second) / 1e6),
+            ratio(|turn| turn.bytes_per_second),
+            format!("{:.0}", middle(|turn| turn.p99_ns) / 1e3),
+            ratio(|turn| turn.p99_ns),
+            format!("{:.2}", middle(|turn| turn.written)),
+            format!("{:.2}", middle(|turn| turn.stolen)),
         ]);
     }
     table

@@ -204,7 +204,7 @@ async fn settle(server: &Server) {
 }
 
 fn directories(sink: &Sink) -> Vec<PathBuf> {
-    (0..sink.partitions()).map(|it| sink.directory(it)).collect()
+    (0..sink.partitions()).map(|partition| sink.directory(partition)).collect()
 }
 
 /// What lies in directories.
@@ -423,8 +423,8 @@ fn log_of(directory: &Path, base: u64) -> PathBuf {
 /// Whether only the active segment is left, and no file of another.
 fn is_clean(directory: &Path) -> Result<bool, ExperimentError> {
     let listing = files::listing(directory)?;
-    let logs = listing.iter().filter(|it| it.0.contains(".log")).count();
-    Ok(logs == 1 && !listing.iter().any(|it| it.0.ends_with(".deleted")))
+    let logs = listing.iter().filter(|file| file.0.contains(".log")).count();
+    Ok(logs == 1 && !listing.iter().any(|file| file.0.ends_with(".deleted")))
 }
 
 fn record(point: &Point, measured: &Measured, recorder: &mut Recorder, table: &mut Table) {
@@ -463,8 +463,8 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
             let most = turns.iter().map(of).max().unwrap_or_default();
             most.as_secs_f64() * 1e9
         };
-        recorder.sample_at("slowest append", at, slowest(|it| it.append), unit::NS);
-        recorder.sample_at("slowest fetch", at, slowest(|it| it.fetch), unit::NS);
+        recorder.sample_at("slowest append", at, slowest(|latencies| latencies.append), unit::NS);
+        recorder.sample_at("slowest fetch", at, slowest(|latencies| latencies.fetch), unit::NS);
     }
     for (event, at) in [("pass begins", measured.pass.0), ("files are gone", measured.pass.1)] {
         let at = past(recorder, at);
@@ -527,10 +527,11 @@ mod tests {
     fn segments_are_spread_evenly() {
         for (segments, partitions) in [(1, 20), (20, 20), (10_000, 400), (105, 10)] {
             let point = Point::new(segments, partitions);
-            let sum: u64 = (0..point.partitions).map(|it| point.of_partition(it)).sum();
+            let sum: u64 =
+                (0..point.partitions).map(|partition| point.of_partition(partition)).sum();
             assert_eq!(sum, segments);
-            assert!((0..point.partitions).all(|it| {
-                let count = point.of_partition(it);
+            assert!((0..point.partitions).all(|partition| {
+                let count = point.of_partition(partition);
                 0 < count && count <= point.most() && point.most() <= count + 1
             }));
         }

@@ -95,7 +95,8 @@ impl Held {
         recorder.expect("held_from_offset", self.held_from, segment, RULE);
         recorder.expect("earliest_after_release", self.released_to, RECORDS, RULE);
         let wait_ms = parameters.number("lifetime_retention_ms");
-        let is_late = u64::try_from(self.released_after_ms).is_ok_and(|it| wait_ms < it);
+        let is_late =
+            u64::try_from(self.released_after_ms).is_ok_and(|released_ms| wait_ms < released_ms);
         recorder.expect("the_record_lives_for_retention_ms", is_late, true, RULE);
         let columns = ["record from the future", "log starts at", "records held", "released after"];
         let mut table = Table::new("Eight old records, one of them from the future", &columns);

@@ -66,8 +66,8 @@ impl Gone {
 /// where the log starts now.
 fn gone(appended: &[i64], bounds: &[u64], now: i64) -> Vec<Gone> {
     let age = |offset: u64| (now - appended[usize_of(offset)]).max(0).unsigned_abs();
-    let segments = bounds.windows(2).filter(|it| it[0] < it[1]);
-    segments.map(|it| Gone { oldest: age(it[0]), newest: age(it[1] - 1) }).collect()
+    let segments = bounds.windows(2).filter(|pair| pair[0] < pair[1]);
+    segments.map(|pair| Gone { oldest: age(pair[0]), newest: age(pair[1] - 1) }).collect()
 }
 
 /// All spans at once, until of each log some segments are gone.
@@ -93,9 +93,9 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, Expe
     let until = Instant::now() + Duration::from_millis(most) + GRACE;
     let progress = context.progress(u64_of(SEGMENTS * streams.len()), "lifetimes of records");
     let records = u32::try_from(parameters.number("span_records")).expect("at most 1,000");
-    while streams.iter().any(|it| it.gone.len() < SEGMENTS) {
+    while streams.iter().any(|stream| stream.gone.len() < SEGMENTS) {
         context.check()?;
-        for stream in streams.iter_mut().filter(|it| it.gone.len() < SEGMENTS) {
+        for stream in streams.iter_mut().filter(|stream| stream.gone.len() < SEGMENTS) {
             let before = stream.gone.len();
             stream.turn(records).await?;
             progress.advance(u64_of(stream.gone.len() - before));
@@ -130,7 +130,7 @@ impl Stream {
             self.partition.wait_for_high_watermark(due).await?;
             self.appended.push(at.0);
             let segments = files::segments(self.partition.directory())?;
-            self.bases.extend(segments.iter().map(|it| it.base));
+            self.bases.extend(segments.iter().map(|segment| segment.base));
             self.next_at += Duration::from_millis(self.span_ms) / records;
         }
         let at = now();
@@ -149,7 +149,7 @@ impl Stream {
 
     fn sample(&mut self, now: i64, is_end: bool) {
         let oldest = self.appended.get(usize_of(self.log_start));
-        let ms = oldest.map_or(0, |it| (now - it).max(0).unsigned_abs());
+        let ms = oldest.map_or(0, |time| (now - time).max(0).unsigned_abs());
         self.ages.push(Age { at: Instant::now(), ms, is_end });
     }
 }
@@ -163,15 +163,15 @@ pub fn record(context: &Context, streams: &[Stream], recorder: &mut Recorder) {
     let mut table = Table::new(&title, &columns);
     for stream in streams {
         recorder.vary("span_ms", stream.span_ms);
-        let of = |value: fn(Gone) -> u64| stream.gone.iter().map(move |it| value(*it));
+        let of = |value: fn(Gone) -> u64| stream.gone.iter().map(move |gone| value(*gone));
         let span = of(Gone::span).max().unwrap_or_default();
-        let newest = of(|it| it.newest).min().unwrap_or_default();
-        let oldest = of(|it| it.oldest).max().unwrap_or_default();
+        let newest = of(|gone| gone.newest).min().unwrap_or_default();
+        let oldest = of(|gone| gone.oldest).max().unwrap_or_default();
         recorder.figure("segments_that_went", u64_of(stream.gone.len()), unit::COUNT.told());
         recorder.figure("segment_span", span, MS);
         recorder.figure("newest_record_lifetime", newest, MS);
         recorder.figure("oldest_record_lifetime", oldest, MS);
-        let early = stream.gone.iter().filter(|it| it.newest <= retention_ms).count();
+        let early = stream.gone.iter().filter(|gone| gone.newest <= retention_ms).count();
         recorder.expect("segments_gone_before_their_time", u64_of(early), 0, RULE);
         let cells = [span, u64_of(stream.gone.len()), newest, oldest];
         table.row(cells.iter().map(u64::to_string).collect());

@@ -274,13 +274,13 @@ impl<'a> Watch<'a> {
 
     /// Whether everything has gone that is to go; if more does, it is seen afterwards.
     fn is_due(&self, context: &Context, rule: Rule, latest: u64) -> bool {
-        let all: Vec<_> = self.seen.all.iter().filter(|it| *it.0 < latest).collect();
-        let sizes: Vec<u64> = all.iter().map(|it| *it.1).collect();
+        let all: Vec<_> = self.seen.all.iter().filter(|segment| *segment.0 < latest).collect();
+        let sizes: Vec<u64> = all.iter().map(|segment| *segment.1).collect();
         let left = match rule {
             Rule::Time => 0,
             Rule::Size => left_by_size(&sizes, context.parameters.number("retention_bytes")),
         };
-        let first = all.get(all.len() - left).map_or(latest, |it| *it.0);
+        let first = all.get(all.len() - left).map_or(latest, |segment| *segment.0);
         first <= self.seen.earliest
     }
 
@@ -360,9 +360,9 @@ impl Stages {
 
     /// Bytes of all files of a kind in the end.
     fn left_of(&self, kind: FileKind) -> Vec<u64> {
-        let of_kind = |name: &str| SegmentFile::parse(name).is_some_and(|it| it.kind == kind);
-        let last = self.listings.iter().rfind(|it| !it.is_empty()).into_iter().flatten();
-        last.filter(|it| of_kind(&it.0)).map(|it| it.1.bytes).collect()
+        let of_kind = |name: &str| SegmentFile::parse(name).is_some_and(|file| file.kind == kind);
+        let last = self.listings.iter().rfind(|listing| !listing.is_empty()).into_iter().flatten();
+        last.filter(|file| of_kind(&file.0)).map(|file| file.1.bytes).collect()
     }
 
     /// What holds whatever is set.
@@ -376,7 +376,8 @@ impl Stages {
         match rule {
             Rule::Time => {
                 expect("all_records_go", self.earliest == self.latest);
-                let is_late = self.renamed_after.is_some_and(|it| self.retention <= it + LATE);
+                let is_late =
+                    self.renamed_after.is_some_and(|after| self.retention <= after + LATE);
                 expect("nothing_goes_before_retention_ms", is_late);
             }
             Rule::Size => {
@@ -412,7 +413,7 @@ impl Stages {
 
     /// The directory at each stage.
     fn tables(&self, rule: Rule, workload: &Workload, recorder: &mut Recorder) {
-        let stages = self.listings.iter().zip(STAGES).filter(|it| !it.0.is_empty());
+        let stages = self.listings.iter().zip(STAGES).filter(|stage| !stage.0.is_empty());
         for (listing, stage) in stages {
             let title = format!("{}, by {}: {stage}", workload.title, rule.name());
             phenomenon::listing(listing, &title, recorder);
@@ -427,8 +428,8 @@ impl Stages {
     fn series(&self, recorder: &mut Recorder) {
         let past = |at: Instant| recorder.elapsed().saturating_sub(at.elapsed());
         let points: Vec<_> = self.bytes.iter().map(|(at, bytes)| (past(*at), *bytes)).collect();
-        let renamed = points.iter().find(|it| 0 < it.1.1).map(|it| it.0);
-        let gone = points.iter().rfind(|it| 0 < it.1.1).map(|it| it.0);
+        let renamed = points.iter().find(|point| 0 < point.1.1).map(|point| point.0);
+        let gone = points.iter().rfind(|point| 0 < point.1.1).map(|point| point.0);
         for (at, (readable, deleted)) in points {
             recorder.sample_at("readable", at, f64_of(readable), unit::BYTES);
             recorder.sample_at("renamed to .deleted", at, f64_of(deleted), unit::BYTES);
@@ -494,7 +495,7 @@ impl Expected {
 pub fn pictures(context: &Context, recorder: &mut Recorder, through: &str) {
     let is_numbered = context.parameters.flag("numbered");
     let [segment, delay] =
-        ["segment_bytes", "file_delete_delay_ms"].map(|it| context.parameters.number(it));
+        ["segment_bytes", "file_delete_delay_ms"].map(|name| context.parameters.number(name));
     for (rule, setting) in [(Rule::Time, "retention.ms"), (Rule::Size, "retention.bytes")] {
         let see = format!(
             "Bytes in a partition's .log and .log.deleted files, read from its directory. The log \

@@ -245,8 +245,8 @@ pub async fn one_turn(
 /// The turns that were counted as rolls are those in which the files say that there was one.
 fn verify(partition: &Path, point: &Point) -> Result<(), ExperimentError> {
     let segments = files::segments(partition)?;
-    let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
-    let expected: Vec<u64> = (0..=point.rolls).map(|it| it * point.fit).collect();
+    let bases: Vec<u64> = segments.iter().map(|segment| segment.base).collect();
+    let expected: Vec<u64> = (0..=point.rolls).map(|number| number * point.fit).collect();
     if bases == expected {
         return Ok(());
     }
@@ -255,7 +255,7 @@ fn verify(partition: &Path, point: &Point) -> Result<(), ExperimentError> {
 
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     let kinds = names(&["append_that_rolls", "append_beside_a_roll", "other_append"]);
-    let ends = [sweep.first(), sweep.last().filter(|it| Some(*it) != sweep.first())];
+    let ends = [sweep.first(), sweep.last().filter(|last| Some(*last) != sweep.first())];
     for partitions in ends.into_iter().flatten() {
         recorder.picture(
             Picture::new(
@@ -326,9 +326,9 @@ mod tests {
     #[test]
     fn turns_are_told_apart() {
         let point = point(16);
-        let kinds: Vec<u64> = (0..33).filter(|it| point.rolls_in(*it)).collect();
+        let kinds: Vec<u64> = (0..33).filter(|number| point.rolls_in(*number)).collect();
         assert_eq!(kinds, [16, 32]);
-        let beside: Vec<u64> = (10..24).filter(|it| point.is_neighbour(*it)).collect();
+        let beside: Vec<u64> = (10..24).filter(|number| point.is_neighbour(*number)).collect();
         assert_eq!(beside, [14, 15, 17, 18]);
         assert_eq!(point.turns(), 64);
     }

@@ -151,18 +151,18 @@ pub async fn figures(
     let Some((active, closed)) = segments.split_last() else {
         return Err(ExperimentError::Wrong(format!("there is no segment in {}", folder.display())));
     };
-    let logs = |it: &Segment| bytes(it.log);
-    let bases = list(segments, |it| it.base);
+    let logs = |segment: &Segment| bytes(segment.log);
+    let bases = list(segments, |segment| segment.base);
     let with_end: Vec<u64> = bases.iter().copied().chain([end]).collect();
     let lists: [(&str, Vec<u64>, Unit); 8] = [
         ("base_offsets", bases, unit::OFFSET),
         ("base_offsets_and_end", with_end, unit::OFFSET),
         ("log_bytes", list(segments, logs), unit::BYTES),
         ("closed_log_bytes", list(closed, logs), unit::BYTES),
-        ("index_bytes", list(segments, |it| bytes(it.index)), unit::BYTES),
-        ("closed_index_bytes", list(closed, |it| bytes(it.index)), unit::BYTES),
-        ("time_index_bytes", list(segments, |it| bytes(it.time_index)), unit::BYTES),
-        ("closed_time_index_bytes", list(closed, |it| bytes(it.time_index)), unit::BYTES),
+        ("index_bytes", list(segments, |segment| bytes(segment.index)), unit::BYTES),
+        ("closed_index_bytes", list(closed, |segment| bytes(segment.index)), unit::BYTES),
+        ("time_index_bytes", list(segments, |segment| bytes(segment.time_index)), unit::BYTES),
+        ("closed_time_index_bytes", list(closed, |segment| bytes(segment.time_index)), unit::BYTES),
     ];
     for (name, values, unit) in lists {
         recorder.figure(name, values, unit);
@@ -188,9 +188,9 @@ fn check(segments: &[Segment], end: u64, expected: &Expected, recorder: &mut Rec
             recorder.expect(name, measured, Value::from(expected.to_vec()), by);
         }
     };
-    lists("base_offsets", list(segments, |it| it.base), expected.base_offsets, source);
-    lists("log_bytes", list(segments, |it| bytes(it.log)), expected.log_bytes, source);
-    let indexes = list(closed, |it| bytes(it.index));
+    lists("base_offsets", list(segments, |segment| segment.base), expected.base_offsets, source);
+    lists("log_bytes", list(segments, |segment| bytes(segment.log)), expected.log_bytes, source);
+    let indexes = list(closed, |segment| bytes(segment.index));
     lists("closed_index_bytes", indexes, expected.closed_index_bytes, source);
     recorder.expect("log_end_offset", end, expected.end, source);
     recorder.expect("active_index_bytes", bytes(active.index), INDEX_BYTES, KAFKA);

@@ -299,7 +299,7 @@ fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, ExperimentError
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     let forms = ["write_that_rolls_unprepared", "write_that_rolls_prepared"];
     let all = [&forms[..], &["write_without_a_roll"]].concat();
-    let ends = [sweep.first(), sweep.last().filter(|it| Some(*it) != sweep.first())];
+    let ends = [sweep.first(), sweep.last().filter(|last| Some(*last) != sweep.first())];
     for partitions in ends.into_iter().flatten() {
         recorder.picture(
             Picture::new(

@@ -126,7 +126,7 @@ impl Workload {
     }
 
     fn batch(&self, numbers: Range<u64>, filling: &[u8], at: Timestamp) -> RecordBatch {
-        let values = Vec::from_iter(numbers.map(|it| self.value(it, filling)));
+        let values = Vec::from_iter(numbers.map(|number| self.value(number, filling)));
         batches::uniform(&Vec::from_iter(values.iter().map(Vec::as_slice)), at)
     }
 

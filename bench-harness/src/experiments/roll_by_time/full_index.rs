@@ -40,15 +40,17 @@ pub async fn run(
         }
         let segments = sink.settled_segments(0).await?;
         let size = |size: Option<files::Size>| size.unwrap_or_default().bytes;
-        for it in &segments {
-            let sizes = [it.base, size(it.log), size(it.index), size(it.time_index)];
+        for segment in &segments {
+            let sizes =
+                [segment.base, size(segment.log), size(segment.index), size(segment.time_index)];
             let cells = sizes.iter().map(u64::to_string);
             table.row([times.to_owned()].into_iter().chain(cells).collect());
         }
-        let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
-        let closed = segments.split_last().map_or(&[][..], |it| it.1);
-        let indexes: Vec<u64> = closed.iter().map(|it| size(it.index)).collect();
-        let time_indexes: Vec<u64> = closed.iter().map(|it| size(it.time_index)).collect();
+        let bases: Vec<u64> = segments.iter().map(|segment| segment.base).collect();
+        let closed = segments.split_last().map_or(&[][..], |split| split.1);
+        let indexes: Vec<u64> = closed.iter().map(|segment| size(segment.index)).collect();
+        let time_indexes: Vec<u64> =
+            closed.iter().map(|segment| size(segment.time_index)).collect();
         recorder.expect(
             "full_index_base_offsets",
             bases.clone(),

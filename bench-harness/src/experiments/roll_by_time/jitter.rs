@@ -64,7 +64,7 @@ async fn point(
     let mut rolled = Vec::new();
     for partition in sink.of_library() {
         let segments = files::segments(partition.directory())?;
-        rolled.push(segments.iter().skip(1).map(|it| it.base).collect::<Vec<u64>>());
+        rolled.push(segments.iter().skip(1).map(|segment| segment.base).collect::<Vec<u64>>());
     }
     let row = figures(context, jitter, &rolled, recorder);
     let together = together(&rolled, turns.len());
@@ -114,7 +114,8 @@ fn figures(
     let parameters = &context.parameters;
     let segment = parameters.number("jitter_segment_ms");
     let gap = parameters.number("jitter_gap_ms");
-    let first: Vec<u64> = rolled.iter().filter_map(|it| it.first()).map(|it| it * gap).collect();
+    let first: Vec<u64> =
+        rolled.iter().filter_map(|bases| bases.first()).map(|base| base * gap).collect();
     let rolls = u64_of(rolled.iter().map(Vec::len).sum());
     let most = together(rolled, parameters.length("jitter_turns")).into_iter().max();
     let most = most.unwrap_or_default();
@@ -160,7 +161,8 @@ fn latencies(turns: &[Turn], rolled: &[Vec<u64>], recorder: &mut Recorder) {
 }
 
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
-    for jitter in sweep.first().into_iter().chain(sweep.last().filter(|_| 1 < sweep.len())) {
+    let last = if 1 < sweep.len() { sweep.last() } else { None };
+    for jitter in sweep.first().into_iter().chain(last) {
         recorder.picture(
             Picture::new(
                 &format!("rolls-over-time-jitter-{jitter}"),

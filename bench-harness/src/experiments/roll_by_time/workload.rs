@@ -78,7 +78,7 @@ impl Workload {
         }
         let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let (segments, _) = figures(&sink, 0, recorder).await?;
-        let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
+        let bases: Vec<u64> = segments.iter().map(|segment| segment.base).collect();
         match self.base_offsets(took_ms) {
             Some(expected) => recorder.expect("base_offsets", bases, expected, RULE),
             None => recorder.note(
@@ -89,8 +89,11 @@ impl Workload {
         if *self == three_records("rising") {
             let sizes: Vec<_> = segments
                 .iter()
-                .map(|it| [it.log, it.index, it.time_index].map(|it| it.map(|it| it.bytes)))
-                .map(|it| it.map(Option::unwrap_or_default).to_vec())
+                .map(|segment| {
+                    [segment.log, segment.index, segment.time_index]
+                        .map(|file| file.map(|size| size.bytes))
+                })
+                .map(|sizes| sizes.map(Option::unwrap_or_default).to_vec())
                 .collect();
             let expected = vec![vec![147, 0, 12], vec![74, 10_485_760, 10_485_756]];
             recorder.expect("bytes_of_log_index_time_index", sizes, expected, KAFKA);
@@ -130,8 +133,8 @@ impl Workload {
             "rising" => {
                 // The newest record that isn't older than segment.ms, and all before it.
                 let fit = self.segment_ms.checked_div(self.record_gap_ms);
-                let fit = fit.map_or(self.records, |it| it + 1);
-                Some((0..self.records.div_ceil(fit)).map(|it| it * fit).collect())
+                let fit = fit.map_or(self.records, |count| count + 1);
+                Some((0..self.records.div_ceil(fit)).map(|number| number * fit).collect())
             }
             "falling" => Some(vec![0]),
             _ => (took_ms < self.segment_ms).then(|| vec![0]),
@@ -176,7 +179,7 @@ mod tests {
         let times = |timestamps: &str| {
             let workload = three_records(timestamps);
             let first = workload.first_time(last).expect("long after 1970");
-            [0, 1, 2].map(|it| workload.timestamp(it, first, last).0)
+            [0, 1, 2].map(|number| workload.timestamp(number, first, last).0)
         };
         assert_eq!(times("rising"), [80_000, 90_000, 100_000]);
         assert_eq!(times("falling"), [100_000, 90_000, 80_000]);

@@ -103,9 +103,12 @@ impl Findings {
         }
         self.next = Some(next + self.length);
         let window = tally.window();
-        let Some(usage) = self.usage.filter(|_| !window.is_empty()) else { return };
+        let Some(usage) = self.usage else { return };
+        if window.is_empty() {
+            return;
+        }
         let at = self.begun + elapsed;
-        let [p50, p99] = [0.5, 0.99].map(|it| window.value_at_quantile(it));
+        let [p50, p99] = [0.5, 0.99].map(|quantile| window.value_at_quantile(quantile));
         for (series, value) in [(P50, p50), (P99, p99), (MAX, window.max())] {
             recorder.sample_at(series, at, f64_of(value), unit::NS);
         }
@@ -119,22 +122,24 @@ impl Findings {
             Value::from(self.slices.iter().map(of).collect::<Vec<u64>>())
         };
         let bytes = unit::BYTES.told();
-        recorder.figure("memory_by_slice", list(&|it| it.usage.memory_bytes), bytes);
-        recorder.figure("descriptors_by_slice", list(&|it| it.usage.descriptors), OPEN);
-        recorder.figure("threads_by_slice", list(&|it| it.usage.threads), OPEN);
-        recorder.figure("latency_p50_by_slice", list(&|it| it.p50), unit::NS.told());
-        recorder.figure("latency_p99_by_slice", list(&|it| it.p99), unit::NS.told());
+        recorder.figure("memory_by_slice", list(&|slice| slice.usage.memory_bytes), bytes);
+        recorder.figure("descriptors_by_slice", list(&|slice| slice.usage.descriptors), OPEN);
+        recorder.figure("threads_by_slice", list(&|slice| slice.usage.threads), OPEN);
+        recorder.figure("latency_p50_by_slice", list(&|slice| slice.p50), unit::NS.told());
+        recorder.figure("latency_p99_by_slice", list(&|slice| slice.p99), unit::NS.told());
         recorder.figure("kept_bytes_max", self.kept_max, bytes);
         if self.slices.is_empty() {
             return;
         }
         let of = |of: fn(&Slice) -> u64| {
-            Change::of(&self.slices.iter().map(|it| (it.at, f64_of(of(it)))).collect::<Vec<_>>())
+            Change::of(
+                &self.slices.iter().map(|slice| (slice.at, f64_of(of(slice)))).collect::<Vec<_>>(),
+            )
         };
-        let memory = of(|it| it.usage.memory_bytes);
-        let descriptors = of(|it| it.usage.descriptors);
-        let p50 = of(|it| it.p50);
-        let p99 = of(|it| it.p99);
+        let memory = of(|slice| slice.usage.memory_bytes);
+        let descriptors = of(|slice| slice.usage.descriptors);
+        let p50 = of(|slice| slice.p50);
+        let p99 = of(|slice| slice.p99);
         recorder.figure("memory_at_begin", memory.begin, bytes);
         recorder.figure("memory_at_end", memory.end, bytes);
         recorder.figure("memory_growth_per_hour", memory.per_hour, BYTES_PER_HOUR);
@@ -145,12 +150,12 @@ impl Findings {
         recorder.figure("latency_p99_drift", p99.ratio(), unit::RATIO);
         let columns = ["what", "first fifth", "last fifth", "ratio", "an hour"];
         let mut table = Table::new("From the first to the last fifth of the time", &columns);
-        let mb = |it: f64| format!("{:.2} MB", it / 1e6);
-        let count = |it: f64| format!("{it:.1}");
-        let ms = |it: f64| format!("{:.3} ms", it / 1e6);
+        let mb = |value: f64| format!("{:.2} MB", value / 1e6);
+        let count = |value: f64| format!("{value:.1}");
+        let ms = |value: f64| format!("{:.3} ms", value / 1e6);
         table.row(memory.row("memory", &mb));
         table.row(descriptors.row("descriptors", &count));
-        table.row(of(|it| it.usage.threads).row("threads", &count));
+        table.row(of(|slice| slice.usage.threads).row("threads", &count));
         table.row(p50.row("p50 of produce-to-consume", &ms));
         table.row(p99.row("p99 of produce-to-consume", &ms));
         recorder.table(table);
@@ -173,7 +178,7 @@ pub fn retention(
     let source = "retention.bytes: a log keeps less than that and one segment";
     recorder.expect("kept_is_within_retention", kept.bytes <= most, true, source);
     if most < written {
-        let has = starts.iter().any(|it| 0 < *it);
+        let has = starts.iter().any(|start| 0 < *start);
         recorder.expect("retention_has_deleted", has, true, source);
     }
     let columns = ["partition", "log start offset", "log end offset"];
@@ -224,7 +229,7 @@ impl Change {
     fn of(points: &[(f64, f64)]) -> Change {
         let fifth = points.len().div_ceil(5);
         let median = |points: &[(f64, f64)]| {
-            let mut values: Vec<f64> = points.iter().map(|it| it.1).collect();
+            let mut values: Vec<f64> = points.iter().map(|point| point.1).collect();
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         };
@@ -252,10 +257,10 @@ impl Change {
 fn slope(points: &[(f64, f64)]) -> f64 {
     let count = f64_of(u64_of(points.len()));
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let x = mean(|it| it.0);
-    let y = mean(|it| it.1);
-    let both: f64 = points.iter().map(|it| (it.0 - x) * (it.1 - y)).sum();
-    let square: f64 = points.iter().map(|it| (it.0 - x).powi(2)).sum();
+    let x = mean(|point| point.0);
+    let y = mean(|point| point.1);
+    let both: f64 = points.iter().map(|point| (point.0 - x) * (point.1 - y)).sum();
+    let square: f64 = points.iter().map(|point| (point.0 - x).powi(2)).sum();
     if square <= 0.0 { 0.0 } else { both / square }
 }
 
@@ -266,7 +271,7 @@ mod tests {
     #[test]
     fn a_leak_is_a_slope_and_a_level_line_is_none() {
         let line = |of: fn(f64) -> f64| {
-            let points = (0..100u32).map(|it| f64::from(it) * 36.0);
+            let points = (0..100u32).map(|step| f64::from(step) * 36.0);
             Change::of(&points.map(|at| (at, of(at))).collect::<Vec<_>>())
         };
         let leak = line(|at| 1000.0 + 2.0 * at);
@@ -278,7 +283,7 @@ mod tests {
         assert!((level.ratio() - 1.0).abs() < 1e-12);
         let single = Change { begin: 7.0, end: 7.0, per_hour: 0.0, span: 0.0 };
         assert_eq!(Change::of(&[(1.0, 7.0)]), single);
-        let shown = |it: f64| it.to_string();
+        let shown = |value: f64| value.to_string();
         assert_eq!(single.row("x", &shown), ["x", "7", "7", "1.000", "too short"]);
         assert_eq!(level.row("x", &shown), ["x", "5", "5", "1.000", "0"]);
     }

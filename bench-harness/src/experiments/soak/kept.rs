@@ -18,9 +18,9 @@ impl Kept {
     pub fn of(data: &Path, topic: &str) -> Kept {
         let mut kept = Kept::default();
         let Ok(entries) = fs::read_dir(data) else { return kept };
-        for directory in entries.flatten().filter(|it| is_partition(&it.file_name(), topic)) {
+        for directory in entries.flatten().filter(|entry| is_partition(&entry.file_name(), topic)) {
             let Ok(files) = fs::read_dir(directory.path()) else { continue };
-            let is_log = |it: &fs::DirEntry| it.path().extension() == Some(OsStr::new("log"));
+            let is_log = |entry: &fs::DirEntry| entry.path().extension() == Some(OsStr::new("log"));
             for file in files.flatten().filter(is_log) {
                 let Ok(metadata) = file.metadata() else { continue };
                 kept.bytes += metadata.len();
@@ -32,8 +32,8 @@ impl Kept {
 }
 
 fn is_partition(name: &OsStr, topic: &str) -> bool {
-    let number = name.to_str().and_then(|it| it.strip_prefix(topic)?.strip_prefix('-'));
-    number.is_some_and(|it| it.parse::<u32>().is_ok())
+    let number = name.to_str().and_then(|text| text.strip_prefix(topic)?.strip_prefix('-'));
+    number.is_some_and(|text| text.parse::<u32>().is_ok())
 }
 
 #[cfg(test)]

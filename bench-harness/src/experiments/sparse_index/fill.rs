@@ -84,7 +84,7 @@ pub async fn fill(
         let expected = shape.sealed;
         return Err(ExperimentError::Wrong(format!("{found} sealed segments, not {expected}")));
     }
-    let sealed = sealed.iter().map(|it| Contents::read(partition.directory(), it));
+    let sealed = sealed.iter().map(|segment| Contents::read(partition.directory(), segment));
     let sealed = sealed.collect::<Result<_, _>>()?;
     Ok(Filled { partition, batch_bytes, sealed })
 }

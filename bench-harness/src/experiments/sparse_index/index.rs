@@ -132,7 +132,7 @@ impl Walk<'_> {
                 Scan::End => return Ok(None),
                 Scan::Batch { header, at, next } => {
                     self.at = next;
-                    self.headers = self.headers + 1;
+                    self.headers += 1;
                     let negative =
                         || ExperimentError::Wrong(format!("a negative offset at {}", at.0));
                     return Batch::new(&header, at).ok_or_else(negative).map(Some);
@@ -197,13 +197,13 @@ pub fn by_the_rule(batches: &[Batch], interval: u64) -> Vec<(u64, u64)> {
 /// Full offsets and positions of an offset index.
 pub fn entries(bytes: &[u8], base: u64) -> Vec<(u64, u64)> {
     let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter().map(OffsetEntry::decode);
-    entries.map(|it| (it.offset(Offset(base)).0, u64::from(it.position))).collect()
+    entries.map(|entry| (entry.offset(Offset(base)).0, u64::from(entry.position))).collect()
 }
 
 /// Timestamps and full offsets of a time index.
 pub fn time_entries(bytes: &[u8], base: u64) -> Vec<(i64, u64)> {
     let entries = bytes.as_chunks::<TIME_ENTRY_BYTES>().0.iter().map(TimeEntry::decode);
-    entries.map(|it| (it.timestamp, it.offset(Offset(base)).0)).collect()
+    entries.map(|entry| (entry.timestamp, entry.offset(Offset(base)).0)).collect()
 }
 
 /// Offsets to look up: the same for the same seed, anywhere in the range.
@@ -239,7 +239,7 @@ mod tests {
             let bytes = index(entries);
             let edges = [0, 2, 3, 4, 10 * entries, 10 * entries + 3, u32::MAX];
             let targets = targets(200, 0..u64::from(10 * entries + 20), 7);
-            let targets = targets.into_iter().map(|it| u32::try_from(it).expect("small"));
+            let targets = targets.into_iter().map(|target| u32::try_from(target).expect("small"));
             for target in targets.chain(edges) {
                 let expected = floor_by_offset(&bytes, target);
                 for search in Search::ALL {
@@ -259,7 +259,7 @@ mod tests {
                 pages.insert(page(entry));
             });
         }
-        assert!(pages.iter().all(|it| 100_000 * 8 / PAGE_BYTES - 2 <= *it), "{pages:?}");
+        assert!(pages.iter().all(|page| 100_000 * 8 / PAGE_BYTES - 2 <= *page), "{pages:?}");
         let mut first = Vec::new();
         floor(&bytes, 999_500, Search::Plain, |entry| first.push(entry));
         assert_eq!(first[..2], [0, 50_000]);
@@ -274,10 +274,10 @@ mod tests {
             bytes,
             max_timestamp: 0,
         };
-        let large: Vec<Batch> = (0..4).map(|it| batch(it, 5000)).collect();
+        let large: Vec<Batch> = (0..4).map(|number| batch(number, 5000)).collect();
         assert_eq!(by_the_rule(&large, 4096), [(29, 5000), (44, 10_000), (59, 15_000)]);
         // More than the interval, not as much: with 4,096 bytes each it takes two.
-        let exact: Vec<Batch> = (0..5).map(|it| batch(it, 4096)).collect();
+        let exact: Vec<Batch> = (0..5).map(|number| batch(number, 4096)).collect();
         assert_eq!(by_the_rule(&exact, 4096), [(44, 8192), (74, 16_384)]);
         assert_eq!(by_the_rule(&exact, 0).len(), 4);
         assert_eq!(by_the_rule(&[], 0), []);
@@ -288,7 +288,7 @@ mod tests {
         let some = targets(1000, 50..60, 3);
         assert_eq!(some, targets(1000, 50..60, 3));
         assert_ne!(some, targets(1000, 50..60, 5));
-        assert!((50..60).all(|it| some.contains(&it)));
-        assert!(some.iter().all(|it| (50..60).contains(it)));
+        assert!((50..60).all(|target| some.contains(&target)));
+        assert!(some.iter().all(|target| (50..60).contains(target)));
     }
 }

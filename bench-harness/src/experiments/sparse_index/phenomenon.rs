@@ -44,7 +44,7 @@ impl Contents {
         let mut times = bytes(FileKind::TimeIndex)?;
         index.truncate(format::offset_index_used(&index));
         times.truncate(format::time_index_used(&times));
-        let log_bytes = segment.log.map_or(0, |it| it.bytes);
+        let log_bytes = segment.log.map_or(0, |size| size.bytes);
         Ok(Contents { base: segment.base, log: path(FileKind::Log), log_bytes, index, times })
     }
 
@@ -78,12 +78,13 @@ pub async fn record(
     let segments = sink.settled_segments(0).await?;
     let first = segments.first().ok_or_else(|| no_segment(&folder))?;
     entries(&Contents::read(&folder, first)?, workload, recorder)?;
-    let holder = segments.iter().rfind(|it| it.base <= offset).unwrap_or(first);
+    let holder = segments.iter().rfind(|segment| segment.base <= offset).unwrap_or(first);
     let lookup = Lookup::run(&Contents::read(&folder, holder)?, offset)?;
     lookup.record(recorder);
     let read = sink.read(0, offset, 1).await?;
-    let header = BatchHeader::decode(&read).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
-    let given = header.base().map_or(0, |it| it.0);
+    let header =
+        BatchHeader::decode(&read).map_err(|error| ExperimentError::Wrong(error.to_string()))?;
+    let given = header.base().map_or(0, |base| base.0);
     recorder.figure("read_begins_at_offset", given, unit::OFFSET);
     recorder.expect("read_begins_at_offset", given, lookup.batch.base, "the batch that has it");
     if *workload == KIB_RECORDS && offset == 60 {
@@ -104,7 +105,7 @@ fn entries(
     let entries = index::entries(&contents.index, contents.base);
     let (offsets, positions): (Vec<u64>, Vec<u64>) = entries.iter().copied().unzip();
     let batches = index::batches(&contents.log, contents.log_bytes)?;
-    let records: u64 = batches.iter().map(|it| it.last + 1 - it.base).sum();
+    let records: u64 = batches.iter().map(|batch| batch.last + 1 - batch.base).sum();
     let by_the_rule = index::by_the_rule(&batches, workload.index_interval_bytes);
     let pairs = |entries: &[(u64, u64)]| -> Vec<u64> {
         entries.iter().flat_map(|(offset, position)| [*offset, *position]).collect()
@@ -132,8 +133,8 @@ fn entries(
     );
     let mut before = 0;
     for (offset, position) in entries.iter().take(SHOWN) {
-        let batch = batches.iter().find(|it| it.at == *position);
-        let base = batch.map_or("no batch".to_owned(), |it| it.base.to_string());
+        let batch = batches.iter().find(|batch| batch.at == *position);
+        let base = batch.map_or("no batch".to_owned(), |batch| batch.base.to_string());
         let cells = [offset.to_string(), position.to_string(), base];
         table.row(cells.into_iter().chain([(position - before).to_string()]).collect());
         before = *position;
@@ -252,11 +253,11 @@ fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), Exper
     let read = file.read_exact_at(&mut bytes, batch.at);
     read.map_err(|source| ExperimentError::Io { doing: "read a batch", source })?;
     let header =
-        BatchHeader::decode(&bytes).map_err(|it| ExperimentError::Wrong(it.to_string()))?;
+        BatchHeader::decode(&bytes).map_err(|error| ExperimentError::Wrong(error.to_string()))?;
     let mut number = None;
     let mut count = 0;
     for record in RecordsIter::new(&header, &bytes[HEADER_BYTES..]) {
-        let record = record.map_err(|it| ExperimentError::Wrong(it.to_string()))?;
+        let record = record.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         let delta = u64::try_from(record.offset_delta).unwrap_or(u64::MAX);
         if batch.base.checked_add(delta) == Some(offset) {
             number = Some(count);

@@ -122,7 +122,7 @@ fn every_way(
         }
     }
     recorder.table(table);
-    ["targets", "search"].into_iter().for_each(|it| recorder.forget(it));
+    ["targets", "search"].into_iter().for_each(|name| recorder.forget(name));
     let clock = clock_cost();
     recorder.figure("clock_cost", clock.as_secs_f64() * 1e9, unit::NS.told());
     notes(recorder);
@@ -155,7 +155,9 @@ fn pages(
 
 fn relative(count: u64, range: &Range<u64>, seed: u64) -> Vec<u32> {
     let targets = targets(count, range.clone(), seed).into_iter();
-    targets.map(|it| u32::try_from(it).expect("an index has fewer entries than 2^31")).collect()
+    targets
+        .map(|target| u32::try_from(target).expect("an index has fewer entries than 2^31"))
+        .collect()
 }
 
 /// Nanoseconds of a search in a loop; and latencies one by one, which include the clock's.
@@ -173,11 +175,11 @@ fn hot(
         let mut found = 0_u64;
         let mut one = |target: u32| {
             let entry = floor(bytes, std::hint::black_box(target), search, |_| {});
-            found = found.wrapping_add(entry.map_or(0, |it| u64::from(it.position)));
+            found = found.wrapping_add(entry.map_or(0, |entry| u64::from(entry.position)));
         };
-        targets.iter().take(1000).for_each(|it| one(*it));
+        targets.iter().take(1000).for_each(|target| one(*target));
         let started = Instant::now();
-        targets.iter().for_each(|it| one(*it));
+        targets.iter().for_each(|target| one(*target));
         let took = started.elapsed();
         let mut latency = Latency::new();
         for target in &targets {

@@ -200,7 +200,7 @@ async fn look_up(partition: &Partition, offset: u64) -> Result<(), ExperimentErr
 }
 
 fn nearest(list: &[u64], wanted: u64) -> Option<u64> {
-    list.iter().copied().min_by_key(|it| it.abs_diff(wanted))
+    list.iter().copied().min_by_key(|value| value.abs_diff(wanted))
 }
 
 fn pictures(recorder: &mut Recorder, batches: &[u64], intervals: &[u64], mib: u64) {
@@ -238,7 +238,9 @@ fn pictures(recorder: &mut Recorder, batches: &[u64], intervals: &[u64], mib: u6
             .only("sweep_batches", batch),
         );
     }
-    if let Some(interval) = nearest(intervals, 4096).filter(|_| 1 < batches.len()) {
+    if let Some(interval) = nearest(intervals, 4096)
+        && 1 < batches.len()
+    {
         recorder.picture(
             Picture::new(
                 "batch-size",

@@ -171,9 +171,9 @@ impl Lookup {
     fn run(contents: &Contents, first: Timestamp, wanted: u64) -> Result<Lookup, ExperimentError> {
         let target = at(first, wanted);
         let entries = index::time_entries(&contents.times, contents.base);
-        let above = entries.partition_point(|it| it.0 <= target.0);
-        let entry = above.checked_sub(1).map(|it| entries[it]);
-        let floor = contents.floor(entry.map_or(contents.base, |it| it.1), |_| {});
+        let above = entries.partition_point(|entry| entry.0 <= target.0);
+        let entry = above.checked_sub(1).map(|index| entries[index]);
+        let floor = contents.floor(entry.map_or(contents.base, |entry| entry.1), |_| {});
         let file = File::open(&contents.log).doing_to("open", &contents.log)?;
         let mut walk = Walk::new(&file, floor.1, contents.log_bytes);
         let batch = loop {
@@ -199,7 +199,8 @@ impl Lookup {
         let mut row = |what: &str, found: String| {
             table.row(vec![(table.rows.len() + 1).to_string(), what.to_owned(), found]);
         };
-        let named = entry.map_or("none".to_owned(), |it| format!("{} ms, offset {}", it.0, it.1));
+        let named =
+            entry.map_or("none".to_owned(), |entry| format!("{} ms, offset {}", entry.0, entry.1));
         row("last entry of the time index up to that", named);
         let named = format!("offset {}, position {}", floor.0, floor.1);
         row("last entry of the offset index up to that offset", named);

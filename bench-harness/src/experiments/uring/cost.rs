@@ -166,7 +166,8 @@ impl Ratios {
 
     /// All ways at one point, whose parameters the recorder has.
     pub fn point(&mut self, recorder: &mut Recorder, label: &str, outcomes: &[Outcome]) {
-        let is_ring = |it: &&Outcome| matches!(it.side, Side::Ring | Side::RingWithJournal);
+        let is_ring =
+            |outcome: &&Outcome| matches!(outcome.side, Side::Ring | Side::RingWithJournal);
         for ring in outcomes.iter().filter(is_ring) {
             let Some(ratio) = ratio(ring, outcomes) else { continue };
             recorder.as_engine(&ring.way);
@@ -210,25 +211,27 @@ impl Ratio {
             ("p99", 1.0 + SHOWN < self.p99),
             ("CPU", 1.0 + SHOWN < self.cpu),
         ];
-        all.into_iter().filter(|it| it.1).map(|it| it.0).collect()
+        all.into_iter().filter(|pair| pair.1).map(|pair| pair.0).collect()
     }
 }
 
 /// `None` where there is no other way, or none got anything done.
 fn ratio(ring: &Outcome, outcomes: &[Outcome]) -> Option<Ratio> {
-    let may = |it: &&Outcome| match it.side {
+    let may = |outcome: &&Outcome| match outcome.side {
         Side::Other => true,
         // A journal is to be beaten with a journal only.
         Side::OtherWithJournal => ring.side == Side::RingWithJournal,
         Side::Ring | Side::RingWithJournal | Side::Aside => false,
     };
-    let others: Vec<&Outcome> = outcomes.iter().filter(may).filter(|it| it.is_measured()).collect();
-    let fastest = others.iter().max_by(|one, it| one.throughput.total_cmp(&it.throughput))?;
-    let least = |of: fn(&Outcome) -> f64| others.iter().map(|it| of(it)).fold(f64::MAX, f64::min);
+    let others: Vec<&Outcome> =
+        outcomes.iter().filter(may).filter(|outcome| outcome.is_measured()).collect();
+    let fastest = others.iter().max_by(|one, other| one.throughput.total_cmp(&other.throughput))?;
+    let least =
+        |of: fn(&Outcome) -> f64| others.iter().map(|outcome| of(outcome)).fold(f64::MAX, f64::min);
     Some(Ratio {
         throughput: ring.throughput / fastest.throughput,
-        p99: ring.p99 / least(|it| it.p99).max(1.0),
-        cpu: ring.cpu / least(|it| it.cpu).max(f64::MIN_POSITIVE),
+        p99: ring.p99 / least(|outcome| outcome.p99).max(1.0),
+        cpu: ring.cpu / least(|outcome| outcome.cpu).max(f64::MIN_POSITIVE),
         best: fastest.way.clone(),
     })
 }

@@ -53,7 +53,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
             recorder.forget("pattern");
             recorder.as_engine(name);
             recorder.figure("sequential_to_random", sequential / random, unit::RATIO);
-            let shown = [sequential / 1e6, random / 1e6].map(|it| format!("{it:.1}"));
+            let shown = [sequential / 1e6, random / 1e6].map(|speed| format!("{speed:.1}"));
             let ratio = format!("{:.2}", sequential / random);
             let [sequential, random] = shown;
             table.row(vec![block.to_string(), name.to_owned(), sequential, random, ratio]);
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn disorder_holds_each_block_once() {
         let order = shuffled(1000, 1);
-        let successors = order.windows(2).filter(|it| it[0] + 1 == it[1]);
+        let successors = order.windows(2).filter(|pair| pair[0] + 1 == pair[1]);
         assert!(successors.count() < 20);
         let mut sorted = order.clone();
         sorted.sort_unstable();

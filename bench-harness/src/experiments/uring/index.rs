@@ -110,7 +110,7 @@ fn holds(index: &File, entry: &[u8], count: usize) -> Result<bool, ExperimentErr
     let mut bytes = vec![0; (count + 1) * entry.len()];
     index.read_exact_at(&mut bytes, 0).doing("read an index")?;
     let (entries, behind) = bytes.split_at(count * entry.len());
-    Ok(entries == entry.repeat(count) && behind.iter().all(|it| *it == 0))
+    Ok(entries == entry.repeat(count) && behind.iter().all(|byte| *byte == 0))
 }
 
 fn measure_way(
@@ -221,7 +221,7 @@ fn chain(
         ring.reap(&mut finished);
     }
     let is_it = |(result, expected): (&i32, &usize)| usize::try_from(*result) == Ok(*expected);
-    let results = finished.iter().flat_map(|it| &it.results);
+    let results = finished.iter().flat_map(|plan| &plan.results);
     match results.clone().zip(&expected).all(is_it) {
         true => Ok(()),
         false => {

@@ -133,7 +133,7 @@ impl Options {
         let cells = if self.mode == Mode::Single { &single[..] } else { &self.cells };
         let (partitions, bytes) = match cells {
             [] => (self.partitions.clone(), self.plan_bytes.clone()),
-            _ => cells.iter().map(|it| (it.partitions, u64_of(it.batch_bytes))).unzip(),
+            _ => cells.iter().map(|cell| (cell.partitions, u64_of(cell.batch_bytes))).unzip(),
         };
         let product = JournalOptions::default();
         vec![
@@ -154,9 +154,10 @@ impl Options {
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
-    let is_chosen = |it: &Variant| parameters.choice("variants").split(',').contains(&it.name());
+    let is_chosen =
+        |variant: &Variant| parameters.choice("variants").split(',').contains(&variant.name());
     let variants = in_turn(context, &Variant::all().filter(is_chosen).collect_vec());
-    if variants.iter().any(|it| it.is_ring()) {
+    if variants.iter().any(|variant| variant.is_ring()) {
         super::need_ring()?;
     }
     let journal =
@@ -184,7 +185,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             progress.advance(1);
         }
         record_ratios(recorder, &all);
-        let outcomes = all.iter().map(|it| plans::record(it, recorder)).collect_vec();
+        let outcomes = all.iter().map(|appends| plans::record(appends, recorder)).collect_vec();
         ratios.point(recorder, &cell.to_string(), &outcomes);
     }
     ratios.finish(recorder);
@@ -203,7 +204,7 @@ fn cells(parameters: &Parameters) -> Vec<Cell> {
     if parameters.flag("paired") {
         return partitions.into_iter().zip(bytes).map(cell).collect();
     }
-    let fits = |it: &Cell| it.turn_bytes() <= parameters.number("turn_bytes_max");
+    let fits = |cell: &Cell| cell.turn_bytes() <= parameters.number("turn_bytes_max");
     iproduct!(partitions, bytes).map(cell).filter(fits).collect()
 }
 
@@ -237,7 +238,9 @@ fn record_counters(recorder: &mut Recorder, variant: Variant, measured: &Measure
 
 /// Holds the ring's journal against each way without a journal, within this round.
 fn record_ratios(recorder: &mut Recorder, all: &[Appends]) {
-    let Some(journal) = all.iter().find(|it| it.variant == Variant::Journal) else { return };
+    let Some(journal) = all.iter().find(|appends| appends.variant == Variant::Journal) else {
+        return;
+    };
     let measures = |cost: &Cost| {
         let at = |quantile| f64_of(cost.latency.total().value_at_quantile(quantile));
         let bytes = f64_of(cost.bytes);
@@ -246,7 +249,8 @@ fn record_ratios(recorder: &mut Recorder, all: &[Appends]) {
         [("throughput", bytes / wall), ("p50", at(0.5)), ("p99.9", at(0.999)), ("cpu", cpu)]
     };
     recorder.as_engine(Variant::Journal.name());
-    for Appends { variant, cost, .. } in all.iter().filter(|it| !it.variant.has_journal()) {
+    for Appends { variant, cost, .. } in all.iter().filter(|appends| !appends.variant.has_journal())
+    {
         for ((name, own), (_, other)) in measures(&journal.cost).into_iter().zip(measures(cost)) {
             if (own / other).is_finite() {
                 recorder.figure(&format!("{name}_to_{}", variant.name()), own / other, unit::RATIO);

@@ -64,7 +64,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
         }
         for (number, sweep) in sweeps.into_iter().enumerate() {
             point.vary(sweep, recorder);
-            let outcomes: Vec<Outcome> = measured.iter().map(|it| record(it, recorder)).collect();
+            let outcomes: Vec<Outcome> =
+                measured.iter().map(|appends| record(appends, recorder)).collect();
             if number == 0 {
                 ratios.point(recorder, &point.label(), &outcomes);
             }
@@ -97,13 +98,13 @@ fn points(context: &Context) -> Vec<(Point, Vec<&'static str>)> {
     let by_sync = [false, true].map(|is_synced| Point { is_synced, ..middle });
     let by_group = [false, true].map(|is_grouped| Point { is_grouped, ..together });
     let all = by_partitions
-        .map(|it| (it, "partitions"))
-        .chain(by_bytes.map(|it| (it, "batch_bytes")))
-        .chain(by_sync.map(|it| (it, "sync")))
-        .chain(by_group.map(|it| (it, "group_commit")));
+        .map(|point| (point, "partitions"))
+        .chain(by_bytes.map(|point| (point, "batch_bytes")))
+        .chain(by_sync.map(|point| (point, "sync")))
+        .chain(by_group.map(|point| (point, "group_commit")));
     let mut points: Vec<(Point, Vec<&'static str>)> = Vec::new();
-    for (point, sweep) in all.filter(|(it, _)| it.turn_bytes() <= TURN_BYTES_MAX) {
-        match points.iter_mut().find(|it| it.0 == point) {
+    for (point, sweep) in all.filter(|(point, _)| point.turn_bytes() <= TURN_BYTES_MAX) {
+        match points.iter_mut().find(|known| known.0 == point) {
             Some((_, sweeps)) => sweeps.push(sweep),
             None => points.push((point, vec![sweep])),
         }

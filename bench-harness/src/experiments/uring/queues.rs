@@ -224,7 +224,7 @@ fn by_threads(files: &[File], load: Load) -> Result<Latency, ExperimentError> {
             })
         };
         let threads: Vec<_> = files.chunks(share).map(work).collect();
-        threads.into_iter().try_for_each(|it| it.join().expect("no thread panics"))
+        threads.into_iter().try_for_each(|thread| thread.join().expect("no thread panics"))
     })?;
     Ok(std::mem::take(&mut *latency.lock().expect("nobody panicked with it")))
 }

@@ -87,11 +87,11 @@ fn points(context: &Context) -> Result<Vec<Point>, ExperimentError> {
             points.push(Point { sweep: "connections", connections, ..middle });
         }
     }
-    match points.iter().find(|it| !it.response_bytes.is_multiple_of(8)) {
+    match points.iter().find(|point| !point.response_bytes.is_multiple_of(8)) {
         None => Ok(points),
-        Some(it) => Err(ExperimentError::Usage(format!(
+        Some(point) => Err(ExperimentError::Usage(format!(
             "--set answer_bytes, middle_answer_bytes: answers are multiples of 8 bytes, not {}",
-            it.response_bytes
+            point.response_bytes
         ))),
     }
 }

@@ -214,7 +214,7 @@ fn markdown(machines: &[FileSystem], rows: &[String], bytes: u64) -> String {
     let host = machine::host();
     let revision = machine::revision();
     let mut text = format!("# Replaying a full journal\n\n- {host}, revision {revision}\n");
-    text.extend(machines.iter().map(|it| it.line() + "\n"));
+    text.extend(machines.iter().map(|machine| machine.line() + "\n"));
     text += &format!("- journal of {bytes} bytes, filled\n- `{}`\n\n", machine::command());
     text += "| file system | filled with | crash of | pages | records | bytes written | \
              bytes in place | seconds |\n|---|---|---|---|---|---|---|---|\n";
@@ -259,8 +259,8 @@ mod tests {
             Options { dirs: vec![place], cells: vec![cell], rounds: 1, journal_bytes, out };
         let filled = fill(folder.path(), cell, &options).expect("a full journal");
         let bytes = |replayed: &JournalReplay| {
-            let it = &replayed.journals[0];
-            (it.written.0, it.present.0)
+            let journal = &replayed.journals[0];
+            (journal.written.0, journal.present.0)
         };
         let (_, lost) = filled.replay(Crash::Machine, true).expect("a replay");
         let (_, kept) = filled.replay(Crash::Process, false).expect("a replay");

@@ -201,7 +201,7 @@ impl Appender {
     }
 
     fn write_out(&self) -> Result<(), ExperimentError> {
-        let signed = |it: u64| i64::try_from(it).expect("files are below 8 EiB");
+        let signed = |bytes: u64| i64::try_from(bytes).expect("files are below 8 EiB");
         let bytes = signed(u64_of(self.batch.len()));
         write_range_out(&self.file, signed(self.end), bytes).doing("sync_file_range")
     }

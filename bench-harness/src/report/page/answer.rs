@@ -70,7 +70,7 @@ fn causes(runs: &[Run]) -> Option<String> {
     let large = row(runs, loads::LARGE_CPU);
     claim(&small, RING, Level, PLAIN)?;
     claim(&large, RING, Level, DIRECT)?;
-    large.ratio(PLAIN, KAFKA).filter(|it| 0.9 < it.of.median)?;
+    large.ratio(PLAIN, KAFKA).filter(|ratio| 0.9 < ratio.of.median)?;
     Some(format!(
         "Compared with default Kafka, **the design** (grouped writes on one native thread) saves \
          {} of the CPU for small batches, and **direct I/O** saves up to {} for 1 MB batches.",
@@ -103,8 +103,8 @@ fn price(runs: &[Run]) -> Option<String> {
 
 /// Returns the most partitions, and the CPU that Kafka saves there, if its p99 is far lower.
 fn on_most_partitions(runs: &[Run]) -> Option<(String, String)> {
-    let [cpu, p99] = GROWTH.map(|it| growth_rows(runs, it).pop().unwrap_or_default());
-    p99.ratio(KAFKA, URINGLOG).filter(|it| it.direction == Lower && it.of.median < 0.5)?;
+    let [cpu, p99] = GROWTH.map(|figure| growth_rows(runs, figure).pop().unwrap_or_default());
+    p99.ratio(KAFKA, URINGLOG).filter(|ratio| ratio.direction == Lower && ratio.of.median < 0.5)?;
     Some((loads::partitions(&cpu), less(&cpu, KAFKA, URINGLOG)?))
 }
 
@@ -113,7 +113,7 @@ pub fn on_growth(runs: &[Run]) -> String {
         let mut fewer = growth_rows(runs, GROWTH[0]);
         let (most, _) = on_most_partitions(runs)?;
         fewer.pop();
-        fewer.iter().try_for_each(|it| less(it, URINGLOG, KAFKA).map(drop))?;
+        fewer.iter().try_for_each(|row| less(row, URINGLOG, KAFKA).map(drop))?;
         Some(format!(
             "Up to {} partitions on one core, uringlog needs less CPU than default Kafka. At \
              {most} it needs more, and its p99 is higher. uringlog writes and syncs every busy \
@@ -127,13 +127,13 @@ pub fn on_growth(runs: &[Run]) -> String {
 
 /// Returns the ratio if it lies in that direction, and is sure enough to be quoted.
 fn claim(row: &Row, one: Contender, is: Direction, other: Contender) -> Option<f64> {
-    Some(row.ratio(one, other).filter(|it| it.direction == is && !it.is_wide())?.of.median)
+    Some(row.ratio(one, other).filter(|ratio| ratio.direction == is && !ratio.is_wide())?.of.median)
 }
 
 fn times(row: &Row, one: Contender, other: Contender) -> Option<String> {
-    claim(row, one, Higher, other).map(|it| format!("{it:.1}"))
+    claim(row, one, Higher, other).map(|ratio| format!("{ratio:.1}"))
 }
 
 fn less(row: &Row, one: Contender, other: Contender) -> Option<String> {
-    claim(row, one, Lower, other).map(|it| format!("{:.0} %", 100.0 * (1.0 - it)))
+    claim(row, one, Lower, other).map(|ratio| format!("{:.0} %", 100.0 * (1.0 - ratio)))
 }

@@ -81,12 +81,12 @@ const STARTS: [(&str, &str); 3] = [
 pub fn add(page: &mut Page, runs: &[Run]) {
     page.text += "# Appendix to the report\n\n";
     page.warn(runs, "");
-    let rows = |keys: &[Key]| keys.iter().map(|it| row(runs, *it)).collect_vec();
+    let rows = |keys: &[Key]| keys.iter().map(|key| row(runs, *key)).collect_vec();
     let growth = GROWTH.into_iter().chain([("generator's delay", "generator_late_p99")]);
     for (title, experiment, rows) in [
         ("One broker", "one-host", rows(&[&loads::ONE_HOST[..], &ONE_HOST].concat())),
         ("Three brokers", CLUSTER, rows(&THREE_BROKERS)),
-        ("More partitions", "growth", growth.flat_map(|it| growth_rows(runs, it)).collect()),
+        ("More partitions", "growth", growth.flat_map(|key| growth_rows(runs, key)).collect()),
     ] {
         if let Some(source) = ExperimentFigures::of(runs, experiment) {
             page.text += &format!("## {title}\n\n");
@@ -102,8 +102,8 @@ pub fn add(page: &mut Page, runs: &[Run]) {
         page.text += "## Wide ranges\n\nThe report's tables leave these comparisons open.\n\n";
         page.text += &ranges;
     }
-    let narrow = page.ratios.iter().filter(|it| it.reach(it.of.median) <= 20.0).count();
-    let commands = fenced(&unique(runs.iter().map(|it| it.state.command.as_str())));
+    let narrow = page.ratios.iter().filter(|ratio| ratio.reach(ratio.of.median) <= 20.0).count();
+    let commands = fenced(&unique(runs.iter().map(|run| run.state.command.as_str())));
     page.text += &format!(
         "## Method\n\n{METHOD}- Of the {} ratios here and in the report, {narrow} have an interval \
          that stays within 20 % of them.\n- In the sections below, the brackets hold the range of \
@@ -129,19 +129,19 @@ fn reads(page: &mut Page, runs: &[Run]) {
 fn by_load(page: &mut Page, runs: &[Run], experiment: &str, figures: &[&str]) {
     let Some(source) = ExperimentFigures::of(runs, experiment) else { return };
     let all = source.figures(figures[1], &[]);
-    let loads = unique(all.iter().filter_map(|it| it.parameters.get("load")?.as_str()));
+    let loads = unique(all.iter().filter_map(|figure| figure.parameters.get("load")?.as_str()));
     let rows = iproduct!(loads, ["throughput"].iter().chain(figures)).map(|(load, figure)| {
         let at_full_speed = [only("load", load), only("rate", Value::Null)].concat();
         source.row(&format!("{load}, `{figure}`"), figure, &at_full_speed)
     });
-    let others = ["plain-file", "plain-no-write-cache"].map(|it| (it, it));
+    let others = ["plain-file", "plain-no-write-cache"].map(|engine| (engine, engine));
     page.text += &format!("## The experiment `{experiment}`\n\n");
     page.compare(&rows.collect_vec(), &[&RIVALS[..], &[DIRECT, PLAIN], &others].concat());
 }
 
 /// An experiment's notes on its method, as items of a list.
 fn notes(run: &Run, experiment: &str) -> String {
-    let notes = run.lines(experiment).iter().filter_map(|it| match it {
+    let notes = run.lines(experiment).iter().filter_map(|line| match line {
         Line::Note { text, .. } => Some(format!("- {text}\n")),
         _ => None,
     });
@@ -155,7 +155,7 @@ fn with_range(of: Spread, shown: impl Fn(f64) -> String) -> String {
 
 fn start_up(page: &mut Page, source: &ExperimentFigures) {
     let rows = STARTS.map(|(case, what)| source.row(what, "first_ack", &only("case", case)));
-    let set = ["startup_bytes", "startup_partitions"].map(|it| rows[0].parameter(it));
+    let set = ["startup_bytes", "startup_partitions"].map(|name| rows[0].parameter(name));
     let [Some(bytes), Some(partitions)] = set else { return };
     page.text += &format!(
         "## Start-up\n\nThe time runs from the start of the process to the first acknowledgement, \
@@ -165,9 +165,11 @@ fn start_up(page: &mut Page, source: &ExperimentFigures) {
         amount(bytes, "bytes"),
     );
     let cells = rows.iter().map(|row| {
-        let [ours, kafka] = [URINGLOG, SYNCING_KAFKA].map(|it| {
-            let of = row.get(it).and_then(|it| spread(&it.values.into_values().collect_vec()));
-            of.map_or_else(String::new, |of| with_range(of, |it| amount(it, row.unit())))
+        let [ours, kafka] = [URINGLOG, SYNCING_KAFKA].map(|contender| {
+            let of = row
+                .get(contender)
+                .and_then(|rounds| spread(&rounds.values.into_values().collect_vec()));
+            of.map_or_else(String::new, |of| with_range(of, |value| amount(value, row.unit())))
         });
         vec![row.what.clone(), ours, kafka]
     });
@@ -176,31 +178,37 @@ fn start_up(page: &mut Page, source: &ExperimentFigures) {
 
 /// Each round of `costs` records the same tables, and for each a note that begins with its title.
 fn costs(page: &mut Page, run: &Run) {
-    let tables = Vec::from_iter(run.lines("costs").iter().filter_map(|it| match it {
+    let tables = Vec::from_iter(run.lines("costs").iter().filter_map(|line| match line {
         Line::Table { place, title, columns, rows } => Some(((title, columns), place, rows)),
         _ => None,
     }));
     let notes = notes(run, "costs");
     let mut notes: Vec<&str> = notes.lines().collect();
-    for (title, columns) in unique(tables.iter().map(|it| it.0)) {
-        let own = tables.iter().filter(|it| it.0.0 == title);
-        let own = Vec::from_iter(own.flat_map(|it| it.2.iter().map(|row| (case(it.1, row), row))));
-        let mut rows = unique(own.iter().map(|it| it.0.clone()));
+    for (title, columns) in unique(tables.iter().map(|table| table.0)) {
+        let own = tables.iter().filter(|table| table.0.0 == title);
+        let own = Vec::from_iter(
+            own.flat_map(|table| table.2.iter().map(|row| (case(table.1, row), row))),
+        );
+        let mut rows = unique(own.iter().map(|entry| entry.0.clone()));
         for row in &mut rows {
-            let rounds = Vec::from_iter(own.iter().filter(|it| it.0 == *row).map(|it| it.1));
+            let rounds =
+                Vec::from_iter(own.iter().filter(|entry| entry.0 == *row).map(|entry| entry.1));
             for at in 1..columns.len() {
                 let values: Vec<f64> =
-                    Vec::from_iter(rounds.iter().filter_map(|it| it.get(at)?.parse().ok()));
-                row.push(spread(&values).map_or_else(String::new, |it| with_range(it, digits)));
+                    Vec::from_iter(rounds.iter().filter_map(|cells| cells.get(at)?.parse().ok()));
+                row.push(
+                    spread(&values).map_or_else(String::new, |found| with_range(found, digits)),
+                );
             }
         }
         let head = format!("- {title}: ");
-        let method = notes.extract_if(.., |it| it.starts_with(&head)).map(|it| &it[head.len()..]);
+        let method =
+            notes.extract_if(.., |note| note.starts_with(&head)).map(|note| &note[head.len()..]);
         page.text += &format!("## {title}\n\n{}\n\n", method.collect::<Vec<_>>().join(" "));
         let heads = ["server", "mode"].into_iter().chain(columns.iter().map(String::as_str));
         page.text += &table(&heads.collect::<Vec<_>>(), rows);
     }
-    page.text.extend(notes.iter().map(|it| format!("{it}\n\n")));
+    page.text.extend(notes.iter().map(|note| format!("{note}\n\n")));
 }
 
 /// The text that tells a row from the others of its table.

@@ -103,26 +103,26 @@ fn retention<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Finding<'a> {
 pub fn sections(page: &mut Page, runs: &[Run]) {
     for subject in &SUBJECTS {
         let Some(source) = ExperimentFigures::of(runs, subject.experiment) else { continue };
-        let [phenomenon, latency] = subject.pictures.map(|it| declared(&source, it));
-        let [drawn_with, timed_with] =
-            [&phenomenon, &latency].map(|it| it.as_ref().map_or(&[][..], |it| &it.only));
-        let finding =
-            (subject.finding)(&source, drawn_with).map(|it| (format!(": {}", it.0), it.1));
+        let [phenomenon, latency] = subject.pictures.map(|name| declared(&source, name));
+        let [drawn_with, timed_with] = [&phenomenon, &latency]
+            .map(|picture| picture.as_ref().map_or(&[][..], |picture| &picture.only));
+        let finding = (subject.finding)(&source, drawn_with)
+            .map(|finding| (format!(": {}", finding.0), finding.1));
         let (finding, mut rows) = finding.unwrap_or_default();
         page.text += &format!("## {}{finding}\n\n", subject.title);
         let mut kinds = subject.latencies.to_vec();
         let read = source.figures(&format!("{COLD}_device_bytes"), timed_with);
-        if read.iter().any(|it| it.number() == Some(0.0)) {
-            kinds.retain(|it| it.0 != COLD);
+        if read.iter().any(|figure| figure.number() == Some(0.0)) {
+            kinds.retain(|kind| kind.0 != COLD);
             page.left_out.push(("Nothing was read from a device", "cold fetches".to_owned()));
         }
-        rows.extend(iproduct!(&kinds, QUANTILES).map(|((name, words), it)| {
-            source.row(&format!("{words}, {it}"), &format!("{name}_{it}"), timed_with)
+        rows.extend(iproduct!(&kinds, QUANTILES).map(|((name, words), quantile)| {
+            source.row(&format!("{words}, {quantile}"), &format!("{name}_{quantile}"), timed_with)
         }));
-        let has = |form: &Contender| rows.iter().any(|it| it.get(*form).is_some());
+        let has = |form: &Contender| rows.iter().any(|row| row.get(*form).is_some());
         let contenders = [RING, PLAIN_FORMS.into_iter().find(has).unwrap_or(PLAIN_FORMS[0])];
         page.compare(&rows, &[&contenders[..], &[("kafka", "Kafka")]].concat());
-        if let Some((picture, chart)) = phenomenon.and_then(|it| drawn(&source, it)) {
+        if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(&source, picture)) {
             page.show(subject.experiment, &chart, &picture.see);
         }
         if let Some(picture) = latency {
@@ -136,19 +136,20 @@ pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
     let of = |subject: &Subject| {
         let source = ExperimentFigures::of(std::slice::from_ref(run), subject.experiment)?;
         let picture = declared(&source, subject.pictures[1])?;
-        Some(subject.latencies.map(|it| files(&source, it.0, &picture.only)))
+        Some(subject.latencies.map(|kind| files(&source, kind.0, &picture.only)))
     };
     SUBJECTS.iter().filter_map(of).flatten().flatten().collect()
 }
 
 fn declared(source: &ExperimentFigures, name: &str) -> Option<Picture> {
     let all = pictures(std::slice::from_ref(source.run), &source.place.experiment);
-    all.into_iter().find(|it| it.name == name)
+    all.into_iter().find(|picture| picture.name == name)
 }
 
 fn files<'a>(source: &ExperimentFigures<'a>, name: &str, only: &Only) -> Vec<LatencyFile<'a>> {
     let all = source.run.latencies(&source.place.experiment).into_iter();
-    all.filter(|it| it.latency == name && source.has(it.place, it.parameters, only)).collect()
+    all.filter(|file| file.latency == name && source.has(file.place, file.parameters, only))
+        .collect()
 }
 
 /// The phenomenon is the same on every engine, so one is drawn.
@@ -156,13 +157,14 @@ fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart
     let runs = std::slice::from_ref(source.run);
     let place = source.place;
     let mut charts = select::charts(runs, &place.experiment, &picture).into_iter();
-    let is_here =
-        |it: &select::Setting| it.mode == place.mode && it.file_system == place.file_system;
-    let mut chart = charts.find(|it| is_here(&it.0))?.1;
+    let is_here = |setting: &select::Setting| {
+        setting.mode == place.mode && setting.file_system == place.file_system
+    };
+    let mut chart = charts.find(|entry| is_here(&entry.0))?.1;
     let engine = chart.panels.first()?.curves.first()?.engine.clone();
     chart.panels.truncate(1);
     chart.panels[0].title.clear();
-    chart.panels[0].curves.retain(|it| it.engine == engine);
+    chart.panels[0].curves.retain(|curve| curve.engine == engine);
     for curve in &mut chart.panels[0].curves {
         let label = curve.label.trim_start_matches(&format!("{engine}, "));
         curve.label = label.replace("walked bytes mean", "bytes that a lookup scans");
@@ -181,8 +183,8 @@ fn histograms(
     let experiment = &source.place.experiment;
     let all = Vec::from_iter(iproduct!(kinds, contenders).filter_map(|((name, words), of)| {
         let mut files = files(source, name, &picture.only);
-        files.retain(|it| it.place.engine == of.0);
-        Some((of, *words, median_round(&files).filter(|it| !it.is_empty())?))
+        files.retain(|file| file.place.engine == of.0);
+        Some((of, *words, median_round(&files).filter(|histogram| !histogram.is_empty())?))
     }));
     let Some((_, words, _)) = all.first() else { return };
     let title = format!("The latency of {words}");
@@ -194,15 +196,15 @@ fn histograms(
         "Plain files are uringlog without io_uring (`{}`). The raw logs are {} in \
          [{}](<{folder}>).\n\n",
         contenders[1].0,
-        kinds.iter().map(|it| format!("`{}.*.hlog`", it.0)).join(" and "),
+        kinds.iter().map(|kind| format!("`{}.*.hlog`", kind.0)).join(" and "),
         plain(&folder),
     );
 }
 
 /// In a sum of all rounds, the tail would be that of the machine's worst minute.
 fn median_round(files: &[LatencyFile]) -> Option<Histogram<u64>> {
-    let rounds = files.iter().map(|file| total(file.slices().iter().map(|it| &it.histogram)));
-    rounds.sorted_by_key(|it| it.value_at_quantile(0.9)).nth(files.len() / 2)
+    let rounds = files.iter().map(|file| total(file.slices().iter().map(|slice| &slice.histogram)));
+    rounds.sorted_by_key(|histogram| histogram.value_at_quantile(0.9)).nth(files.len() / 2)
 }
 
 /// The histogram of one kind of request, and the percentiles of all kinds.
@@ -212,7 +214,7 @@ fn panels(histograms: &[(Contender, &str, Histogram<u64>)], first: &str) -> Vec<
     let mut percentiles = Panel::new(Axis::log("percentile", Scale::Percentile), time());
     let edge = |bin: f64| 10f64.powf(bin / BINS_A_DECADE);
     let bin = |value: u64| (f64_of(value).log10() * BINS_A_DECADE).floor();
-    let both = || histograms.iter().filter(|it| it.1 == first).map(|it| &it.2);
+    let both = || histograms.iter().filter(|entry| entry.1 == first).map(|entry| &entry.2);
     let from = bin(both().map(Histogram::min).min().unwrap_or(1)) - 1.0;
     let to = bin(both().map(Histogram::max).max().unwrap_or(1)) + 1.0;
     for ((engine, name), words, histogram) in histograms {
@@ -220,20 +222,21 @@ fn panels(histograms: &[(Contender, &str, Histogram<u64>)], first: &str) -> Vec<
         let curve = |label, points| Curve { label, engine: (*engine).to_owned(), points };
         let mut points = select::percentile_points(histogram);
         // The least value is chance, and a line that ends before the median says nothing.
-        points.retain(|it| 1.0 < it.x && it.x.max(2.0) * ABOVE_MIN <= count);
+        points.retain(|point| 1.0 < point.x && point.x.max(2.0) * ABOVE_MIN <= count);
         percentiles.curves.push(curve(format!("{name}, {words}"), points));
         if *words == first {
             let step = |number: f64| {
-                let within =
-                    histogram.iter_recorded().filter(|it| bin(it.value_iterated_to()) == number);
-                let y = 100.0 * f64_of(within.map(|it| it.count_at_value()).sum()) / count;
+                let within = histogram
+                    .iter_recorded()
+                    .filter(|bucket| bin(bucket.value_iterated_to()) == number);
+                let y = 100.0 * f64_of(within.map(|bucket| bucket.count_at_value()).sum()) / count;
                 [edge(number), edge(number + 1.0)].map(|x| Point { x, low: y, y, high: y })
             };
-            let bins = (0..).map(|it| from + f64::from(it)).take_while(|it| *it <= to);
+            let bins = (0..).map(|step| from + f64::from(step)).take_while(|edge| *edge <= to);
             shares
                 .curves
                 .push(curve(format!("{name} (n = {count})"), bins.flat_map(step).collect()));
         }
     }
-    [shares, percentiles].into_iter().filter(|it| !it.is_empty()).collect()
+    [shares, percentiles].into_iter().filter(|panel| !panel.is_empty()).collect()
 }

@@ -31,9 +31,11 @@ pub const GROWTH: [(&str, &str); 2] = [("CPU per batch", "cpu_per_batch"), ("p99
 /// The row is empty if the runs lack its experiment.
 pub fn row(runs: &[Run], (what, load, figure): Key) -> Row<'_> {
     let row = match load {
-        CLUSTER => ExperimentFigures::of(runs, CLUSTER).map(|it| it.row(what, figure, &[])),
+        CLUSTER => {
+            ExperimentFigures::of(runs, CLUSTER).map(|figures| figures.row(what, figure, &[]))
+        }
         _ => ExperimentFigures::of(runs, "one-host")
-            .map(|it| it.row(what, figure, &only("load", load))),
+            .map(|figures| figures.row(what, figure, &only("load", load))),
     };
     row.unwrap_or_default()
 }
@@ -42,7 +44,8 @@ pub fn row(runs: &[Run], (what, load, figure): Key) -> Row<'_> {
 pub fn growth_rows<'a>(runs: &'a [Run], (what, figure): (&str, &str)) -> Vec<Row<'a>> {
     let Some(source) = ExperimentFigures::of(runs, "growth") else { return Vec::new() };
     let all = source.figures(figure, &[]).into_iter();
-    let counts = all.filter_map(|it| it.parameters.get("partitions")?.as_u64()).sorted().dedup();
+    let counts =
+        all.filter_map(|figure| figure.parameters.get("partitions")?.as_u64()).sorted().dedup();
     let rows = counts.map(|count| {
         let mut row = source.row("", figure, &only("partitions", count));
         row.what = format!("{} partitions, {what}", partitions(&row));
@@ -62,24 +65,25 @@ pub fn bars(runs: &[Run], title: &str, keys: &[Key], contenders: &[Contender]) -
         let axis = Axis::linear("", Scale::of_unit(row.unit()));
         let better = if axis.scale == Scale::Throughput { "more" } else { "less" };
         let title = format!("{} ({better} is better)", row.what);
-        let bars = contenders.iter().filter_map(|it| row.bar(*it)).collect();
+        let bars = contenders.iter().filter_map(|contender| row.bar(*contender)).collect();
         Panel { title, bars, ..Panel::new(axis.clone(), axis) }
     });
     chart(runs, "one-host", title, panels)
 }
 
 fn chart(runs: &[Run], of: &str, title: &str, panels: impl Iterator<Item = Panel>) -> Chart {
-    let setting = ExperimentFigures::of(runs, of).map(|it| super::setting(&it)).unwrap_or_default();
+    let setting =
+        ExperimentFigures::of(runs, of).map(|figures| super::setting(&figures)).unwrap_or_default();
     let subtitle = format!("Median and middle half of the rounds; {setting}");
     Chart {
         title: title.to_owned(),
         subtitle,
-        panels: panels.filter(|it| !it.is_empty()).collect(),
+        panels: panels.filter(|panel| !panel.is_empty()).collect(),
     }
 }
 
 pub fn ring(page: &mut Page, runs: &[Run]) {
-    if [PLAIN, DIRECT].iter().all(|it| row(runs, SMALL).ratio(RING, *it).is_none()) {
+    if [PLAIN, DIRECT].iter().all(|contender| row(runs, SMALL).ratio(RING, *contender).is_none()) {
         return;
     }
     page.text += "## The ring against plain files\n\nAll three contenders are uringlog, with the \
@@ -88,7 +92,7 @@ pub fn ring(page: &mut Page, runs: &[Run]) {
                   *Direct I/O* bypasses the page cache, and is what uringlog uses where io_uring \
                   is refused. Resident memory is mostly the write cache, which all three \
                   have.\n\n";
-    let rows = ONE_HOST.iter().chain([&MEMORY]).map(|it| row(runs, *it)).collect_vec();
+    let rows = ONE_HOST.iter().chain([&MEMORY]).map(|key| row(runs, *key)).collect_vec();
     page.compare(&rows, &[RING, DIRECT, PLAIN]);
     let title = "CPU time of uringlog on plain files, with direct I/O, and on io_uring";
     let chart = bars(runs, title, &[SMALL_CPU, LARGE_CPU, TAIL_CPU], &[PLAIN, DIRECT, RING]);
@@ -100,15 +104,19 @@ pub fn growth(page: &mut Page, runs: &[Run]) {
         let rows = growth_rows(runs, figure);
         let mut x = Axis::log("partitions", Scale::Plain);
         x.marks.extend(
-            rows.iter().filter_map(|it| Some((it.parameter("partitions")?, partitions(it)))),
+            rows.iter().filter_map(|row| Some((row.parameter("partitions")?, partitions(row)))),
         );
-        let curves = [URINGLOG, KAFKA].map(|it| {
+        let curves = [URINGLOG, KAFKA].map(|contender| {
             let points = rows.iter().filter_map(|row| {
                 let x = row.parameter("partitions")?;
-                let of = row.get(it)?.of;
+                let of = row.get(contender)?.of;
                 Some(Point { x, low: of.min, y: of.median, high: of.max })
             });
-            Curve { label: it.1.to_owned(), engine: it.0.to_owned(), points: points.collect() }
+            Curve {
+                label: contender.1.to_owned(),
+                engine: contender.0.to_owned(),
+                points: points.collect(),
+            }
         });
         Panel {
             curves: curves.into(),

@@ -40,8 +40,15 @@ pub struct Page<'a> {
 /// Builds the page from runs that hold finished cells only.
 pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     let text = format!("# {TITLE}\n\n");
-    let (pictures, ratios, ranges, left_out) = Default::default();
-    let mut page = Page { text, pictures, appendix_at: None, layout, ratios, ranges, left_out };
+    let mut page = Page {
+        text,
+        pictures: Default::default(),
+        appendix_at: None,
+        layout,
+        ratios: Default::default(),
+        ranges: Default::default(),
+        left_out: Default::default(),
+    };
     page.warn(runs, note);
     answer::first_screen(&mut page, runs);
     experiments::sections(&mut page, runs);
@@ -65,28 +72,31 @@ impl Page<'_> {
     fn compare(&mut self, rows: &[Row], contenders: &[Contender]) {
         let first = contenders[0];
         let rivals = &contenders[1..];
-        let quotients = Vec::from_iter(rivals.iter().map(|it| format!("{} ÷ {}", first.1, it.1)));
+        let quotients =
+            Vec::from_iter(rivals.iter().map(|contender| format!("{} ÷ {}", first.1, contender.1)));
         let mut lines = Vec::new();
         for row in rows {
             let mut cells = vec![row.what.clone()];
-            cells.extend(contenders.iter().map(|it| row.shown(*it).unwrap_or_default()));
+            cells.extend(
+                contenders.iter().map(|contender| row.shown(*contender).unwrap_or_default()),
+            );
             for (rival, head) in rivals.iter().zip(&quotients) {
-                let ratio = row.ratio(first, *rival).filter(|_| row.is_judged());
-                let mut cell = ratio.map(|it| it.shown()).unwrap_or_default();
-                if self.appendix_at.is_none() && ratio.is_some_and(|it| it.is_wide()) {
+                let ratio = if row.is_judged() { row.ratio(first, *rival) } else { None };
+                let mut cell = ratio.map(|ratio| ratio.shown()).unwrap_or_default();
+                if self.appendix_at.is_none() && ratio.is_some_and(|ratio| ratio.is_wide()) {
                     self.ranges.push(vec![row.what.clone(), head.clone(), cell]);
                     cell = format!("[a wide range]({}#wide-ranges)", self.layout.tables());
                 }
                 self.ratios.extend(ratio);
                 cells.push(cell);
             }
-            for it in contenders.iter().filter(|it| row.is_thin(**it)) {
-                let what = format!("{} ({})", row.what, it.1);
+            for contender in contenders.iter().filter(|contender| row.is_thin(**contender)) {
+                let what = format!("{} ({})", row.what, contender.1);
                 self.left_out.push(("Too few samples for the percentile", what));
             }
             lines.push(cells);
         }
-        let heads = ["figure"].into_iter().chain(contenders.iter().map(|it| it.1));
+        let heads = ["figure"].into_iter().chain(contenders.iter().map(|contender| contender.1));
         self.text +=
             &table(&Vec::from_iter(heads.chain(quotients.iter().map(String::as_str))), lines);
     }
@@ -98,7 +108,7 @@ impl Page<'_> {
             let cells = &run.state.cells;
             let planned = run.state.planned;
             if run.state.state != State::Complete {
-                let done = cells.iter().filter(|it| it.state == "done").count();
+                let done = cells.iter().filter(|cell| cell.state == "done").count();
                 let label = plain(&run.label);
                 all.push(format!(
                     "**Partial:** {label} finished {done} of {planned} measurements."
@@ -107,7 +117,8 @@ impl Page<'_> {
             if run.machine.build == "debug" || run.machine.scale == "quick" {
                 all.push("**Not for quoting:** a quick run or a debug build is too rough.".into());
             }
-            let needs_rounds = run.figures.iter().any(|it| !it.parameters.contains_key("turn"));
+            let needs_rounds =
+                run.figures.iter().any(|figure| !figure.parameters.contains_key("turn"));
             if needs_rounds && usize_of(run.machine.rounds.into()) < ROUNDS_MIN {
                 all.push(
                     "**Few rounds:** one or two show the behaviour and the size of a figure, but \
@@ -116,7 +127,7 @@ impl Page<'_> {
                 );
             }
         }
-        self.text.extend(unique(all.into_iter()).iter().map(|it| format!("> {it}\n\n")));
+        self.text.extend(unique(all.into_iter()).iter().map(|note| format!("> {note}\n\n")));
     }
 
     fn closing(&mut self, runs: &[Run]) {
@@ -133,8 +144,9 @@ impl Page<'_> {
         self.leave_out_unfinished(runs);
         self.omissions();
         if !self.layout.is_published {
-            let link = |it: &str| format!("[{}]({})", plain(it), self.layout.appendix(it));
-            let links = Vec::from_iter(names(runs).iter().map(|it| link(it)).chain([link("runs")]));
+            let link = |name: &str| format!("[{}]({})", plain(name), self.layout.appendix(name));
+            let links =
+                Vec::from_iter(names(runs).iter().map(|name| link(name)).chain([link("runs")]));
             self.text += &format!("All checks and figures: {}.\n\n", links.join(", "));
         }
     }
@@ -142,9 +154,9 @@ impl Page<'_> {
     fn leave_out_unfinished(&mut self, runs: &[Run]) {
         let all = &mut self.left_out;
         for run in runs {
-            let skipped = run.state.skipped.iter().filter(|it| !it.contains("no such thing"));
-            all.extend(skipped.map(|it| ("Not run", plain(it))));
-            for cell in run.state.cells.iter().filter(|it| it.state != "done") {
+            let skipped = run.state.skipped.iter().filter(|note| !note.contains("no such thing"));
+            all.extend(skipped.map(|note| ("Not run", plain(note))));
+            for cell in run.state.cells.iter().filter(|cell| cell.state != "done") {
                 let place = &cell.place;
                 let why = cell.reason.as_deref().unwrap_or_default();
                 let on = if place.engine == "none" { "all engines" } else { &place.engine };
@@ -163,9 +175,9 @@ impl Page<'_> {
 
     fn omissions(&mut self) {
         let all = unique(self.left_out.drain(..));
-        let list = unique(all.iter().map(|it| it.0)).into_iter().map(|why| {
+        let list = unique(all.iter().map(|entry| entry.0)).into_iter().map(|why| {
             let what: Vec<_> =
-                all.iter().filter(|it| it.0 == why).map(|it| it.1.as_str()).collect();
+                all.iter().filter(|entry| entry.0 == why).map(|entry| entry.1.as_str()).collect();
             format!("- {why}: {}.\n", what.join("; "))
         });
         if !all.is_empty() {
@@ -187,25 +199,25 @@ fn setting(source: &ExperimentFigures) -> String {
 /// The machine and its disk, in a line for each run.
 fn machines(runs: &[Run]) -> String {
     let line = |run: &Run| {
-        let it = &run.machine;
-        let disk = it.file_systems.first().map_or_else(String::new, |disk| {
-            let here = run.noise.iter().filter(|it| it.file_system == disk.label);
-            let syncs = spread(&here.map(|it| f64_of(it.sync_ns)).collect::<Vec<_>>());
-            let syncs = syncs.map_or_else(String::new, |it| {
+        let machine = &run.machine;
+        let disk = machine.file_systems.first().map_or_else(String::new, |disk| {
+            let here = run.noise.iter().filter(|sample| sample.file_system == disk.label);
+            let syncs = spread(&here.map(|sample| f64_of(sample.sync_ns)).collect::<Vec<_>>());
+            let syncs = syncs.map_or_else(String::new, |spread| {
                 let [median, min, max] =
-                    [it.median, it.min, it.max].map(|it| Scale::Time.shown(it));
+                    [spread.median, spread.min, spread.max].map(|time| Scale::Time.shown(time));
                 format!(", where appending 4 KiB and syncing took {median} ({min} to {max})")
             });
             format!(" The disk has {}{syncs}.", disk.kind.split(" (").next().unwrap_or_default())
         });
-        let day = it.date.split('T').next();
-        let gigabytes = it.memory_bytes / 1_000_000_000;
+        let day = machine.date.split('T').next();
+        let gigabytes = machine.memory_bytes / 1_000_000_000;
         let day = day.unwrap_or_default();
-        let revision = &it.revision;
+        let revision = &machine.revision;
         plain(&format!(
             "Measured on {day} at revision {revision}, on {} cores ({}) that the clients share, \
              with {gigabytes} GB and Linux {}.{disk}",
-            it.cores, it.processor, it.kernel
+            machine.cores, machine.processor, machine.kernel
         )) + "\n\n"
     };
     unique(runs.iter().map(line)).concat()

@@ -33,8 +33,8 @@ impl Ratio {
     /// Returns `None` if the two have no round in common.
     pub fn paired(one: &Rounds, other: &Rounds) -> Option<Ratio> {
         let ratios =
-            one.values.iter().filter_map(|(round, it)| Some(it / other.values.get(round)?));
-        let ratios = Vec::from_iter(ratios.filter(|it| it.is_normal()));
+            one.values.iter().filter_map(|(round, value)| Some(value / other.values.get(round)?));
+        let ratios = Vec::from_iter(ratios.filter(|ratio| ratio.is_normal()));
         let median = one.of.median / other.of.median;
         let interval = median_interval(&ratios)?;
         let of = Spread { min: interval.min.min(median), median, max: interval.max.max(median) };
@@ -78,7 +78,7 @@ mod tests {
 
     /// The machine's speed doubles from round to round.
     fn rounds(factors: &[f64]) -> Rounds {
-        let values = (0..).zip(factors).map(|(at, it)| ((at, 0), it * f64::from(1 << at)));
+        let values = (0..).zip(factors).map(|(at, factor)| ((at, 0), factor * f64::from(1 << at)));
         Rounds::new(values.collect()).expect("there are values")
     }
 
@@ -95,7 +95,10 @@ mod tests {
         ];
         for (factors, shown, direction) in cases {
             let ratio = Ratio::paired(&rounds(factors), &rounds(&vec![1.0; factors.len()]));
-            assert_eq!(ratio.map(|it| (it.shown(), it.direction)), Some((shown.into(), direction)));
+            assert_eq!(
+                ratio.map(|ratio| (ratio.shown(), ratio.direction)),
+                Some((shown.into(), direction))
+            );
         }
     }
 }

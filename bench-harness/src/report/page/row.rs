@@ -50,21 +50,26 @@ impl<'a> ExperimentFigures<'a> {
     /// From the first run that has the experiment: its first file system, in device mode if it can.
     pub fn of(runs: &'a [Run], experiment: &str) -> Option<ExperimentFigures<'a>> {
         runs.iter().find_map(|run| {
-            let places = run.figures.iter().map(|it| &it.place);
-            let places = places.filter(|it| it.experiment == experiment);
-            Some(ExperimentFigures { run, place: places.min_by_key(|it| it.mode != "device")? })
+            let places = run.figures.iter().map(|figure| &figure.place);
+            let places = places.filter(|place| place.experiment == experiment);
+            Some(ExperimentFigures {
+                run,
+                place: places.min_by_key(|place| place.mode != "device")?,
+            })
         })
     }
 
     pub fn has(&self, place: &Place, parameters: &BTreeMap<String, Value>, only: &Only) -> bool {
         let Place { experiment, mode, file_system, .. } = self.place;
         (experiment, mode, file_system) == (&place.experiment, &place.mode, &place.file_system)
-            && only.iter().all(|(name, it)| parameters.get(name).unwrap_or(&Value::Null) == it)
+            && only
+                .iter()
+                .all(|(name, value)| parameters.get(name).unwrap_or(&Value::Null) == value)
     }
 
     pub fn figures(&self, name: &str, only: &Only) -> Vec<&'a Figure> {
-        let all = self.run.figures.iter().filter(|it| it.figure == name);
-        all.filter(|it| self.has(&it.place, &it.parameters, only)).collect()
+        let all = self.run.figures.iter().filter(|figure| figure.figure == name);
+        all.filter(|figure| self.has(&figure.place, &figure.parameters, only)).collect()
     }
 
     /// In `what`, the word RATE stands for the rate that was offered.
@@ -98,7 +103,7 @@ impl Rounds {
 
 impl Row<'_> {
     pub fn unit(&self) -> &str {
-        self.figures.first().map_or("", |it| &it.unit)
+        self.figures.first().map_or("", |figure| &figure.unit)
     }
 
     pub fn parameter(&self, name: &str) -> Option<f64> {
@@ -112,20 +117,23 @@ impl Row<'_> {
 
     /// Whether the figure is a cost or a speed, and not a description of the run.
     pub fn is_judged(&self) -> bool {
-        self.figures.iter().any(|it| matches!(it.better, Better::Lower | Better::Higher))
+        self.figures.iter().any(|figure| matches!(figure.better, Better::Lower | Better::Higher))
     }
 
     /// Whether the recorder has marked a percentile as having fewer than ten values above it.
     pub fn is_thin(&self, of: Contender) -> bool {
-        let is_marked = |it: &Figure| it.unit == "ns" && it.better == Better::None;
-        self.of(of).any(|it| is_marked(it) && !it.figure.starts_with("generator"))
+        let is_marked = |figure: &Figure| figure.unit == "ns" && figure.better == Better::None;
+        self.of(of).any(|figure| is_marked(figure) && !figure.figure.starts_with("generator"))
     }
 
     /// A contender's figure, if it may be quoted.
     pub fn get(&self, of: Contender) -> Option<Rounds> {
-        let turn = |it: &Figure| it.parameters.get("turn").and_then(Value::as_u64).unwrap_or(0);
-        let values = self.of(of).filter_map(|it| Some(((it.place.round, turn(it)), it.number()?)));
-        Rounds::new(values.collect()).filter(|_| !self.is_thin(of))
+        let turn =
+            |figure: &Figure| figure.parameters.get("turn").and_then(Value::as_u64).unwrap_or(0);
+        let values = self
+            .of(of)
+            .filter_map(|figure| Some(((figure.place.round, turn(figure)), figure.number()?)));
+        if self.is_thin(of) { None } else { Rounds::new(values.collect()) }
     }
 
     pub fn shown(&self, of: Contender) -> Option<String> {
@@ -144,6 +152,6 @@ impl Row<'_> {
     }
 
     fn of(&self, of: Contender) -> impl Iterator<Item = &Figure> {
-        self.figures.iter().copied().filter(move |it| it.place.engine == of.0)
+        self.figures.iter().copied().filter(move |figure| figure.place.engine == of.0)
     }
 }

@@ -21,11 +21,12 @@ pub fn declare(context: &Context, recorder: &mut Recorder) {
 
 /// The percentage that is nearest to `to`.
 pub fn nearest(percents: &[u64], to: u64) -> Option<u64> {
-    percents.iter().copied().min_by_key(|it| it.abs_diff(to))
+    percents.iter().copied().min_by_key(|percent| percent.abs_diff(to))
 }
 
 fn at_fixed_rates(recorder: &mut Recorder, load: Load) {
-    let figures = ["p50", "p99"].map(|it| format!("{}_latency_{it}", figure_name(load))).to_vec();
+    let figures =
+        ["p50", "p99"].map(|quantile| format!("{}_latency_{quantile}", figure_name(load))).to_vec();
     let picture = Picture::new(
         &format!("{}-latency-at-fixed-rates", name(load)),
         &format!("Latency of {} at the same rates for all engines", name(load)),
@@ -41,7 +42,7 @@ fn of_load(recorder: &mut Recorder, load: Load, middle: u64, most: u64) {
     let base = |picture: Picture| picture.only("load", name).only("varied", "nothing");
     let latency = format!("{figure}_latency");
     let [p50, p99, late] =
-        ["p50", "p99", "p99_of_a_late_generator"].map(|it| format!("{latency}_{it}"));
+        ["p50", "p99", "p99_of_a_late_generator"].map(|quantile| format!("{latency}_{quantile}"));
     recorder.picture(base(Picture::new(
         &format!("{name}-latency-by-share"),
         &format!("Latency of {name} against the share of the maximum that is offered"),

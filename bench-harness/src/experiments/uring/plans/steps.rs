@@ -121,7 +121,7 @@ impl<D: Disk> StepDisk<D> {
             }
         };
         if is_whole {
-            parted.step = parted.step + 1;
+            parted.step += 1;
             parted.pieces = 0;
             parted.bytes = ByteCount(0);
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     fn write(file: FileId, parts: &[&'static str]) -> Step {
-        let parts = parts.iter().map(|it| (*it).into()).collect();
+        let parts = parts.iter().map(|part| (*part).into()).collect();
         Step::Write { file, at: Position(0), parts }
     }
 

@@ -233,9 +233,10 @@ mod tests {
     fn positions_are_all_different() {
         for file_bytes in [40_000, 80_000, 1 << 20, 13_000_000] {
             let many = Many { file_bytes, ..many(Mode::Mapped) };
-            let mut seen: Vec<u64> = (0..many.slots()).map(|it| many.position(it)).collect();
+            let mut seen: Vec<u64> = (0..many.slots()).map(|slot| many.position(slot)).collect();
             seen.sort_unstable();
-            let expected: Vec<u64> = (0..many.slots()).map(|it| it * many.response_bytes).collect();
+            let expected: Vec<u64> =
+                (0..many.slots()).map(|slot| slot * many.response_bytes).collect();
             assert_eq!(seen, expected);
         }
     }

@@ -1,27 +1,30 @@
-//! Compaction of a log's sealed segments: a round's slices are plans of the housekeeping lane, one
-//! at a time, and only when that lane has nothing else to do. Appends and reads go on meanwhile.
+//! Plans the I/O that compacts a log's sealed segments. [`super::clean`] decides what is kept.
 //!
-//! What is written stands under names that end in `.cleaned` until it is whole and durable. Then
-//! one plan gives it the place of the old segments, in an order in which a crash at any step leaves
-//! either the old ones or what recovery finishes (`LocalLog#replaceSegments`):
+//! A *round* of compaction runs as a series of plans in the housekeeping lane, one at a time, and
+//! only when that lane has nothing else to do. Appends and reads continue meanwhile.
 //!
-//! 1. every new file becomes `.swap`; the directory is synced: from here on the swap is finished,
-//!    before that it is undone;
-//! 2. every old file becomes `.deleted`; the directory is synced;
-//! 3. `.swap` goes away; the directory is synced.
+//! The files of a new segment have the suffix `.cleaned` until they are complete and durable. Then
+//! one plan, the *swap*, replaces the old segments with the new one (`LocalLog#replaceSegments`). A
+//! crash at any step leaves either the old segments or a swap that recovery can finish:
 //!
-//! Until the plan is over nobody may open one of the segments by its name. Readers that have the
-//! old files open read on: these are unlinked with the delay of every deletion.
+//! 1. Every new file is renamed to `.swap`, and the directory is synced. Recovery undoes a swap
+//!    that has not reached this point, and finishes one that has.
+//! 2. Every old file is renamed to `.deleted`, and the directory is synced.
+//! 3. The new files lose the suffix `.swap`, and the directory is synced.
 //!
-//! A swap that runs out of space or descriptors is *interrupted*: its other steps run later.
+//! During the swap nobody may open one of these segments by name. Readers that have the old files
+//! open can continue, because those files are unlinked after the same delay as in any deletion.
+//!
+//! A swap that runs out of space or descriptors is *interrupted*: its remaining steps run later.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::BytesMut;
 
 use super::clean::{
-    CleanError, Cleanable, CleanedTransactions, InputSegment, Measured, Output, Phase, Round,
-    RoundEnd, RoundOptions, RoundReport, With, cleanable, groups,
+    CleanError, Cleanable, CleanedTransactions, InputSegment, LogContext, Output, Phase, ReadRange,
+    Round, RoundEnd, RoundOptions, RoundReport, SegmentSizes, cleanable, groups,
 };
 use super::complete::Completed;
 use super::config::LogConfig;
@@ -31,38 +34,39 @@ use super::segment::{Extras, SealedSegment, u32_of};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::units::{Offset, Position, Timestamp, usize_of};
+use crate::units::{ByteCount, Offset, Position, Timestamp, usize_of};
 
-/// The files of a segment that a round writes.
-const KINDS: [FileKind; 4] =
+/// The kinds of files that a round writes for a new segment.
+const OUTPUT_KINDS: [FileKind; 4] =
     [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex];
 
-/// What a plan of a round does.
+/// The purpose of one plan of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Slice {
-    /// Reads a piece, after writing what stays of the last one.
+    /// Writes the records that were kept from the previous read, and reads the next bytes.
     Read,
-    /// Ends the new segment: indexes, syncs.
+    /// Writes the new segment's indexes, and syncs its files.
     Finish,
-    /// Changes names.
+    /// Renames the files, so that the new segment replaces the old ones.
     Swap,
-    /// Removes what was written.
+    /// Closes the files of a round that ends early, and removes its unfinished output.
     Undo,
 }
 
-/// What cleaning keeps of a log.
+/// The compaction state of a log.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
     round: Option<Box<Round>>,
-    /// First offset that no round has cleaned, if one has cleaned any.
+    /// The first offset that no round has cleaned. It is `None` before the first round.
     first_dirty: Option<Offset>,
-    over: Option<RoundReport>,
-    /// The steps that an interrupted swap has left.
+    /// The report of the last round, until the shard takes it.
+    report: Option<RoundReport>,
+    /// The remaining steps of an interrupted swap.
     swap_rest: Option<Vec<Step>>,
 }
 
 impl Cleaning {
-    /// Whether the output of a round is taking the names of its segments.
+    /// Whether a swap has begun and is not complete.
     pub fn is_swapping(&self) -> bool {
         self.round.as_ref().is_some_and(|round| round.is_swapping)
     }
@@ -71,22 +75,22 @@ impl Cleaning {
         self.round.is_some()
     }
 
-    /// When the round wants to go on.
+    /// The time at which the round may continue, if there is a round.
     pub fn due(&self) -> Option<Timestamp> {
         self.round.as_ref().map(|round| round.due())
     }
 
-    /// Files that the round has open.
+    /// The files that the round has open.
     pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
-        self.round.iter().flat_map(|round| round.open.iter().copied())
+        self.round.iter().flat_map(|round| round.open_files.iter().copied())
     }
 
-    /// The steps that end an interrupted swap, even of a round that was given up since.
+    /// Takes the steps that finish an interrupted swap, even if its round was aborted since.
     pub fn take_swap_rest(&mut self) -> Option<Steps> {
         self.swap_rest.take().map(Steps::from_vec)
     }
 
-    /// The round goes on at once, whatever its rate.
+    /// Lets the round continue at once, despite its rate limit.
     pub fn end_pause(&mut self) {
         if let Some(round) = &mut self.round {
             round.not_before = None;
@@ -96,48 +100,56 @@ impl Cleaning {
     /// Ends the round at the next opportunity.
     pub fn abort(&mut self) {
         if let Some(round) = &mut self.round {
-            round.give_up(RoundEnd::Aborted);
+            round.end_with(RoundEnd::Aborted);
         }
     }
 
     /// Ends the round with an error at the next opportunity.
     pub fn fail(&mut self, error: CleanError) {
         if let Some(round) = &mut self.round {
-            round.give_up(RoundEnd::Failed(error));
+            round.end_with(RoundEnd::Failed(error));
         }
     }
 }
 
 impl PartitionLog {
-    /// What of the log may be cleaned; `None` when it isn't compacted or doesn't serve, and while a
-    /// round is in flight.
+    /// The part of the log that a round could clean now. Returns `None` if the log is not
+    /// compacted, is out of service, is busy, has corrupt ranges or has segments in the bucket.
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
-        let is_wanted = self.state == LogState::Serving && self.config.cleanup_policy.compact;
-        let is_busy = self.cleaning.is_in_flight() || self.is_paused();
-        // Records in the bucket would outlast their tombstones and markers.
-        if !is_wanted || is_busy || self.has_corrupt_ranges() || self.catalog().is_some() {
+        if self.state != LogState::Serving || !self.config.cleanup_policy.compact {
             return None;
         }
+        let is_busy = self.cleaning.is_in_flight() || self.is_paused();
+        // Records in the bucket would outlast their tombstones and markers.
+        let has_remote_segments = self.catalog().is_some();
+        if is_busy || self.has_corrupt_ranges() || has_remote_segments {
+            return None;
+        }
+
         let segments: Vec<_> = self.segments().collect();
-        let firsts: Vec<_> =
-            self.sealed.iter().map(|it| it.first_timestamp.unwrap_or(Timestamp::NONE)).collect();
+        let first_timestamps: Vec<_> = self
+            .sealed
+            .iter()
+            .map(|segment| segment.first_timestamp.unwrap_or(Timestamp::NONE))
+            .collect();
         // A segment that is not flushed yet is open, and may still be written to.
-        let unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
-        let limit = self.last_stable().min(unflushed);
+        let first_unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
+        let limit = self.last_stable().min(first_unflushed);
         let checkpoint = self.cleaning.first_dirty;
         let log_start = self.cursors.log_start;
-        Some(cleanable(&segments, &firsts, checkpoint, log_start, limit, &self.config, now))
+        let config = &self.config;
+        Some(cleanable(&segments, &first_timestamps, checkpoint, log_start, limit, config, now))
     }
 
     /// Whether the last round ended inside a segment, as it does when its map is full.
     pub fn is_partly_cleaned(&self) -> bool {
-        self.cleaning.first_dirty.is_some_and(|offset| {
-            let is_inside = self.sealed.binary_search_by_key(&offset, |it| it.base).is_err();
-            is_inside && self.cursors.log_start < offset && offset < self.active.base
-        })
+        let Some(first_dirty) = self.cleaning.first_dirty else { return false };
+        let is_segment_base =
+            self.sealed.binary_search_by_key(&first_dirty, |segment| segment.base).is_ok();
+        !is_segment_base && self.cursors.log_start < first_dirty && first_dirty < self.active.base
     }
 
-    /// First offset that no round has cleaned: the log's line in `cleaner-offset-checkpoint`.
+    /// The first offset that no round has cleaned. `cleaner-offset-checkpoint` stores this value.
     pub fn first_dirty(&self) -> Option<Offset> {
         self.cleaning.first_dirty
     }
@@ -147,26 +159,31 @@ impl PartitionLog {
         self.config.cleanup_policy.compact || self.first_dirty().is_some()
     }
 
-    /// Takes what `cleaner-offset-checkpoint` says, or forgets what it said. A value outside of the
-    /// log is noticed by [`PartitionLog::cleanable`].
+    /// Sets the first dirty offset from `cleaner-offset-checkpoint`, or forgets it with `None`.
+    /// [`PartitionLog::cleanable`] detects a value that lies outside the log.
     pub fn set_first_dirty(&mut self, first_dirty: Option<Offset>) {
         self.cleaning.first_dirty = first_dirty;
     }
 
-    /// Begins a round; its plans are the housekeeping lane's last ones.
+    /// Begins a round. Its plans have the lowest priority in the housekeeping lane.
     ///
     /// # Panics
-    /// While one is in flight.
+    /// If a round is already in flight.
     pub fn begin_cleaning(&mut self, cleanable: &Cleanable, options: RoundOptions, now: Timestamp) {
         assert!(!self.cleaning.is_in_flight(), "one round at a time");
-        let Cleanable { first_dirty, first_uncleanable, .. } = *cleanable;
-        self.confirm_dirty(first_dirty);
-        let is_dirty =
-            |it: &&SealedSegment| first_dirty < it.next_base && it.base < first_uncleanable;
-        let dirty = self.sealed.iter().filter(is_dirty).map(SealedSegment::source).collect();
-        let mut round = Round::new(options, first_dirty, first_uncleanable, dirty, now);
-        round.transactions.add(self.aborted(first_dirty, first_uncleanable).copied());
-        self.cleaning.over = None;
+        let from = cleanable.first_dirty;
+        let upper = cleanable.first_uncleanable;
+        self.confirm_dirty(from);
+
+        let dirty_segments = self
+            .sealed
+            .iter()
+            .filter(|segment| segment.next_base > from && segment.base < upper)
+            .map(SealedSegment::to_input)
+            .collect();
+        let mut round = Round::new(options, from, upper, dirty_segments, now);
+        round.transactions.add(self.aborted(from, upper).copied());
+        self.cleaning.report = None;
         self.cleaning.round = Some(Box::new(round));
     }
 
@@ -180,66 +197,77 @@ impl PartitionLog {
         self.cleaning.abort();
     }
 
-    /// What the round that is over has done; once.
+    /// Takes the report of the round that has ended. Each report is returned once.
     pub fn take_cleaned(&mut self) -> Option<RoundReport> {
-        self.cleaning.over.take()
+        self.cleaning.report.take()
     }
 
-    /// The record of the commit journal that a replay must have passed before the round can go on.
+    /// The record of the commit journal that holds up the round's swap, if any. The swap can begin
+    /// once a replay of the journal would start after this record.
     pub fn awaited_record(&self) -> Option<u64> {
         let round = self.cleaning.round.as_ref()?;
-        let is_waiting = round.phase == Phase::Swap && !round.is_swapping;
-        let records = self.of_group(round).filter_map(|segment| segment.last_record);
-        records.filter(|record| is_waiting && self.journaled.is_needed(*record)).max()
+        let waits_for_swap = round.phase == Phase::Swap && !round.is_swapping;
+        if !waits_for_swap {
+            return None;
+        }
+        self.segments_of_group(round)
+            .filter_map(|segment| segment.last_record)
+            .filter(|&record| self.journaled.is_needed(record))
+            .max()
     }
 
-    /// Whether a swap waits for space or descriptors, with some of its names changed.
+    /// Whether a swap has renamed some of its files, and now waits for space or descriptors.
     pub fn is_swap_interrupted(&self) -> bool {
         self.cleaning.swap_rest.is_some()
     }
 
-    /// Whether a plan or a truncation may be giving this segment's names to other files.
+    /// Whether a swap or a truncation may be giving this segment's names to other files.
     pub(super) fn is_swapping(&self, segment: Offset) -> bool {
         self.is_paused()
             || self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
     }
 
-    /// The next plan of the round, unless it has to wait.
+    /// Returns the round's next plan, unless the round has to wait or has ended.
     pub(super) fn cleaning_job(&mut self, now: Timestamp) -> Option<(Slice, Steps)> {
-        if let Some(rest) = self.cleaning.take_swap_rest() {
-            return Some((Slice::Swap, rest));
+        if let Some(steps) = self.cleaning.take_swap_rest() {
+            return Some((Slice::Swap, steps));
         }
         let mut round = self.cleaning.round.take()?;
         if round.is_paused(now) {
             self.cleaning.round = Some(round);
             return None;
         }
-        let next = match round.end {
-            None => self.next_slice(&mut round),
-            Some(_) => self.undo(&round).map(|steps| (Slice::Undo, steps)),
+
+        let job = if round.end.is_some() {
+            self.undo_steps(&round).map(|steps| (Slice::Undo, steps))
+        } else {
+            self.next_slice(&mut round)
         };
-        let is_over = next.is_none() && round.end.is_some();
-        match is_over {
-            true => self.end_round(&round),
-            false => self.cleaning.round = Some(round),
+        if job.is_none() && round.end.is_some() {
+            self.end_round(&round);
+        } else {
+            self.cleaning.round = Some(round);
         }
-        next
+        job
     }
 
-    /// What to do next; `None` when it has to wait, or is over, which its end says.
+    /// Advances the round to its next plan. Returns `None` if the swap has to wait, or if there is
+    /// nothing to clean. In the second case it sets `round.end`.
     fn next_slice(&mut self, round: &mut Round) -> Option<(Slice, Steps)> {
         loop {
-            if let Some((at, length)) = round.wanted() {
-                return Some((Slice::Read, self.read_steps(round, at, length)));
+            if let Some(range) = round.next_read() {
+                return Some((Slice::Read, self.read_steps(round, range)));
             }
-            if self.end_source(round) || round.next_source() {
+            if round.begin_next_segment() {
                 continue;
             }
+
+            // The current phase has read all of its segments.
             match round.phase {
                 Phase::Map => {
-                    self.group(round);
-                    if !self.begin_group(round) {
-                        round.give_up(RoundEnd::Done);
+                    self.prepare_second_pass(round);
+                    self.begin_next_group_or_end(round);
+                    if round.end.is_some() {
                         return None;
                     }
                 }
@@ -249,205 +277,249 @@ impl PartitionLog {
         }
     }
 
-    /// Forgets a segment that is read to its end; its file is closed with the round's next plan.
-    fn end_source(&self, round: &mut Round) -> bool {
-        round.reading.take().is_some()
-    }
-
-    fn read_steps(&mut self, round: &mut Round, at: Position, length: u64) -> Steps {
+    /// Plans to write the output so far, to close finished input files, and to read `range`.
+    fn read_steps(&mut self, round: &mut Round, range: ReadRange) -> Steps {
         let mut steps = Steps::new();
         if let Some(output) = &mut round.output {
-            if output.size.0 == 0 && !round.open.contains(&output.file) {
-                steps.extend(self.begin_steps(output));
+            if output.size.0 == 0 && !round.open_files.contains(&output.file) {
+                steps.extend(self.create_output_steps(output));
             }
-            steps.extend(output.write_step());
+            if let Some(write) = output.take_write_step() {
+                steps.push(write);
+            }
         }
-        let reading = round.reading.as_mut().expect("it has more");
-        let kept = [round.output.as_ref().map(|output| output.file), reading.file];
-        let done = |file: &&FileId| !kept.contains(&Some(**file));
-        steps.extend(round.open.iter().filter(done).map(|file| Step::Close { file: *file }));
-        let file = match reading.file {
+
+        let cursor = round.cursor.as_mut().expect("it has more");
+        let output_file = round.output.as_ref().map(|output| output.file);
+        for &file in &round.open_files {
+            let is_in_use = Some(file) == output_file || Some(file) == cursor.file;
+            if !is_in_use {
+                steps.push(Step::Close { file });
+            }
+        }
+
+        let file = match cursor.file {
             Some(file) => file,
             None => {
                 let file = self.new_file();
-                let base = reading.source.base;
-                let place = self.place_of(SegmentFile::new(base, FileKind::Log));
+                let place = self.place_of(SegmentFile::new(cursor.segment.base, FileKind::Log));
                 steps.push(Step::Open { file, place });
-                reading.file = Some(file);
+                cursor.file = Some(file);
                 file
             }
         };
-        steps.push(Step::Read { file, at, bytes: BytesMut::zeroed(usize_of(length)) });
+        let bytes = BytesMut::zeroed(usize_of(range.length));
+        steps.push(Step::Read { file, at: range.at, bytes });
         steps
     }
 
-    /// Makes the new segment's `.log`; what an earlier round left there goes first.
-    fn begin_steps(&self, output: &Output) -> Steps {
-        let place = |kind| self.cleaned_place(output.base, kind, Suffix::Cleaned);
-        let mut steps: Steps = KINDS.map(|kind| Step::Remove { place: place(kind) }).into();
-        steps.push(Step::Create { file: output.file, place: place(FileKind::Log) });
+    /// Plans to create the new segment's `.log`, after removing any files of an earlier round.
+    fn create_output_steps(&self, output: &Output) -> Steps {
+        let mut steps = self.remove_output_steps(output);
+        let place = self.suffixed_place(output.base, FileKind::Log, Suffix::Cleaned);
+        steps.push(Step::Create { file: output.file, place });
         steps
     }
 
-    fn cleaned_place(&self, base: Offset, kind: FileKind, suffix: Suffix) -> Place {
+    /// Plans to remove the `.cleaned` files of the new segment.
+    fn remove_output_steps(&self, output: &Output) -> Steps {
+        let mut steps = Steps::new();
+        for kind in OUTPUT_KINDS {
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
+            steps.push(Step::Remove { place });
+        }
+        steps
+    }
+
+    fn suffixed_place(&self, base: Offset, kind: FileKind, suffix: Suffix) -> Place {
         self.place_of(SegmentFile::new(base, kind).with(suffix))
     }
 
-    /// Which segments become one: all up to where the map came.
-    fn group(&self, round: &mut Round) {
-        let end = round.to();
-        let upper = round.upper;
-        if end <= round.from {
+    /// Groups all segments that begin before the end of the map, and restarts the tracking of
+    /// transactions at the first of them.
+    fn prepare_second_pass(&self, round: &mut Round) {
+        let mapped_end = round.mapped_end();
+        if mapped_end <= round.from {
             return;
         }
-        let sources: Vec<_> = self.sealed.iter().take_while(|it| it.base < end).collect();
-        let measured: Vec<Measured> = sources
-            .iter()
-            .enumerate()
-            .map(|(number, segment)| Measured {
-                base: segment.base,
-                next_base: match number + 1 < sources.len() {
-                    true => segment.next_base,
-                    false => upper,
-                },
-                size: segment.size,
-                index_bytes: crate::units::ByteCount(u64::from(segment.index_bytes)),
-                time_index_bytes: crate::units::ByteCount(u64::from(segment.time_index_bytes)),
-            })
-            .collect();
-        let mut sources = sources.into_iter().map(SealedSegment::source);
-        round.groups = groups(&measured, &self.config)
-            .into_iter()
-            .map(|group| sources.by_ref().take(group.len()).collect())
-            .collect();
+        let segments: Vec<&SealedSegment> =
+            self.sealed.iter().take_while(|segment| segment.base < mapped_end).collect();
+        let mut sizes: Vec<SegmentSizes> = segments.iter().map(|segment| segment.sizes()).collect();
+        if let Some(last) = sizes.last_mut() {
+            last.next_base = round.upper;
+        }
+
+        let mut inputs = segments.into_iter().map(SealedSegment::to_input);
+        round.remaining_groups.clear();
+        for group in groups(&sizes, &self.config) {
+            let group_inputs = inputs.by_ref().take(group.len()).collect();
+            round.remaining_groups.push_back(group_inputs);
+        }
+
+        let first_base = sizes.first().map_or(mapped_end, |first| first.base);
         round.transactions = CleanedTransactions::default();
-        let first = measured.first().map_or(end, |first| first.base);
-        round.transactions.add(self.aborted(first, upper).copied());
+        round.transactions.add(self.aborted(first_base, round.upper).copied());
     }
 
-    /// Begins with the next group; `false` when there is none.
-    fn begin_group(&mut self, round: &mut Round) -> bool {
-        let Some(group) = round.groups.pop_front() else { return false };
+    /// Begins to copy the next group. If there is none, the round is done.
+    fn begin_next_group_or_end(&mut self, round: &mut Round) {
+        let Some(group) = round.remaining_groups.pop_front() else {
+            round.end_with(RoundEnd::Done);
+            return;
+        };
         let base = group.first().expect("a group has a segment").base;
-        round.queue = VecDeque::from(group.clone());
+        round.unread_segments = VecDeque::from(group.clone());
         round.group = group;
         round.output = Some(Output::new(base, self.new_file()));
         round.phase = Phase::Copy;
-        true
     }
 
-    /// Ends the new segment (`LogSegment#onBecomeInactiveSegment`, `#flush`, `#setLastModified`).
+    /// Plans to complete the new segment and to make it durable
+    /// (`LogSegment#onBecomeInactiveSegment`, `#flush`, `#setLastModified`).
     fn finish_steps(&mut self, round: &mut Round) -> Steps {
         let output = round.output.as_mut().expect("a group is written");
         let mut steps = Steps::new();
-        if !round.open.contains(&output.file) {
-            // All of its segments were empty.
-            steps.extend(self.begin_steps(output));
+        if !round.open_files.contains(&output.file) {
+            // All segments of the group were empty, so no read has created the file.
+            steps.extend(self.create_output_steps(output));
         }
-        steps.extend(output.write_step());
+        if let Some(write) = output.take_write_step() {
+            steps.push(write);
+        }
         output.close();
-        let aborted: Vec<u8> = output.aborted.iter().flat_map(|it| it.entry().encode()).collect();
-        let mut files = vec![output.file];
-        let contents = [
-            (FileKind::Index, output.index.offsets.clone(), true),
-            (FileKind::TimeIndex, output.index.times.clone(), true),
-            (FileKind::TxnIndex, aborted, false),
+
+        let mut indexes = vec![
+            (FileKind::Index, output.index.offsets.clone()),
+            (FileKind::TimeIndex, output.index.times.clone()),
         ];
-        for (kind, bytes, is_always) in contents {
-            if !is_always && bytes.is_empty() {
-                continue;
-            }
+        if !output.aborted.is_empty() {
+            let entries =
+                output.aborted.iter().flat_map(|transaction| transaction.entry().encode());
+            indexes.push((FileKind::TxnIndex, entries.collect()));
+        }
+        let mut output_files = vec![output.file];
+        for (kind, bytes) in indexes {
             let file = self.new_file();
-            let place = self.cleaned_place(output.base, kind, Suffix::Cleaned);
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
             steps.push(Step::Create { file, place });
             if !bytes.is_empty() {
                 let parts = Parts::from_iter([bytes.into()]);
                 steps.push(Step::Write { file, at: Position(0), parts });
             }
-            files.push(file);
+            output_files.push(file);
         }
-        steps.extend(files.iter().map(|file| Step::Sync { file: *file }));
+        steps.extend(output_files.iter().map(|&file| Step::Sync { file }));
+
         let modified_ms = round.group.last().expect("a group has a segment").modified_ms;
         for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
-            let place = self.cleaned_place(output.base, kind, Suffix::Cleaned);
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
             steps.push(Step::SetModified { place, modified_ms });
         }
-        files.extend(round.open.iter().filter(|file| **file != output.file));
-        steps.extend(files.into_iter().map(|file| Step::Close { file }));
+
+        let input_files = round.open_files.iter().filter(|&&file| file != output.file);
+        for &file in output_files.iter().chain(input_files) {
+            steps.push(Step::Close { file });
+        }
         steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         steps
     }
 
-    /// The segments of the group that is written.
-    fn of_group<'a>(&'a self, round: &'a Round) -> impl Iterator<Item = &'a SealedSegment> {
-        let is_in = |it: &&SealedSegment| {
-            let found = round.group.binary_search_by_key(&it.base, |source| source.base);
-            found.is_ok()
-        };
-        let ends = round.group.first().zip(round.group.last());
-        let (first, last) = ends.map_or((Offset(0), Offset(0)), |(a, b)| (a.base, b.next_base));
-        let from = self.sealed.partition_point(|segment| segment.base < first);
-        let to = self.sealed.partition_point(|segment| segment.base < last);
-        self.sealed.range(from..to).filter(is_in)
+    /// The log's segments that belong to the round's current group.
+    fn segments_of_group<'a>(
+        &'a self,
+        round: &'a Round,
+    ) -> impl Iterator<Item = &'a SealedSegment> {
+        let start = round.group.first().map_or(Offset(0), |first| first.base);
+        let end = round.group.last().map_or(Offset(0), |last| last.next_base);
+        self.sealed.range(self.sealed_with_bases_in(start..end)).filter(|segment| {
+            round.group.binary_search_by_key(&segment.base, |input| input.base).is_ok()
+        })
     }
 
-    /// Gives the new segment the old ones' place; `None` while one of them is being loaded, or has
-    /// data that a replay of the journal would write into it, and while a backup opens them.
+    /// The indexes in `self.sealed` of the segments whose base offsets lie in `offsets`.
+    fn sealed_with_bases_in(&self, offsets: Range<Offset>) -> Range<usize> {
+        let start = self.sealed.partition_point(|segment| segment.base < offsets.start);
+        let end = self.sealed.partition_point(|segment| segment.base < offsets.end);
+        start..end
+    }
+
+    /// Whether the swap must wait: a backup is opening the log's files, an old segment is being
+    /// loaded, or a replay of the commit journal would still write into an old segment.
+    fn is_swap_blocked(&self, round: &Round) -> bool {
+        if self.housekeeping.holds_names {
+            return true;
+        }
+        self.segments_of_group(round).any(|segment| {
+            segment.is_loading
+                || segment.last_record.is_some_and(|record| self.journaled.is_needed(record))
+        })
+    }
+
+    /// Plans the swap that the module comment describes. Returns `None` if the swap must wait.
     fn swap_steps(&self, round: &mut Round) -> Option<Steps> {
-        let must_wait = |segment: &SealedSegment| {
-            let record = segment.last_record;
-            segment.is_loading || record.is_some_and(|record| self.journaled.is_needed(record))
-        };
-        if self.housekeeping.holds_names || self.of_group(round).any(must_wait) {
+        if self.is_swap_blocked(round) {
             return None;
         }
         round.is_swapping = true;
         let output = round.output.as_ref().expect("a group is written");
-        let has_txn_index = !output.aborted.is_empty();
-        let is_there = |kind: &FileKind| *kind != FileKind::TxnIndex || has_txn_index;
-        let rename = |kind, from, to| Step::Rename {
-            from: self.cleaned_place(output.base, kind, from),
-            to: self.cleaned_place(output.base, kind, to),
-        };
-        let sync = || Step::SyncDirectory { directory: self.directory.clone() };
-        let kinds = || KINDS.into_iter().filter(is_there);
-        let mut steps: Steps =
-            kinds().map(|kind| rename(kind, Suffix::Cleaned, Suffix::Swap)).collect();
-        steps.push(sync());
-        for segment in self.of_group(round) {
-            let extras = Extras { snapshot: false, ..segment.extras };
-            steps.extend(self.deleted_steps(segment.base, extras));
+        let sync_directory = || Step::SyncDirectory { directory: self.directory.clone() };
+
+        let mut steps = self.rename_output_steps(output, Suffix::Cleaned, Suffix::Swap);
+        steps.push(sync_directory());
+
+        for segment in self.segments_of_group(round) {
+            let without_snapshot = Extras { snapshot: false, ..segment.extras };
+            steps.extend(self.deleted_steps(segment.base, without_snapshot));
         }
-        steps.push(sync());
-        steps.extend(kinds().map(|kind| rename(kind, Suffix::Swap, Suffix::None)));
-        steps.push(sync());
-        for segment in self.of_group(round).filter(|it| it.base != output.base) {
-            if segment.extras.snapshot {
-                let file = SegmentFile::new(segment.base, FileKind::Snapshot);
-                let from = self.place_of(file);
-                let to = self.place_of(file.with(Suffix::Deleted));
+        steps.push(sync_directory());
+
+        steps.extend(self.rename_output_steps(output, Suffix::Swap, Suffix::None));
+        steps.push(sync_directory());
+
+        // The new segment inherits the producer snapshot at its base. The others are deleted.
+        for segment in self.segments_of_group(round) {
+            if segment.extras.snapshot && segment.base != output.base {
+                let snapshot = SegmentFile::new(segment.base, FileKind::Snapshot);
+                let from = self.place_of(snapshot);
+                let to = self.place_of(snapshot.with(Suffix::Deleted));
                 steps.push(Step::Rename { from, to });
             }
         }
         Some(steps)
     }
 
-    /// Closes and removes what a round that is given up has made; `None` when that is nothing.
-    fn undo(&self, round: &Round) -> Option<Steps> {
-        let mut steps: Steps = round.open.iter().map(|file| Step::Close { file: *file }).collect();
-        if let Some(output) = &round.output {
-            let place = |kind| self.cleaned_place(output.base, kind, Suffix::Cleaned);
-            steps.extend(KINDS.map(|kind| Step::Remove { place: place(kind) }));
+    /// Plans to change the suffix of each file of the new segment.
+    fn rename_output_steps(&self, output: &Output, from: Suffix, to: Suffix) -> Steps {
+        let mut steps = Steps::new();
+        for kind in OUTPUT_KINDS {
+            if kind == FileKind::TxnIndex && output.aborted.is_empty() {
+                continue;
+            }
+            steps.push(Step::Rename {
+                from: self.suffixed_place(output.base, kind, from),
+                to: self.suffixed_place(output.base, kind, to),
+            });
         }
-        (!steps.is_empty()).then_some(steps)
+        steps
     }
 
-    /// Steps that a clean stop takes so that nothing of a round is left.
+    /// Plans to close the round's files and to remove its unfinished output. Returns `None` if
+    /// there is nothing to do.
+    fn undo_steps(&self, round: &Round) -> Option<Steps> {
+        let mut steps: Steps = round.open_files.iter().map(|&file| Step::Close { file }).collect();
+        if let Some(output) = &round.output {
+            steps.extend(self.remove_output_steps(output));
+        }
+        if steps.is_empty() { None } else { Some(steps) }
+    }
+
+    /// Aborts the round for a clean shutdown. Returns the steps that finish an interrupted swap and
+    /// remove the round's other files.
     pub(super) fn drop_round(&mut self) -> Steps {
         let Some(mut round) = self.cleaning.round.take() else { return Steps::new() };
-        round.give_up(RoundEnd::Aborted);
+        round.end_with(RoundEnd::Aborted);
         let mut steps = self.cleaning.take_swap_rest().unwrap_or_default();
-        steps.extend(self.undo(&round).unwrap_or_default());
+        steps.extend(self.undo_steps(&round).unwrap_or_default());
         self.end_round(&round);
         steps
     }
@@ -457,10 +529,10 @@ impl PartitionLog {
         if report.end == RoundEnd::Done {
             self.cleaning.first_dirty = Some(report.to);
         }
-        self.cleaning.over = Some(report);
+        self.cleaning.report = Some(report);
     }
 
-    /// A plan of the round is over.
+    /// Applies the outcome of one of the round's plans.
     pub(super) fn complete_slice(
         &mut self,
         slice: Slice,
@@ -469,118 +541,129 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Completed {
         let mut round = self.cleaning.round.take().expect("it stays while a plan is under way");
-        let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
-        round.note_files(&plan.steps[..done]);
+        let successful_steps = match result {
+            Ok(()) => &plan.steps[..],
+            Err(failure) => &plan.steps[..failure.step],
+        };
+        round.track_open_files(successful_steps);
+
         let mut completed = Completed::default();
         match (slice, result) {
+            (Slice::Read, Ok(())) => self.complete_cleaning_read(&mut round, plan, now),
+            (Slice::Finish, Ok(())) => round.phase = Phase::Swap,
+            (Slice::Read | Slice::Finish, Err(failure)) => {
+                round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
+            }
+            (Slice::Swap, Ok(())) => {
+                let offsets = self.complete_swap(&mut round, now);
+                completed.swapped = Some((offsets.start, offsets.end));
+            }
+            (Slice::Swap, Err(failure)) if failure.error.is_shortage() => {
+                let remaining_steps = plan.steps.into_iter().skip(failure.step);
+                self.cleaning.swap_rest = Some(remaining_steps.map(delete_by_unlinking).collect());
+            }
+            (Slice::Swap, Err(failure)) => {
+                round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
+                // Nothing may be undone, because recovery decides by the names that it finds.
+                round.output = None;
+                self.cleaning.round = Some(round);
+                let state = state_after_failed_swap(&plan.steps[failure.step], failure);
+                completed.stopped = Some(self.stop(state));
+                return completed;
+            }
             (Slice::Undo, _) => {
                 self.end_round(&round);
                 return completed;
             }
-            (Slice::Swap, Ok(())) => completed.swapped = Some(self.swapped(&mut round, now)),
-            (Slice::Swap, Err(failure)) if failure.error.is_shortage() => {
-                let rest = plan.steps.into_iter().skip(failure.step);
-                self.cleaning.swap_rest = Some(rest.map(without_longer_name).collect());
-            }
-            (Slice::Swap, Err(failure)) => {
-                round.give_up(RoundEnd::Failed(CleanError::Disk(failure.error)));
-                // What is there under which name tells recovery what to do: nothing is undone.
-                round.output = None;
-                self.cleaning.round = Some(round);
-                let state = swap_failed(&plan.steps[failure.step], failure);
-                completed.stopped = Some(self.stop(state));
-                return completed;
-            }
-            (Slice::Read | Slice::Finish, Err(failure)) => {
-                round.give_up(RoundEnd::Failed(CleanError::Disk(failure.error)));
-            }
-            (Slice::Finish, Ok(())) => round.phase = Phase::Swap,
-            (Slice::Read, Ok(())) => self.take_slice(&mut round, plan, now),
         }
         self.cleaning.round = Some(round);
         completed
     }
 
-    fn take_slice(&mut self, round: &mut Round, mut plan: Plan, now: Timestamp) {
+    /// Hands the bytes that a plan has read to the round, unless the round is ending.
+    fn complete_cleaning_read(&mut self, round: &mut Round, mut plan: Plan, now: Timestamp) {
         if round.end.is_some() {
             return;
         }
         let Some(Step::Read { bytes, .. }) = plan.steps.pop() else {
             unreachable!("the last step is the read")
         };
-        let with = With { config: &self.config, producers: &self.producers, now };
-        if let Err(error) = round.take(&bytes, &with) {
-            round.give_up(RoundEnd::Failed(error));
+        let context = LogContext { config: &self.config, producers: &self.producers, now };
+        if let Err(error) = round.process_slice(&bytes, &context) {
+            round.end_with(RoundEnd::Failed(error));
         }
     }
 
-    /// The new segment has its names. Returns the range of offsets that it stands for.
-    fn swapped(&mut self, round: &mut Round, now: Timestamp) -> (Offset, Offset) {
+    /// Replaces the group's segments in memory, now that their files are swapped, and moves on to
+    /// the next group. Returns the offsets that the new segment covers.
+    fn complete_swap(&mut self, round: &mut Round, now: Timestamp) -> Range<Offset> {
         round.is_swapping = false;
         let group = std::mem::take(&mut round.group);
         let output = round.output.take().expect("a group is written");
-        let end = group.last().expect("a group has a segment").next_base;
-        let from = self.sealed.partition_point(|segment| segment.base < output.base);
-        let to = self.sealed.partition_point(|segment| segment.base < end);
-        let modified_ms = group.last().expect("a group has a segment").modified_ms;
-        let kept = self.sealed[from].extras.snapshot;
-        let old: Vec<SealedSegment> = self.sealed.drain(from..to).collect();
-        let base = output.base;
-        self.aborted.retain(|it| it.last_offset < base || end <= it.last_offset);
-        let at = self.aborted.partition_point(|it| it.last_offset < base);
-        self.aborted.splice(at..at, output.aborted.iter().copied());
-        let segment = SealedSegment::cleaned(output, end, modified_ms, kept);
-        self.sealed.insert(from, segment);
-        for target in [&mut self.end, &mut self.readable, &mut self.synced, &mut self.journaled.end]
-        {
-            // An end that stands behind the last batch of an old file.
-            if base <= target.segment && target.segment < end {
-                *target = Target::base_of(end);
+        let last_input = group.last().expect("a group has a segment");
+        let offsets = output.base..last_input.next_base;
+
+        self.aborted.retain(|transaction| !offsets.contains(&transaction.last_offset));
+        let insert_at =
+            self.aborted.partition_point(|transaction| transaction.last_offset < offsets.start);
+        self.aborted.splice(insert_at..insert_at, output.aborted.iter().copied());
+
+        let old_indexes = self.sealed_with_bases_in(offsets.clone());
+        let first_index = old_indexes.start;
+        let has_snapshot = self.sealed[first_index].extras.snapshot;
+        let old_segments: Vec<SealedSegment> = self.sealed.drain(old_indexes).collect();
+        let new_segment = SealedSegment::from_output(output, last_input, has_snapshot);
+        self.sealed.insert(first_index, new_segment);
+
+        // These ends of the log may point after the last batch of an old file. Such a position
+        // means nothing in the new file, so it becomes the start of the next segment.
+        let ends = [&mut self.end, &mut self.readable, &mut self.synced, &mut self.journaled.end];
+        for end in ends {
+            if offsets.contains(&end.segment) {
+                *end = Target::base_of(offsets.end);
             }
         }
-        for segment in old {
-            self.bury(segment, base, now);
+
+        for mut segment in old_segments {
+            if segment.base == offsets.start {
+                // The new segment has inherited this snapshot.
+                segment.extras.snapshot = false;
+            }
+            self.unlink_later(segment, now);
         }
-        match round.end.is_some() || self.begin_group(round) {
-            true => {}
-            false => round.give_up(RoundEnd::Done),
+
+        if round.end.is_none() {
+            self.begin_next_group_or_end(round);
         }
-        (base, end)
+        offsets
     }
 
-    /// Has the renamed files of a replaced segment unlinked later.
-    fn bury(&mut self, segment: SealedSegment, base: Offset, now: Timestamp) {
-        let snapshot = segment.extras.snapshot && segment.base != base;
-        let extras = Extras { snapshot, ..segment.extras };
-        self.unlink_later(SealedSegment { extras, ..segment }, now);
-    }
-
-    /// Takes other settings; a round in flight began with others and is given up.
+    /// Aborts the round in flight if `config` differs from the settings with which it began.
     pub(super) fn abort_if_changed(&mut self, config: &LogConfig) {
         if self.config != *config {
             self.cleaning.abort();
         }
     }
 
-    /// The segment whose first batch nobody has looked at, although `max.compaction.lag.ms` counts
-    /// from its timestamp.
+    /// Finds a dirty segment whose first timestamp must still be read from its file, because
+    /// `max.compaction.lag.ms` counts from that timestamp.
     pub(super) fn unknown_first(&self) -> Option<&SealedSegment> {
-        let is_wanted = self.config.cleanup_policy.compact
-            && self.config.compaction_lag_max_ms != u64::MAX
-            && !self.cleaning.is_in_flight();
-        if !is_wanted {
+        let has_max_lag =
+            self.config.cleanup_policy.compact && self.config.compaction_lag_max_ms != u64::MAX;
+        if !has_max_lag || self.cleaning.is_in_flight() {
             return None;
         }
-        let dirty = self.cleaning.first_dirty.unwrap_or(self.cursors.log_start);
-        let is_unknown = |it: &&SealedSegment| {
-            it.first_timestamp.is_none() && 0 < it.size.0 && dirty < it.next_base
-        };
-        self.sealed.iter().find(is_unknown)
+        let first_dirty = self.cleaning.first_dirty.unwrap_or(self.cursors.log_start);
+        self.sealed.iter().find(|segment| {
+            let is_dirty = segment.next_base > first_dirty;
+            is_dirty && segment.size.0 > 0 && segment.first_timestamp.is_none()
+        })
     }
 }
 
-/// A `.deleted` name may need a block of the directory, and an unlink needs none.
-fn without_longer_name(step: Step) -> Step {
+/// Turns a rename to `.deleted` into an unlink, and leaves other steps alone. The longer name may
+/// need a new block of the directory, whereas an unlink needs no space.
+fn delete_by_unlinking(step: Step) -> Step {
     match step {
         Step::Rename { from, to } if to.name.ends_with(Suffix::Deleted.as_str()) => {
             Step::Remove { place: from }
@@ -589,18 +672,20 @@ fn without_longer_name(step: Step) -> Step {
     }
 }
 
-/// What the names are after a swap that failed, only recovery can tell: it finishes or undoes it.
-fn swap_failed(step: &Step, failure: StepFailure) -> LogState {
+/// A failed swap takes the log offline, because only recovery can tell which files were renamed.
+/// Recovery then finishes or undoes the swap.
+fn state_after_failed_swap(failed_step: &Step, failure: StepFailure) -> LogState {
     let file = FileName::Other;
     let error = failure.error;
-    LogState::Offline(match step {
+    let cause = match failed_step {
         Step::SyncDirectory { .. } => Cause::Sync { file, error },
         _ => Cause::Write { file, error },
-    })
+    };
+    LogState::Offline(cause)
 }
 
 impl SealedSegment {
-    fn source(&self) -> InputSegment {
+    fn to_input(&self) -> InputSegment {
         InputSegment {
             base: self.base,
             next_base: self.next_base,
@@ -609,24 +694,30 @@ impl SealedSegment {
         }
     }
 
-    /// What a round has written, synced and named.
-    fn cleaned(
-        output: Output,
-        next_base: Offset,
-        modified_ms: i64,
-        snapshot: bool,
-    ) -> SealedSegment {
+    fn sizes(&self) -> SegmentSizes {
+        SegmentSizes {
+            base: self.base,
+            next_base: self.next_base,
+            size: self.size,
+            index_bytes: ByteCount(u64::from(self.index_bytes)),
+            time_index_bytes: ByteCount(u64::from(self.time_index_bytes)),
+        }
+    }
+
+    /// Describes the segment that a round has written, synced and swapped in. It has the end and
+    /// the modification time of the last segment that it replaces.
+    fn from_output(output: Output, last_input: &InputSegment, has_snapshot: bool) -> SealedSegment {
         SealedSegment {
             base: output.base,
-            next_base,
+            next_base: last_input.next_base,
             size: output.size,
             largest: output.largest,
             trust: IndexTrust::confirmed(),
             first_timestamp: Some(output.first_timestamp.unwrap_or(Timestamp::NONE)),
-            modified_ms,
+            modified_ms: last_input.modified_ms,
             index_bytes: u32_of(output.index.offsets.len()),
             time_index_bytes: u32_of(output.index.times.len()),
-            extras: Extras { snapshot, txn_index: !output.aborted.is_empty() },
+            extras: Extras { snapshot: has_snapshot, txn_index: !output.aborted.is_empty() },
             log: None,
             unflushed: None,
             is_seal_complete: true,

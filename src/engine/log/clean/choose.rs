@@ -1,4 +1,4 @@
-//! How much of a log is dirty, and whether that is worth a round.
+//! Measures the dirty part of a log, and decides whether it is worth a round of compaction.
 
 use crate::log::config::LogConfig;
 use crate::log::retention::SegmentInfo;
@@ -6,44 +6,54 @@ use crate::units::{ByteCount, Offset, Timestamp};
 
 const MILLION: u64 = 1_000_000;
 
-/// A log with something to clean.
+/// The part of a log that a round could clean now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cleanable {
-    /// First offset that no round has cleaned.
+    /// The first offset that no round has cleaned.
     pub first_dirty: Offset,
-    /// First offset that this one may not; the base of a segment.
+    /// The first offset that the round may not clean. It is the base offset of a segment.
     pub first_uncleanable: Offset,
-    /// Bytes below the dirty part.
+    /// The size of the segments that begin before `first_dirty`.
     pub clean: ByteCount,
-    /// Bytes of the part that may be cleaned.
+    /// The size of the dirty segments that may be cleaned.
     pub dirty: ByteCount,
-    /// Whether `max.compaction.lag.ms` is over for something in it.
+    /// Whether a dirty segment has waited longer than `max.compaction.lag.ms`.
     pub is_overdue: bool,
-    /// Whether the checkpoint lay outside of the log and is to be written anew.
+    /// Whether the cleaner's checkpoint lies outside the log, and must be written again.
     pub resets_checkpoint: bool,
 }
 
 impl Cleanable {
-    /// Whether a round is due, for a threshold in millionths (`min.cleanable.dirty.ratio`): more
-    /// than it, not as much.
-    pub fn is_due(&self, ratio_millionths: u64) -> bool {
-        let all = u128::from(self.clean.0) + u128::from(self.dirty.0);
-        let dirty = u128::from(self.dirty.0) * u128::from(MILLION);
-        let is_filthy = u128::from(ratio_millionths) * all < dirty;
-        self.dirty.0 != 0 && (self.is_overdue || is_filthy)
+    /// Whether a round is due: the log is overdue, or its dirty ratio is strictly greater than the
+    /// threshold (`min.cleanable.dirty.ratio`).
+    pub fn is_due(&self, threshold_millionths: u64) -> bool {
+        // Both sides are multiplied by the total size, which avoids a rounding error.
+        let scaled_threshold = u128::from(threshold_millionths) * self.total_bytes();
+        let exceeds_threshold = self.dirty_bytes_times_million() > scaled_threshold;
+        self.dirty.0 != 0 && (self.is_overdue || exceeds_threshold)
     }
 
-    /// The dirty part in millionths of what a round would go over.
+    /// The dirty bytes as a fraction of all bytes that a round would rewrite, in millionths.
     pub fn ratio_millionths(&self) -> u64 {
-        let all = u128::from(self.clean.0) + u128::from(self.dirty.0);
-        let dirty = u128::from(self.dirty.0) * u128::from(MILLION);
-        u64::try_from(dirty.checked_div(all).unwrap_or(0)).expect("at most a million")
+        let ratio = self.dirty_bytes_times_million().checked_div(self.total_bytes()).unwrap_or(0);
+        u64::try_from(ratio).expect("at most a million")
+    }
+
+    fn total_bytes(&self) -> u128 {
+        u128::from(self.clean.0) + u128::from(self.dirty.0)
+    }
+
+    fn dirty_bytes_times_million(&self) -> u128 {
+        u128::from(self.dirty.0) * u128::from(MILLION)
     }
 }
 
-/// What of a log may be cleaned (`LogCleanerManager#cleanableOffsets`): nothing from the last
-/// stable offset on, nothing of the active segment, nothing younger than `min.compaction.lag.ms`.
-/// `first_timestamps` are those of the segments' first batches.
+/// Finds the part of a log that may be cleaned (`LogCleanerManager#cleanableOffsets`). That part
+/// ends before the last stable offset, before the active segment, and before the first segment that
+/// is younger than `min.compaction.lag.ms`.
+///
+/// `first_timestamps` has the timestamp of each segment's first batch. `checkpoint` is the offset
+/// at which the last round ended.
 pub fn cleanable(
     segments: &[SegmentInfo],
     first_timestamps: &[Timestamp],
@@ -54,36 +64,65 @@ pub fn cleanable(
     now: Timestamp,
 ) -> Cleanable {
     let (active, sealed) = segments.split_last().expect("a log has an active segment");
-    let end = active.next_base;
-    let known = checkpoint.unwrap_or(log_start);
-    let resets_checkpoint = known < log_start || end < known;
-    let first_dirty = if resets_checkpoint { log_start } else { known };
-    let is_dirty = |segment: &&SegmentInfo| first_dirty < segment.next_base;
-    let lag_ms = i64::try_from(config.compaction_lag_min_ms).unwrap_or(i64::MAX);
-    // An empty segment has only its file's time, which says nothing of records.
-    let young = sealed.iter().filter(is_dirty).filter(|it| 0 < it.size.0).find(|segment| {
-        0 < lag_ms && now.0.saturating_sub(lag_ms) < segment.retention_timestamp().0
-    });
-    let young = young.map_or(active.base, |segment| segment.base);
-    let limit = last_stable.min(active.base).min(young).max(first_dirty);
+    let log_end = active.next_base;
+    let checkpoint = checkpoint.unwrap_or(log_start);
+    let resets_checkpoint = checkpoint < log_start || checkpoint > log_end;
+    let first_dirty = if resets_checkpoint { log_start } else { checkpoint };
+
+    let first_young = first_young_base(sealed, first_dirty, config, now).unwrap_or(active.base);
+    let limit = last_stable.min(active.base).min(first_young).max(first_dirty);
     // Only whole segments are cleaned.
-    let floor = segments.iter().rev().find(|segment| segment.base <= limit);
-    let first_uncleanable = floor.map_or(limit, |segment| segment.base);
-    let size = |segments: &mut dyn Iterator<Item = &SegmentInfo>| {
-        ByteCount(segments.map(|segment| segment.size.0).sum())
-    };
-    let dirty_from = segments.iter().rev().find(|it| it.base <= first_dirty).map(|it| it.base);
-    let dirty_from = dirty_from.unwrap_or(first_dirty);
-    // A segment that is clean up to its middle counts for both.
-    let clean = size(&mut sealed.iter().filter(|it| it.base < first_dirty));
-    let dirty =
-        size(&mut sealed.iter().filter(|it| dirty_from <= it.base && it.base < first_uncleanable));
+    let first_uncleanable = round_down_to_base(segments, limit);
+
+    // A segment that is only partly clean counts as both clean and dirty.
+    let dirty_bases = round_down_to_base(segments, first_dirty)..first_uncleanable;
+    let mut clean = ByteCount(0);
+    let mut dirty = ByteCount(0);
+    for segment in sealed {
+        if segment.base < first_dirty {
+            clean += segment.size;
+        }
+        if dirty_bases.contains(&segment.base) {
+            dirty += segment.size;
+        }
+    }
+
     let max_lag_ms = i64::try_from(config.compaction_lag_max_ms).unwrap_or(i64::MAX);
-    let until = now.0.saturating_sub(max_lag_ms);
-    let firsts = sealed.iter().zip(first_timestamps).filter(|(segment, _)| is_dirty(segment));
-    let oldest = firsts.map(|(_, first)| first.0).filter(|first| 0 < *first).min();
-    let is_overdue = oldest.is_some_and(|oldest| oldest < until);
+    let overdue_before_ms = now.0.saturating_sub(max_lag_ms);
+    let is_overdue = sealed.iter().zip(first_timestamps).any(|(segment, first_timestamp)| {
+        let is_dirty = segment.next_base > first_dirty;
+        let has_timestamp = first_timestamp.0 > 0;
+        is_dirty && has_timestamp && first_timestamp.0 < overdue_before_ms
+    });
+
     Cleanable { first_dirty, first_uncleanable, clean, dirty, is_overdue, resets_checkpoint }
+}
+
+/// The base offset of the first dirty segment that is younger than `min.compaction.lag.ms`.
+fn first_young_base(
+    sealed: &[SegmentInfo],
+    first_dirty: Offset,
+    config: &LogConfig,
+    now: Timestamp,
+) -> Option<Offset> {
+    let min_lag_ms = i64::try_from(config.compaction_lag_min_ms).unwrap_or(i64::MAX);
+    if min_lag_ms == 0 {
+        return None;
+    }
+    let young_after_ms = now.0.saturating_sub(min_lag_ms);
+    sealed
+        .iter()
+        .filter(|segment| segment.next_base > first_dirty)
+        // An empty segment has only its file's time, which says nothing about records.
+        .filter(|segment| segment.size.0 > 0)
+        .find(|segment| segment.retention_timestamp().0 > young_after_ms)
+        .map(|segment| segment.base)
+}
+
+/// The base offset of the segment that holds `offset`, or `offset` if it lies before all segments.
+fn round_down_to_base(segments: &[SegmentInfo], offset: Offset) -> Offset {
+    let segment = segments.iter().rev().find(|segment| segment.base <= offset);
+    segment.map_or(offset, |segment| segment.base)
 }
 
 #[cfg(test)]
@@ -93,12 +132,12 @@ mod tests {
 
     fn segments() -> Vec<SegmentInfo> {
         (0..4_u64)
-            .map(|it| SegmentInfo {
-                base: Offset(it * 10),
+            .map(|number| SegmentInfo {
+                base: Offset(number * 10),
                 size: ByteCount(100),
-                largest_timestamp: Timestamp(i64::try_from(it).expect("small") * 1000 + 999),
+                largest_timestamp: Timestamp(i64::try_from(number).expect("small") * 1000 + 999),
                 modified_ms: 0,
-                next_base: Offset(it * 10 + 10),
+                next_base: Offset(number * 10 + 10),
             })
             .collect()
     }

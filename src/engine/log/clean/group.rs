@@ -1,53 +1,58 @@
-//! Which neighbouring segments become one.
+//! Groups neighbouring segments, so that compaction can merge each group into one segment.
 
 use crate::log::config::LogConfig;
 use crate::log::segment::RELATIVE_OFFSET_MAX;
 use crate::units::{ByteCount, Offset};
 
-/// A segment as grouping sees it.
+/// The offsets and file sizes of a segment, which decide how it is grouped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Measured {
-    /// Its base offset.
+pub struct SegmentSizes {
+    /// The segment's base offset.
     pub base: Offset,
-    /// Base of the next segment, or where the cleaning ends.
+    /// The base offset of the next segment, or the offset at which the round ends.
     pub next_base: Offset,
-    /// Bytes of its log.
+    /// The size of the `.log`.
     pub size: ByteCount,
-    /// Bytes of entries in its offset index.
+    /// The size of the entries in the offset index.
     pub index_bytes: ByteCount,
-    /// Bytes of entries in its time index.
+    /// The size of the entries in the time index.
     pub time_index_bytes: ByteCount,
 }
 
-/// Groups of neighbours, none of which is larger than one segment may be; sizes are those before
-/// cleaning (`Cleaner#groupSegmentsBySize`). A segment that is too large stands alone.
-pub fn groups<'a>(segments: &'a [Measured], config: &LogConfig) -> Vec<&'a [Measured]> {
+/// Splits the segments into groups of neighbours that fit one segment, judged by their sizes before
+/// cleaning (`Cleaner#groupSegmentsBySize`). A segment that is too large is a group of its own.
+pub fn groups<'a>(segments: &'a [SegmentSizes], config: &LogConfig) -> Vec<&'a [SegmentSizes]> {
     let mut groups = Vec::new();
-    let mut rest = segments;
-    while let [first, ..] = rest {
-        let mut count = 1;
-        let mut size = first.size;
-        let mut index = first.index_bytes;
-        let mut times = first.time_index_bytes;
-        for next in &rest[1..] {
-            size += next.size;
-            index += next.index_bytes;
-            times += next.time_index_bytes;
-            let span = next.next_base.0.saturating_sub(1).saturating_sub(first.base.0);
-            let fits = size <= config.segment_bytes
-                && index <= config.segment_index_bytes
-                && times <= config.segment_index_bytes
-                && (next.size == ByteCount(0) || span <= RELATIVE_OFFSET_MAX);
-            if !fits {
-                break;
-            }
-            count += 1;
-        }
-        let (group, behind) = rest.split_at(count);
-        groups.push(group);
-        rest = behind;
+    let mut ungrouped = segments;
+    while let [first, followers @ ..] = ungrouped {
+        let length = 1 + count_fitting(first, followers, config);
+        groups.push(&ungrouped[..length]);
+        ungrouped = &ungrouped[length..];
     }
     groups
+}
+
+/// Counts the segments at the start of `followers` that fit one segment together with `first`.
+fn count_fitting(first: &SegmentSizes, followers: &[SegmentSizes], config: &LogConfig) -> usize {
+    let mut log_bytes = first.size;
+    let mut index_bytes = first.index_bytes;
+    let mut time_index_bytes = first.time_index_bytes;
+    for (count, segment) in followers.iter().enumerate() {
+        log_bytes += segment.size;
+        index_bytes += segment.index_bytes;
+        time_index_bytes += segment.time_index_bytes;
+        let files_fit = log_bytes <= config.segment_bytes
+            && index_bytes <= config.segment_index_bytes
+            && time_index_bytes <= config.segment_index_bytes;
+
+        let last_offset = segment.next_base.0.saturating_sub(1);
+        let relative_offset = last_offset.saturating_sub(first.base.0);
+        let offsets_fit = segment.size == ByteCount(0) || relative_offset <= RELATIVE_OFFSET_MAX;
+        if !files_fit || !offsets_fit {
+            return count;
+        }
+    }
+    followers.len()
 }
 
 #[cfg(test)]
@@ -55,8 +60,8 @@ mod tests {
     use super::*;
     use crate::log::config::Durability;
 
-    fn segment(base: u64, next_base: u64, size: u64) -> Measured {
-        Measured {
+    fn segment(base: u64, next_base: u64, size: u64) -> SegmentSizes {
+        SegmentSizes {
             base: Offset(base),
             next_base: Offset(next_base),
             size: ByteCount(size),
@@ -65,7 +70,7 @@ mod tests {
         }
     }
 
-    fn lengths(segments: &[Measured], segment_bytes: u64, index_bytes: u64) -> Vec<usize> {
+    fn lengths(segments: &[SegmentSizes], segment_bytes: u64, index_bytes: u64) -> Vec<usize> {
         let config = LogConfig {
             segment_bytes: ByteCount(segment_bytes),
             segment_index_bytes: ByteCount(index_bytes),
@@ -76,7 +81,8 @@ mod tests {
 
     #[test]
     fn neighbours_join_as_long_as_they_fit() {
-        let segments: Vec<_> = (0..4).map(|it| segment(it * 10, it * 10 + 10, 100)).collect();
+        let segments: Vec<_> =
+            (0..4).map(|number| segment(number * 10, number * 10 + 10, 100)).collect();
         assert_eq!(lengths(&segments, 1 << 20, 1 << 20), [4]);
         assert_eq!(lengths(&segments, 200, 1 << 20), [2, 2]);
         assert_eq!(lengths(&segments, 50, 1 << 20), [1, 1, 1, 1]);

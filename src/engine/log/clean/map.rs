@@ -1,4 +1,8 @@
-//! Where the newest record of each key is, in a fixed amount of memory.
+//! A hash table of fixed size from each key to the offset of its newest record.
+//!
+//! The table uses open addressing with double hashing. It stores the hashes and not the keys, so
+//! two keys with the same hash would count as one. The hash has 128 bits and a secret, so that
+//! nobody can construct such keys.
 
 use std::hash::Hasher;
 
@@ -6,139 +10,168 @@ use siphasher::sip128::{Hasher128, SipHasher24};
 
 use crate::units::{ByteCount, Offset, u64_of, usize_of};
 
-/// Memory of a key: 16 bytes of hash and its offset, as in Kafka's `SkimpyOffsetMap`.
+/// The memory for one key: 16 bytes of hash and 8 of offset, as in Kafka's `SkimpyOffsetMap`.
 pub const SLOT_BYTES: usize = SLOT_WORDS * size_of::<u64>();
 
-/// Two of hash, one of offset.
+/// A slot has two words for the hash, and one for the offset plus one. If that word is 0, the slot
+/// is empty.
 const SLOT_WORDS: usize = 3;
 
-/// The keys themselves are not kept: two with the same hash would count as one. The hash has 128
-/// bits and a secret, so that nobody can make such keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Hash(u64, u64);
+struct KeyHash {
+    low: u64,
+    high: u64,
+}
 
-/// Newest offsets by key.
+/// The content of a slot that is in use.
+#[derive(Clone, Copy)]
+struct Entry {
+    hash: KeyHash,
+    offset: Offset,
+}
+
+/// Maps each key to the offset of its newest record.
 #[derive(Debug)]
 pub struct OffsetMap {
-    /// Hash and offset plus one of each slot; 0 is an empty one. Plain numbers, since a large
-    /// vector of zeros costs nothing before it is touched.
+    /// The slots. They are plain numbers, because a large vector of zeros takes no memory until it
+    /// is touched.
     words: Vec<u64>,
-    used: usize,
-    used_max: usize,
+    used_slots: usize,
+    used_slots_max: usize,
+    /// The two halves of SipHash's key.
     secret: (u64, u64),
     latest: Option<Offset>,
 }
 
 impl OffsetMap {
-    /// A map of so much memory, to be filled to so many thousandths of its slots
-    /// (`log.cleaner.dedupe.buffer.size`, `log.cleaner.io.buffer.load.factor`).
+    /// Creates a map that takes `memory` bytes (`log.cleaner.dedupe.buffer.size`). It is full once
+    /// `load_thousandths` of its slots are in use (`log.cleaner.io.buffer.load.factor`).
     ///
     /// # Panics
-    /// When the memory is less than that of two slots.
+    /// If `memory` is too small for two slots.
     pub fn new(memory: ByteCount, load_thousandths: u64, secret: (u64, u64)) -> OffsetMap {
         let slots = usize_of(memory.0) / SLOT_BYTES;
-        assert!(2 <= slots, "a map has two slots at least");
-        let share = usize_of(u64_of(slots) * load_thousandths / 1000);
-        // At least one stays free, so that every search ends.
-        let used_max = share.clamp(1, slots - 1);
-        OffsetMap { words: vec![0; slots * SLOT_WORDS], used: 0, used_max, secret, latest: None }
+        assert!(slots >= 2, "a map has two slots at least");
+        let slots_at_load = usize_of(u64_of(slots) * load_thousandths / 1000);
+        OffsetMap {
+            words: vec![0; slots * SLOT_WORDS],
+            used_slots: 0,
+            // At least one slot stays empty, so that every search ends.
+            used_slots_max: slots_at_load.clamp(1, slots - 1),
+            secret,
+            latest: None,
+        }
     }
 
-    /// Creates a map for a range of `offsets` offsets. The range can't have more keys than offsets,
-    /// so the map takes no more memory than those need.
+    /// Creates a map for a range of `offset_count` offsets. The range cannot have more keys than
+    /// offsets, so the map takes no more of `memory` than that many keys need.
     ///
     /// # Panics
     /// As [`OffsetMap::new`].
     pub fn for_offsets(
-        offsets: u64,
+        offset_count: u64,
         memory: ByteCount,
         load_thousandths: u64,
         secret: (u64, u64),
     ) -> OffsetMap {
-        let slots = offsets.saturating_mul(1000) / load_thousandths.max(1);
-        let needed = slots.saturating_add(2).saturating_mul(u64_of(SLOT_BYTES));
-        OffsetMap::new(memory.min(ByteCount(needed)), load_thousandths, secret)
+        let slots = offset_count.saturating_mul(1000) / load_thousandths.max(1);
+        let needed_bytes = slots.saturating_add(2).saturating_mul(u64_of(SLOT_BYTES));
+        OffsetMap::new(memory.min(ByteCount(needed_bytes)), load_thousandths, secret)
     }
 
     /// Whether no further key fits.
     pub fn is_full(&self) -> bool {
-        self.used == self.used_max
+        self.used_slots == self.used_slots_max
     }
 
-    /// Notes a record; `false` when the map is full and the key isn't in it.
+    /// Records the newest offset of a key. Returns `false` if the key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         let hash = self.hash(key);
-        let at = self.find(hash);
-        if self.slot(at).1 == 0 {
+        let slot = self.find_slot(hash);
+        if self.entry(slot).is_none() {
             if self.is_full() {
                 return false;
             }
-            self.used += 1;
+            self.used_slots += 1;
         }
-        let words = &mut self.words[at * SLOT_WORDS..][..SLOT_WORDS];
-        words.copy_from_slice(&[hash.0, hash.1, offset.0 + 1]);
+        self.set_entry(slot, Entry { hash, offset });
         self.advance(offset);
         true
     }
 
     /// The offset of a key's newest record.
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
-        let (_, offset) = self.slot(self.find(self.hash(key)));
-        offset.checked_sub(1).map(Offset)
+        let slot = self.find_slot(self.hash(key));
+        self.entry(slot).map(|entry| entry.offset)
     }
 
-    /// The last offset that was noted, or passed over as one that has no key.
+    /// The highest offset that the map covers: it was recorded, or skipped for lack of a key.
     pub fn latest(&self) -> Option<Offset> {
         self.latest
     }
 
-    /// Everything up to this offset has been seen.
+    /// Records that the map covers all offsets up to and including this one.
     pub fn advance(&mut self, offset: Offset) {
         self.latest = self.latest.max(Some(offset));
     }
 
-    /// How many thousandths of the slots are used.
+    /// The fraction of the slots that are in use, in thousandths.
     pub fn used_thousandths(&self) -> u64 {
-        u64_of(self.used) * 1000 / u64_of(self.words.len() / SLOT_WORDS)
+        u64_of(self.used_slots) * 1000 / self.slot_count()
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     pub fn len(&self) -> usize {
-        self.used
+        self.used_slots
     }
 
-    /// Whether there is none.
+    /// Whether the map has no keys.
     pub fn is_empty(&self) -> bool {
-        self.used == 0
+        self.used_slots == 0
     }
 
-    fn slot(&self, at: usize) -> (Hash, u64) {
-        let words = &self.words[at * SLOT_WORDS..][..SLOT_WORDS];
-        (Hash(words[0], words[1]), words[2])
+    fn slot_count(&self) -> u64 {
+        u64_of(self.words.len() / SLOT_WORDS)
     }
 
-    fn find(&self, hash: Hash) -> usize {
-        let count = u64_of(self.words.len() / SLOT_WORDS);
-        let mut at = hash.0 % count;
-        // The other half says how far to go on, so that keys of one place part.
-        let step = hash.1 % (count - 1) + 1;
-        let mut tried = 0;
-        loop {
-            let (found, offset) = self.slot(usize_of(at));
-            if offset == 0 || found == hash {
-                return usize_of(at);
-            }
-            tried += 1;
-            // A step that shares a factor with the count doesn't come everywhere.
-            at = if tried < count { (at + step) % count } else { (at + 1) % count };
+    /// Returns `None` if the slot is empty.
+    fn entry(&self, slot: usize) -> Option<Entry> {
+        let words = &self.words[slot * SLOT_WORDS..][..SLOT_WORDS];
+        let hash = KeyHash { low: words[0], high: words[1] };
+        let offset = Offset(words[2].checked_sub(1)?);
+        Some(Entry { hash, offset })
+    }
+
+    fn set_entry(&mut self, slot: usize, entry: Entry) {
+        let words = &mut self.words[slot * SLOT_WORDS..][..SLOT_WORDS];
+        words.copy_from_slice(&[entry.hash.low, entry.hash.high, entry.offset.0 + 1]);
+    }
+
+    /// Returns the slot that has this hash, or the empty slot in which the hash belongs.
+    fn find_slot(&self, hash: KeyHash) -> usize {
+        let slot_count = self.slot_count();
+        let mut slot = hash.low % slot_count;
+        // The stride comes from the other half, so keys that collide here probe different slots.
+        let stride = hash.high % (slot_count - 1) + 1;
+        let mut probes = 0;
+        while let Some(entry) = self.entry(usize_of(slot))
+            && entry.hash != hash
+        {
+            probes += 1;
+            // A stride that shares a factor with the slot count misses some slots, so a long search
+            // falls back to linear probing.
+            let distance = if probes < slot_count { stride } else { 1 };
+            slot = (slot + distance) % slot_count;
         }
+        usize_of(slot)
     }
 
-    fn hash(&self, key: &[u8]) -> Hash {
-        let mut hasher = SipHasher24::new_with_keys(self.secret.0, self.secret.1);
+    fn hash(&self, key: &[u8]) -> KeyHash {
+        let (key0, key1) = self.secret;
+        let mut hasher = SipHasher24::new_with_keys(key0, key1);
         hasher.write(key);
         let hash = hasher.finish128();
-        Hash(hash.h1, hash.h2)
+        KeyHash { low: hash.h1, high: hash.h2 }
     }
 }
 

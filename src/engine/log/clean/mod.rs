@@ -1,26 +1,27 @@
-//! Compaction: of each key the newest record stays (`LogCleaner`, `Cleaner`). Pure decisions and
-//! bytes; whoever reads and writes files asks these.
+//! Compaction, which keeps only the newest record of each key (Kafka's `LogCleaner` and `Cleaner`).
+//! This module makes the decisions and builds the bytes. `log/cleaning.rs` plans the I/O.
 //!
-//! A round has two passes. The first goes over the dirty part, which nobody has cleaned yet, and
-//! notes for each key where its newest record is ([`OffsetMap`]), as far as memory allows. The
-//! second goes over everything up to where the first came, in groups of segments ([`groups`]), and
-//! writes what stays ([`Filter`]).
+//! One run of compaction over a log is a *round*, and has two passes:
+//!
+//! 1. The first pass reads the *dirty* part of the log, which no round has cleaned yet. It records
+//!    the offset of each key's newest record in an [`OffsetMap`], as far as memory allows.
+//! 2. The second pass reads the log from its start to the offset that the first pass has reached.
+//!    It rewrites each group of segments ([`groups`]) as one segment, with only the records that
+//!    the [`Filter`] keeps.
 
 mod choose;
 mod filter;
 mod group;
 mod map;
+mod output;
+mod round;
 mod transactions;
 
-mod output;
-
-mod round;
-
 pub use choose::{Cleanable, cleanable};
-pub use filter::{Filter, FilterError, Kept, LastOfProducers, Seen};
-pub use group::{Measured, groups};
+pub use filter::{Filter, FilterCounts, FilterError, Kept, LastOfProducers, LastWrite};
+pub use group::{SegmentSizes, groups};
 pub use map::{OffsetMap, SLOT_BYTES};
 pub(in crate::log) use output::Output;
 pub use round::{CleanError, RoundEnd, RoundOptions, RoundReport};
-pub(in crate::log) use round::{InputSegment, Phase, Round, With};
-pub use transactions::CleanedTransactions;
+pub(in crate::log) use round::{InputSegment, LogContext, Phase, ReadRange, Round};
+pub use transactions::{CleanedTransactions, MarkerStatus};

@@ -1,9 +1,12 @@
-//! One round over a log: where it stands, and what it makes of the bytes that were read.
+//! One round of compaction over a log: its progress, and the processing of the bytes that it reads.
+//!
+//! A round reads each segment in *slices* of limited size, so that the shard can do other work in
+//! between. A slice may end inside a batch. The next slice then begins with that batch.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::filter::{Filter, FilterError, Kept, LastOfProducers, Seen};
+use super::filter::{Filter, FilterCounts, FilterError, Kept, LastOfProducers};
 use super::map::OffsetMap;
 use super::output::Output;
 use super::transactions::CleanedTransactions;
@@ -14,60 +17,60 @@ use crate::format::stored;
 use crate::log::config::LogConfig;
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of, usize_of};
 
-/// How much is unpacked between two turns: packed batches may be a hundred times as large as what
-/// is read.
+/// A slice ends early once this many bytes are decompressed, because its batches may expand to a
+/// hundred times their stored size.
 const UNPACKED_BYTES_MAX: u64 = 4 << 20;
 
-/// Longest pause that a limit of the rate makes; a longer one comes of a clock that was set back.
+/// The longest pause that the rate limit imposes. A longer one means that the clock was set back.
 const PAUSE_MS_MAX: i64 = 60_000;
 
-/// How far a round may run ahead of its limit of the rate: a shard looks for slices that are due
-/// this often, and one slice a look would be all that it gets.
+/// The time by which a round may run ahead of its rate limit. A shard checks for due slices at this
+/// interval, so without the allowance a round would get only one slice for each check.
 const AHEAD_MS: i64 = 200;
 
-/// What a round works with.
+/// The memory and the I/O limits of a round.
 #[derive(Debug)]
 pub struct RoundOptions {
     /// An empty map.
     pub map: OffsetMap,
-    /// How much is read at a time; a longer batch is read whole.
+    /// The size of one read. A longer batch is still read whole.
     pub slice_bytes: ByteCount,
-    /// Bytes read and written per second (`log.cleaner.io.max.bytes.per.second`).
+    /// The limit on reads and writes together (`log.cleaner.io.max.bytes.per.second`).
     pub bytes_per_second: Option<u64>,
 }
 
 /// Why a log can't be cleaned.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CleanError {
-    /// A file could not be read or written. Those of the log are as they were.
+    /// A file could not be read or written. The log's own files are unchanged.
     #[error("{0}")]
     Disk(DiskError),
     /// The cleaned batches' offsets don't fit one segment.
     #[error("offsets of segment {segment} are more than 2^31 apart")]
     TooFar {
-        /// Its base offset.
+        /// The base offset of the cleaned segment.
         segment: Offset,
     },
     /// The cleaned batches are too long for one segment.
     #[error("segment {segment} would be longer than 2^31 bytes")]
     TooLong {
-        /// Its base offset.
+        /// The base offset of the cleaned segment.
         segment: Offset,
     },
-    /// A batch is damaged; what is good is not to be copied around it.
+    /// A batch is damaged. The round must not skip it and copy the intact batches around it.
     #[error("segment {segment} is damaged at {at}: {error}")]
     Damaged {
-        /// Base offset of the segment.
+        /// The base offset of the segment.
         segment: Offset,
-        /// Where in its `.log`.
+        /// The position of the batch in the segment's `.log`.
         at: Position,
-        /// What is wrong there.
+        /// The kind of damage.
         error: FilterError,
     },
 }
 
 impl CleanError {
-    /// Whether the next round may well succeed.
+    /// Whether the error is temporary, so that the next round may succeed.
     pub fn is_passing(&self) -> bool {
         match self {
             CleanError::Disk(error) => matches!(
@@ -80,7 +83,8 @@ impl CleanError {
         }
     }
 
-    /// The limit on decompressed records, if a sound batch has failed only because of it.
+    /// Returns the limit on decompressed records, if an intact batch has failed only because it
+    /// exceeds that limit.
     pub fn exceeded_decompression_limit(&self) -> Option<ByteCount> {
         match self {
             CleanError::Damaged { error: FilterError::Unpack(error), .. } => error.exceeded_limit(),
@@ -89,39 +93,39 @@ impl CleanError {
     }
 }
 
-/// How a round ended.
+/// The outcome of a round.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RoundEnd {
-    /// It came to its end.
+    /// The round is complete.
     Done,
-    /// The log went out of service or got other settings; what is written is gone again.
+    /// The log went out of service or got other settings. The unfinished output was removed.
     Aborted,
     /// The log can't be cleaned.
     Failed(CleanError),
 }
 
-/// What a round has done.
+/// The outcome and the statistics of a round.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RoundReport {
-    /// First offset that was dirty before.
+    /// The first dirty offset before the round.
     pub from: Offset,
-    /// First offset that is dirty now.
+    /// The first dirty offset after the round.
     pub to: Offset,
-    /// How it ended.
+    /// The outcome.
     pub end: RoundEnd,
-    /// What the second pass saw and kept.
-    pub seen: Seen,
-    /// Bytes read for the map.
+    /// The records that the second pass examined and kept.
+    pub seen: FilterCounts,
+    /// The bytes that the first pass read to build the map.
     pub mapped: u64,
-    /// Bytes read by the second pass.
+    /// The bytes that the second pass read.
     pub read: u64,
-    /// Bytes written.
+    /// The bytes that the second pass wrote.
     pub written: u64,
-    /// How many thousandths of the map were used.
+    /// The fraction of the map's slots that were used, in thousandths.
     pub map_thousandths: u64,
 }
 
-/// A segment that is read.
+/// A sealed segment that a round reads.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::log) struct InputSegment {
     pub base: Offset,
@@ -130,395 +134,465 @@ pub(in crate::log) struct InputSegment {
     pub modified_ms: i64,
 }
 
-/// How far a segment is read.
+/// A round's progress through the segment that it is reading.
 #[derive(Debug)]
-pub(in crate::log) struct Reading {
-    pub source: InputSegment,
+pub(in crate::log) struct InputCursor {
+    pub segment: InputSegment,
+    /// The segment's `.log`, once a plan has opened it.
     pub file: Option<FileId>,
+    /// The position of the next batch.
     pub at: Position,
-    /// The least offset that the batch there may have.
-    next: Offset,
-    /// What a batch needs that is longer than a slice.
-    wanted: u64,
+    /// The lowest offset that the next batch may have.
+    next_offset: Offset,
+    /// The least length of the next read. It is 0 unless the last slice ended inside a batch.
+    read_bytes_min: u64,
 }
 
-/// What a round is at.
+/// The bytes of the current segment that a round reads next.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::log) struct ReadRange {
+    pub at: Position,
+    pub length: u64,
+}
+
+/// The phase of a round. After `Map`, each group of segments goes through `Copy` and `Swap`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::log) enum Phase {
-    /// Notes where the newest record of each key is.
+    /// The first pass records the offset of each key's newest record.
     Map,
-    /// Writes what stays of a group.
+    /// The second pass writes the kept records of a group to a new segment.
     Copy,
-    /// Gives a group's new segment the old ones' place.
+    /// The new segment replaces the segments of the group.
     Swap,
 }
 
-/// A round in flight.
+/// The state of the log that a round needs to process a slice.
+pub(in crate::log) struct LogContext<'a> {
+    pub config: &'a LogConfig,
+    pub producers: &'a dyn LastOfProducers,
+    pub now: Timestamp,
+}
+
+/// A round in progress.
 #[derive(Debug)]
 pub(in crate::log) struct Round {
     pub map: OffsetMap,
     pub slice_bytes: ByteCount,
     bytes_per_second: Option<u64>,
-    /// When it began: horizons count from here (`Cleaner#doClean`).
-    began: Timestamp,
+    /// The start of the round, from which delete horizons count (`Cleaner#doClean`).
+    started_at: Timestamp,
+    /// The first dirty offset at the start of the round.
     pub from: Offset,
-    /// First offset that it may not clean.
+    /// The first offset that the round may not clean.
     pub upper: Offset,
     pub phase: Phase,
-    /// Still to be read by this pass.
-    pub queue: VecDeque<InputSegment>,
-    pub reading: Option<Reading>,
-    /// Still to be written.
-    pub groups: VecDeque<Vec<InputSegment>>,
-    /// The one that is written.
+    /// The segments that the current phase has yet to begin reading.
+    pub unread_segments: VecDeque<InputSegment>,
+    pub cursor: Option<InputCursor>,
+    /// The groups that the second pass has yet to begin.
+    pub remaining_groups: VecDeque<Vec<InputSegment>>,
+    /// The group that is being cleaned.
     pub group: Vec<InputSegment>,
+    /// The segment that will replace `group`.
     pub output: Option<Output>,
     pub transactions: CleanedTransactions,
-    /// Files that it has open.
-    pub open: Vec<FileId>,
+    pub open_files: Vec<FileId>,
+    /// The outcome, once it is decided. The round may still have files to close and remove.
     pub end: Option<RoundEnd>,
-    /// While names change: nobody may open these segments.
+    /// Whether the files of `group` are being renamed. Nobody may open them meanwhile.
     pub is_swapping: bool,
+    /// The time at which the rate limit allows the next slice, apart from [`AHEAD_MS`].
     pub not_before: Option<Timestamp>,
-    /// Thousandths of bytes that no whole millisecond was waited for.
-    owed: u64,
+    /// The I/O that was too little for a whole millisecond of pause, in thousandths of a byte.
+    unpaid_millibytes: u64,
     report: RoundReport,
 }
 
 impl Round {
-    /// A round over `[from, upper)`, whose first pass reads these segments.
+    /// Creates a round over the offsets `from..upper`, which lie in `dirty_segments`.
     pub fn new(
         options: RoundOptions,
         from: Offset,
         upper: Offset,
-        dirty: VecDeque<InputSegment>,
+        dirty_segments: VecDeque<InputSegment>,
         now: Timestamp,
     ) -> Round {
-        let RoundOptions { map, slice_bytes, bytes_per_second } = options;
         let report = RoundReport {
             from,
             to: from,
             end: RoundEnd::Aborted,
-            seen: Seen::default(),
+            seen: FilterCounts::default(),
             mapped: 0,
             read: 0,
             written: 0,
             map_thousandths: 0,
         };
         Round {
-            map,
-            slice_bytes,
-            bytes_per_second,
-            began: now,
+            map: options.map,
+            slice_bytes: options.slice_bytes,
+            bytes_per_second: options.bytes_per_second,
+            started_at: now,
             from,
             upper,
             phase: Phase::Map,
-            queue: dirty,
-            reading: None,
-            groups: VecDeque::new(),
+            unread_segments: dirty_segments,
+            cursor: None,
+            remaining_groups: VecDeque::new(),
             group: Vec::new(),
             output: None,
             transactions: CleanedTransactions::default(),
-            open: Vec::new(),
+            open_files: Vec::new(),
             end: None,
             is_swapping: false,
             not_before: None,
-            owed: 0,
+            unpaid_millibytes: 0,
             report,
         }
     }
 
-    /// Where it has come: the first offset that is dirty when it ends.
-    pub fn to(&self) -> Offset {
-        self.map.latest().map_or(self.from, |latest| latest + 1).max(self.from)
-    }
-
-    /// Ends it at the next opportunity, unless it ends anyway.
-    pub fn give_up(&mut self, end: RoundEnd) {
-        self.end.get_or_insert(end);
-    }
-
-    /// Whether names of this segment's files change.
-    pub fn is_swapping(&self, base: Offset) -> bool {
-        self.is_swapping && self.group.iter().any(|source| source.base == base)
-    }
-
-    /// When it wants to go on; a time in the past means now.
-    pub fn due(&self) -> Timestamp {
-        match self.end {
-            None => self.not_before.map_or(Timestamp(0), |it| Timestamp(it.0 - AHEAD_MS)),
-            Some(_) => Timestamp(0),
+    /// The first offset that the map does not cover. It is the first dirty offset after the round.
+    pub fn mapped_end(&self) -> Offset {
+        match self.map.latest() {
+            Some(latest) => self.from.max(latest + 1),
+            None => self.from,
         }
     }
 
-    /// Whether a limit of the rate holds it up.
+    /// Ends the round at the next opportunity. An outcome that was decided earlier stands.
+    pub fn end_with(&mut self, end: RoundEnd) {
+        self.end.get_or_insert(end);
+    }
+
+    /// Whether the files of the segment with this base offset are being renamed.
+    pub fn is_swapping(&self, base: Offset) -> bool {
+        self.is_swapping && self.group.iter().any(|segment| segment.base == base)
+    }
+
+    /// The time at which the round may continue. A time in the past means now.
+    pub fn due(&self) -> Timestamp {
+        match self.not_before {
+            Some(not_before) if self.end.is_none() => Timestamp(not_before.0 - AHEAD_MS),
+            _ => Timestamp(0),
+        }
+    }
+
+    /// Whether the round must wait for its rate limit.
     pub fn is_paused(&self, now: Timestamp) -> bool {
         let due = self.due();
         now < due && due.0 - now.0 <= PAUSE_MS_MAX
     }
 
-    /// Counts bytes that were read or written against the rate.
-    fn spend(&mut self, bytes: u64, now: Timestamp) {
-        let Some(rate) = self.bytes_per_second else { return };
-        let owed = bytes.saturating_mul(1_000).saturating_add(self.owed);
-        self.owed = owed % rate.max(1);
-        let wait_ms = i64::try_from(owed / rate.max(1)).unwrap_or(i64::MAX);
-        let from = self.not_before.map_or(now, |it| it.max(now));
-        let until = from.0.saturating_add(wait_ms.min(PAUSE_MS_MAX));
-        self.not_before = Some(Timestamp(until.min(now.0.saturating_add(PAUSE_MS_MAX))));
+    /// Delays the next slice by the time that this much I/O takes at the rate limit.
+    fn throttle(&mut self, bytes: u64, now: Timestamp) {
+        let Some(bytes_per_second) = self.bytes_per_second else { return };
+        // One byte per second is one thousandth of a byte per millisecond.
+        let millibytes_per_ms = bytes_per_second.max(1);
+        let millibytes = bytes.saturating_mul(1_000).saturating_add(self.unpaid_millibytes);
+        self.unpaid_millibytes = millibytes % millibytes_per_ms;
+        let pause_ms = i64::try_from(millibytes / millibytes_per_ms).unwrap_or(i64::MAX);
+
+        let pause_start = self.not_before.unwrap_or(now).max(now);
+        let pause_end_ms = pause_start.0.saturating_add(pause_ms.min(PAUSE_MS_MAX));
+        let latest_end_ms = now.0.saturating_add(PAUSE_MS_MAX);
+        self.not_before = Some(Timestamp(pause_end_ms.min(latest_end_ms)));
     }
 
-    /// Notes which files a plan's steps have left open.
-    pub fn note_files(&mut self, steps: &[Step]) {
+    /// Updates the list of open files after these steps have run.
+    pub fn track_open_files(&mut self, steps: &[Step]) {
         for step in steps {
             match step {
-                Step::Create { file, .. } | Step::Open { file, .. } => self.open.push(*file),
-                Step::Close { file } => self.open.retain(|open| open != file),
+                Step::Create { file, .. } | Step::Open { file, .. } => self.open_files.push(*file),
+                Step::Close { file } => self.open_files.retain(|open_file| open_file != file),
                 _ => {}
             }
         }
     }
 
-    /// Begins with the next segment of this pass; `false` when there is none.
-    pub fn next_source(&mut self) -> bool {
-        let next = self.queue.pop_front();
-        self.reading = next.map(|source| Reading {
-            source,
+    /// Moves the cursor to the next segment of this phase. Returns `false` if there is none. The
+    /// file of the previous segment is closed by the round's next plan.
+    pub fn begin_next_segment(&mut self) -> bool {
+        self.cursor = self.unread_segments.pop_front().map(|segment| InputCursor {
+            segment,
             file: None,
             at: Position(0),
-            next: source.base,
-            wanted: 0,
+            next_offset: segment.base,
+            read_bytes_min: 0,
         });
-        self.reading.is_some()
+        self.cursor.is_some()
     }
 
-    /// The bytes to be read next, if the present segment has more.
-    pub fn wanted(&self) -> Option<(Position, u64)> {
-        let reading = self.reading.as_ref()?;
-        let left = reading.source.size.0 - reading.at.0;
-        let length = self.slice_bytes.0.max(reading.wanted).min(left);
-        (0 < length).then_some((reading.at, length))
+    /// The next slice of the current segment, unless the round has read all of that segment.
+    pub fn next_read(&self) -> Option<ReadRange> {
+        let cursor = self.cursor.as_ref()?;
+        let unread_bytes = cursor.segment.size.0 - cursor.at.0;
+        let length = self.slice_bytes.0.max(cursor.read_bytes_min).min(unread_bytes);
+        (length > 0).then_some(ReadRange { at: cursor.at, length })
     }
 
-    /// Takes in what was read.
+    /// Processes the slice that [`Round::next_read`] has asked for, and advances the cursor.
     ///
     /// # Errors
     /// [`CleanError`].
-    pub fn take(&mut self, bytes: &[u8], with: &With<'_>) -> Result<(), CleanError> {
-        let before = self.report.written;
-        let taken = match self.phase {
-            Phase::Map => self.map_slice(bytes, with),
-            Phase::Copy => self.copy_slice(bytes, with),
+    pub fn process_slice(&mut self, slice: &[u8], log: &LogContext<'_>) -> Result<(), CleanError> {
+        let written_before = self.report.written;
+        let progress = match self.phase {
+            Phase::Map => self.map_slice(slice, log)?,
+            Phase::Copy => self.copy_slice(slice, log)?,
             Phase::Swap => unreachable!("nothing is read while names change"),
-        }?;
-        let reading = self.reading.as_mut().expect("it is being read");
-        reading.at += ByteCount(taken.bytes);
-        reading.next = taken.next;
-        reading.wanted = taken.wanted;
+        };
+
+        let cursor = self.cursor.as_mut().expect("it is being read");
+        cursor.at += ByteCount(progress.consumed_bytes);
+        cursor.next_offset = progress.next_offset;
+        cursor.read_bytes_min = progress.read_bytes_min;
+
         match self.phase {
-            Phase::Map => self.report.mapped += taken.bytes,
-            Phase::Copy | Phase::Swap => self.report.read += taken.bytes,
+            Phase::Map => self.report.mapped += progress.consumed_bytes,
+            Phase::Copy | Phase::Swap => self.report.read += progress.consumed_bytes,
         }
-        self.spend(u64_of(bytes.len()) + self.report.written - before, with.now);
+        let written_bytes = self.report.written - written_before;
+        self.throttle(u64_of(slice.len()) + written_bytes, log.now);
         Ok(())
     }
 
-    fn map_slice(&mut self, bytes: &[u8], with: &With<'_>) -> Result<Taken, CleanError> {
-        let mut batches = Batches::new(bytes, self.reading.as_ref().expect("it is being read"));
-        let mut unpacked = 0;
-        while unpacked < UNPACKED_BYTES_MAX
-            && let Some((header, bytes)) = batches.next()?
+    /// Adds the keys of a slice to the map.
+    fn map_slice(&mut self, slice: &[u8], log: &LogContext<'_>) -> Result<Progress, CleanError> {
+        let cursor = self.cursor.as_ref().expect("it is being read");
+        let next_base = cursor.segment.next_base;
+        let mut batches = SliceBatches::new(slice, cursor);
+        let mut unpacked_total = 0;
+        while unpacked_total < UNPACKED_BYTES_MAX
+            && let Some((header, batch)) = batches.next()?
         {
-            let noted = self.note_batch(&header, bytes, with);
-            let noted = noted.map_err(|error| batches.damaged(error))?;
-            let Some(length) = noted else {
-                // The map is full: what comes is for the next round.
-                self.queue.clear();
-                return Ok(Taken { bytes: batches.left(), wanted: 0, ..batches.taken() });
-            };
-            unpacked += length;
-        }
-        let taken = batches.taken();
-        let reading = self.reading.as_ref().expect("it is being read");
-        if reading.at.0 + taken.bytes == reading.source.size.0 {
-            // Offsets may be missing at its end.
-            self.map.advance(Offset(reading.source.next_base.0 - 1));
-        }
-        Ok(taken)
-    }
-
-    /// Notes the keys of a batch; `None` when the map is full, else the length of its records
-    /// (`Cleaner#buildOffsetMapForSegment`).
-    fn note_batch(
-        &mut self,
-        header: &BatchHeader,
-        bytes: &[u8],
-        with: &With<'_>,
-    ) -> Result<Option<u64>, FilterError> {
-        let last = header.last_offset().ok_or(FilterError::Offsets)?;
-        let max = with.config.decompressed_bytes_max;
-        let is_left_out = !header.is_control()
-            && self.transactions.data(header.producer_id, last, header.is_transactional());
-        if is_left_out || (!header.is_control() && last < self.from) {
-            // Nothing of it is noted, so it need not be unpacked.
-            if self.from <= last {
-                self.map.advance(last);
-            }
-            return Ok(Some(0));
-        }
-        let (ref header, payload) = stored::unpack(header, bytes, max)?;
-        let base = header.base().ok_or(FilterError::Offsets)?;
-        if header.is_control() {
-            // Whether it could go matters to the second pass only.
-            let _ = self.transactions.control(header, &payload, last)?;
-        } else {
-            for record in RecordsIter::new(header, &payload) {
-                let record = record?;
-                let delta = u64::try_from(record.offset_delta).map_err(|_| FilterError::Offsets)?;
-                let offset = base + delta;
-                let Some(key) = record.key.filter(|_| self.from <= offset) else { continue };
-                // Kafka asks before it looks whether it knows the key.
-                if self.map.is_full() || !self.map.put(key, offset) {
-                    return Ok(None);
+            match self.map_batch(&header, batch, log).map_err(|error| batches.damaged(error))? {
+                MapOutcome::Mapped { unpacked_bytes } => unpacked_total += unpacked_bytes,
+                MapOutcome::MapFull => {
+                    // The rest of the log is left to the next round.
+                    self.unread_segments.clear();
+                    return Ok(batches.skip_rest_of_segment());
                 }
             }
         }
-        if self.from <= last {
-            self.map.advance(last);
+
+        if batches.is_at_segment_end() {
+            // The map also covers any offsets that are missing at the end of the segment.
+            self.map.advance(Offset(next_base.0 - 1));
         }
-        Ok(Some(u64_of(payload.len())))
+        Ok(batches.progress())
     }
 
-    fn copy_slice(&mut self, bytes: &[u8], with: &With<'_>) -> Result<Taken, CleanError> {
-        let mut batches = Batches::new(bytes, self.reading.as_ref().expect("it is being read"));
+    /// Adds the keys of a batch to the map (`Cleaner#buildOffsetMapForSegment`).
+    fn map_batch(
+        &mut self,
+        stored_header: &BatchHeader,
+        batch: &[u8],
+        log: &LogContext<'_>,
+    ) -> Result<MapOutcome, FilterError> {
+        let last_offset = stored_header.last_offset().ok_or(FilterError::Offsets)?;
+        if !stored_header.is_control() {
+            let is_aborted = self.transactions.on_data_batch(
+                stored_header.producer_id,
+                last_offset,
+                stored_header.is_transactional(),
+            );
+            let is_clean = last_offset < self.from;
+            if is_aborted || is_clean {
+                // None of the keys belongs in the map, so the batch need not be decompressed.
+                self.advance_map_if_dirty(last_offset);
+                return Ok(MapOutcome::Mapped { unpacked_bytes: 0 });
+            }
+        }
+
+        let unpacked_max = log.config.decompressed_bytes_max;
+        let (header, payload) = stored::unpack(stored_header, batch, unpacked_max)?;
+        let base = header.base().ok_or(FilterError::Offsets)?;
+        if header.is_control() {
+            // Only the second pass cares whether the marker is still needed.
+            self.transactions.on_control_batch(&header, &payload, last_offset)?;
+        } else {
+            for record in RecordsIter::new(&header, &payload) {
+                let record = record?;
+                let delta = u64::try_from(record.offset_delta).map_err(|_| FilterError::Offsets)?;
+                let offset = base + delta;
+                let Some(key) = record.key else { continue };
+                if offset < self.from {
+                    continue;
+                }
+                // Like Kafka, stop at a full map even if the map already has this key.
+                if self.map.is_full() {
+                    return Ok(MapOutcome::MapFull);
+                }
+                // The map has room, so this cannot fail.
+                self.map.put(key, offset);
+            }
+        }
+        self.advance_map_if_dirty(last_offset);
+        Ok(MapOutcome::Mapped { unpacked_bytes: u64_of(payload.len()) })
+    }
+
+    fn advance_map_if_dirty(&mut self, offset: Offset) {
+        if offset >= self.from {
+            self.map.advance(offset);
+        }
+    }
+
+    /// Appends the kept records of a slice to the output.
+    fn copy_slice(&mut self, slice: &[u8], log: &LogContext<'_>) -> Result<Progress, CleanError> {
+        let cursor = self.cursor.as_ref().expect("it is being read");
+        let mut batches = SliceBatches::new(slice, cursor);
         let output = self.output.as_mut().expect("a group is written");
-        let before = output.size;
+        let size_before = output.size;
         let mut filter = Filter {
             map: &self.map,
-            producers: with.producers,
+            producers: log.producers,
             upper: self.upper,
-            now: self.began,
-            delete_retention_ms: with.config.delete_retention_ms,
-            unpacked_max: with.config.decompressed_bytes_max,
+            now: self.started_at,
+            delete_retention_ms: log.config.delete_retention_ms,
+            unpacked_max: log.config.decompressed_bytes_max,
             transactions: std::mem::take(&mut self.transactions),
             aborted: std::mem::take(&mut output.aborted),
-            seen: Seen::default(),
+            counts: FilterCounts::default(),
         };
-        while filter.seen.unpacked < UNPACKED_BYTES_MAX
-            && let Some((header, bytes)) = batches.next()?
+
+        while filter.counts.unpacked < UNPACKED_BYTES_MAX
+            && let Some((header, batch)) = batches.next()?
         {
-            let kept = filter.next(&header, bytes).map_err(|error| batches.damaged(error))?;
-            match kept {
-                Kept::Whole => output.take(bytes, with.config)?,
-                Kept::Rewritten(bytes) => output.take(&bytes, with.config)?,
+            match filter.filter_batch(&header, batch).map_err(|error| batches.damaged(error))? {
+                Kept::Whole => output.append(batch, log.config)?,
+                Kept::Rewritten(rewritten) => output.append(&rewritten, log.config)?,
                 Kept::Nothing => {}
             }
         }
-        let Filter { transactions, aborted, seen, .. } = filter;
-        self.transactions = transactions;
-        output.aborted = aborted;
-        self.report.seen.add(seen);
-        self.report.written += (output.size.0) - before.0;
-        Ok(batches.taken())
+
+        // The filter for the next slice continues with this state.
+        self.transactions = filter.transactions;
+        output.aborted = filter.aborted;
+        self.report.seen.add(filter.counts);
+        self.report.written += output.size.0 - size_before.0;
+        Ok(batches.progress())
     }
 
-    /// What came of it.
+    /// Builds the report of a round that has ended.
     pub fn report(&self) -> RoundReport {
         let end = self.end.clone().unwrap_or(RoundEnd::Done);
-        let to = if end == RoundEnd::Done { self.to() } else { self.from };
+        let to = if end == RoundEnd::Done { self.mapped_end() } else { self.from };
         let map_thousandths = self.map.used_thousandths();
         RoundReport { to, end, map_thousandths, ..self.report.clone() }
     }
 }
 
-/// What a round asks of its log.
-pub(in crate::log) struct With<'a> {
-    pub config: &'a LogConfig,
-    pub producers: &'a dyn LastOfProducers,
-    pub now: Timestamp,
+/// The result of adding a batch's keys to the map.
+enum MapOutcome {
+    /// The map covers the whole batch.
+    Mapped { unpacked_bytes: u64 },
+    /// The map filled up before the end of the batch.
+    MapFull,
 }
 
-/// How much of a slice was taken, and how much more than a slice the next batch needs.
-struct Taken {
-    bytes: u64,
-    wanted: u64,
-    /// The offset after the batches.
-    next: Offset,
+/// The effect of one slice on the [`InputCursor`].
+struct Progress {
+    consumed_bytes: u64,
+    /// The offset after the consumed batches.
+    next_offset: Offset,
+    /// The least length of the next read, or 0 if any length will do.
+    read_bytes_min: u64,
 }
 
-/// The batches of a slice.
-struct Batches<'a> {
-    bytes: &'a [u8],
-    at: usize,
-    /// Where the last one began.
-    last_at: usize,
-    wanted: u64,
+/// Iterates over the whole batches of a slice, and validates each.
+struct SliceBatches<'a> {
+    slice: &'a [u8],
+    /// The base offset of the slice's segment.
     segment: Offset,
-    /// The offsets that are left for batches.
-    offsets: Range<Offset>,
-    position: Position,
-    /// Bytes from the slice's begin to the segment's end.
-    left: u64,
+    /// The position of the slice in its segment.
+    slice_start: Position,
+    /// The distance from the start of the slice to the end of the segment.
+    bytes_to_segment_end: u64,
+    /// The length of the batches that were returned so far.
+    consumed: usize,
+    /// The index in `slice` of the batch that was examined last, for error messages.
+    batch_start: usize,
+    /// The offsets that the next batch may have.
+    allowed_offsets: Range<Offset>,
+    /// The length of the header or batch inside which the slice ends, once it is reached.
+    read_bytes_min: u64,
 }
 
-impl<'a> Batches<'a> {
-    fn new(bytes: &'a [u8], reading: &Reading) -> Batches<'a> {
-        let Reading { source, at, next, .. } = reading;
-        Batches {
-            bytes,
-            at: 0,
-            last_at: 0,
-            wanted: 0,
-            segment: source.base,
-            offsets: *next..source.next_base,
-            position: *at,
-            left: source.size.0 - at.0,
+impl<'a> SliceBatches<'a> {
+    fn new(slice: &'a [u8], cursor: &InputCursor) -> SliceBatches<'a> {
+        SliceBatches {
+            slice,
+            segment: cursor.segment.base,
+            slice_start: cursor.at,
+            bytes_to_segment_end: cursor.segment.size.0 - cursor.at.0,
+            consumed: 0,
+            batch_start: 0,
+            allowed_offsets: cursor.next_offset..cursor.segment.next_base,
+            read_bytes_min: 0,
         }
     }
 
-    /// The next whole batch, its checksum verified: damage must not get a new, right one.
+    /// Returns the next whole batch. Its checksum is verified, because a rewrite would give damaged
+    /// records a new, valid checksum.
     fn next(&mut self) -> Result<Option<(BatchHeader, &'a [u8])>, CleanError> {
-        let rest = &self.bytes[self.at..];
-        self.last_at = self.at;
-        let left = self.left - u64_of(self.at);
-        if left == 0 {
+        self.batch_start = self.consumed;
+        if self.is_at_segment_end() {
             return Ok(None);
         }
-        if rest.len() < HEADER_BYTES && u64_of(rest.len()) < left {
-            self.wanted = u64_of(HEADER_BYTES);
+
+        let rest = &self.slice[self.consumed..];
+        let left_in_segment = self.bytes_to_segment_end - u64_of(self.consumed);
+        let segment_continues = u64_of(rest.len()) < left_in_segment;
+        if rest.len() < HEADER_BYTES && segment_continues {
+            self.read_bytes_min = u64_of(HEADER_BYTES);
             return Ok(None);
         }
         let header = stored::header(rest).map_err(|error| self.damaged(error.into()))?;
-        if left < header.size.0 {
+        if header.size.0 > left_in_segment {
             return Err(self.damaged(FilterError::Torn));
         }
-        let size = usize_of(header.size.0);
-        let Some(batch) = rest.get(..size) else {
-            self.wanted = header.size.0;
+        let Some(batch) = rest.get(..usize_of(header.size.0)) else {
+            self.read_bytes_min = header.size.0;
             return Ok(None);
         };
+
         stored::check_crc(&header, batch).map_err(|error| self.damaged(error.into()))?;
-        // No checksum covers the base offset. A wrong one would outdate newer records, and pass for
-        // right once the batch that it overlaps is gone.
-        let inside = |it: Option<Offset>| it.filter(|it| self.offsets.contains(it));
-        let Some(last) = inside(header.base()).and(inside(header.last_offset())) else {
-            return Err(self.damaged(FilterError::Offsets));
-        };
-        self.offsets.start = last + 1;
-        self.at += size;
+        // No checksum covers the base offset. A wrong one could make old records supersede newer
+        // ones, and would look valid once compaction has removed the batch that it overlaps.
+        self.check_offset(header.base())?;
+        let last_offset = self.check_offset(header.last_offset())?;
+
+        self.allowed_offsets.start = last_offset + 1;
+        self.consumed += batch.len();
         Ok(Some((header, batch)))
     }
 
+    fn check_offset(&self, offset: Option<Offset>) -> Result<Offset, CleanError> {
+        match offset {
+            Some(offset) if self.allowed_offsets.contains(&offset) => Ok(offset),
+            _ => Err(self.damaged(FilterError::Offsets)),
+        }
+    }
+
+    fn is_at_segment_end(&self) -> bool {
+        u64_of(self.consumed) == self.bytes_to_segment_end
+    }
+
+    /// Builds the error for damage in the batch that was examined last.
     fn damaged(&self, error: FilterError) -> CleanError {
-        let at = self.position + ByteCount(u64_of(self.last_at));
+        let at = self.slice_start + ByteCount(u64_of(self.batch_start));
         CleanError::Damaged { segment: self.segment, at, error }
     }
 
-    fn taken(&self) -> Taken {
-        Taken { bytes: u64_of(self.at), wanted: self.wanted, next: self.offsets.start }
+    fn progress(&self) -> Progress {
+        Progress {
+            consumed_bytes: u64_of(self.consumed),
+            next_offset: self.allowed_offsets.start,
+            read_bytes_min: self.read_bytes_min,
+        }
     }
 
-    fn left(&self) -> u64 {
-        self.left
+    /// Returns the progress that moves the cursor to the end of the segment.
+    fn skip_rest_of_segment(self) -> Progress {
+        Progress { consumed_bytes: self.bytes_to_segment_end, read_bytes_min: 0, ..self.progress() }
     }
 }

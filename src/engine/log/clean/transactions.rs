@@ -1,5 +1,8 @@
-//! What a cleaning pass has to know of transactions (`CleanedTransactionMetadata`): which records
-//! were given up, and which markers nobody needs any more.
+//! Tracks transactions during a cleaning pass (Kafka's `CleanedTransactionMetadata`), to tell which
+//! records were aborted and which markers are no longer needed.
+//!
+//! A *marker* is the control batch that commits or aborts a transaction. It is needed as long as
+//! the log has a batch of that transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,37 +12,58 @@ use crate::format::record::{RecordError, RecordsIter};
 use crate::log::producers::Ended;
 use crate::units::{Offset, ProducerId};
 
-/// Batches in their order tell this; it tells what may go.
+/// The transactions at the current point of a pass, which must report its batches in offset order.
 #[derive(Debug, Default)]
 pub struct CleanedTransactions {
-    /// Aborted ones that begin further on, by first offset.
-    ahead: BTreeMap<(Offset, ProducerId), Ended>,
-    ongoing_aborted: BTreeMap<ProducerId, Seen>,
+    /// The aborted transactions that begin later in the log, ordered by their first offsets.
+    upcoming_aborted: BTreeMap<(Offset, ProducerId), Ended>,
+    ongoing_aborted: BTreeMap<ProducerId, OngoingAborted>,
     ongoing_committed: BTreeSet<ProducerId>,
 }
 
+/// An aborted transaction whose first offset the pass has reached, but not yet its marker.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    aborted: Ended,
-    /// Whether a batch of it was seen in this pass.
+struct OngoingAborted {
+    transaction: Ended,
+    /// Whether this pass has read a batch of the transaction.
     has_batches: bool,
+}
+
+/// Whether a marker is still needed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MarkerStatus {
+    /// No batch of the transaction is left, or an earlier round has removed the marker's record.
+    Discardable,
+    /// The marker commits batches that are still there, or is a control batch of another kind.
+    Needed,
+    /// The marker aborts batches that are still there. The cleaned `.txnindex` must list this
+    /// transaction.
+    NeededWithIndexEntry(Ended),
 }
 
 impl CleanedTransactions {
     /// Adds the aborted transactions of a segment, from its `.txnindex`.
     pub fn add(&mut self, aborted: impl Iterator<Item = Ended>) {
-        self.ahead.extend(aborted.map(|it| ((it.first_offset, it.producer_id), it)));
+        for transaction in aborted {
+            let key = (transaction.first_offset, transaction.producer_id);
+            self.upcoming_aborted.insert(key, transaction);
+        }
     }
 
-    /// A batch of records goes by; returns whether it belongs to an aborted transaction.
-    pub fn data(&mut self, producer_id: ProducerId, last: Offset, is_transactional: bool) -> bool {
-        self.begin_up_to(last);
+    /// Observes a batch of data records. Returns whether it belongs to an aborted transaction.
+    pub fn on_data_batch(
+        &mut self,
+        producer_id: ProducerId,
+        last_offset: Offset,
+        is_transactional: bool,
+    ) -> bool {
+        self.advance_to(last_offset);
         if !is_transactional {
             return false;
         }
         match self.ongoing_aborted.get_mut(&producer_id) {
-            Some(seen) => {
-                seen.has_batches = true;
+            Some(ongoing) => {
+                ongoing.has_batches = true;
                 true
             }
             None => {
@@ -49,56 +73,52 @@ impl CleanedTransactions {
         }
     }
 
-    /// An abort marker goes by. `Ok` when it may go, since none of its records is left; otherwise
-    /// the entry of its transaction, which the cleaned `.txnindex` must have.
+    /// Observes a control batch, whose decompressed records are `payload`.
     ///
     /// # Errors
-    /// The transaction whose records were seen.
-    pub fn aborted(&mut self, producer_id: ProducerId, last: Offset) -> Result<(), Ended> {
-        self.begin_up_to(last);
-        match self.ongoing_aborted.remove(&producer_id) {
-            Some(Seen { aborted, has_batches: true }) => Err(aborted),
-            _ => Ok(()),
-        }
-    }
-
-    /// A commit marker goes by; returns whether it may go.
-    pub fn committed(&mut self, producer_id: ProducerId, last: Offset) -> bool {
-        self.begin_up_to(last);
-        !self.ongoing_committed.remove(&producer_id)
-    }
-
-    /// A control batch goes by. `Ok` when it may go, since nothing of its transaction is left, or
-    /// its own record is gone already; otherwise the entry that an aborted transaction keeps.
-    ///
-    /// # Errors
-    /// The outer one for a record that is none.
-    pub fn control(
+    /// The batch's record is malformed.
+    pub fn on_control_batch(
         &mut self,
         header: &BatchHeader,
         payload: &[u8],
-        last: Offset,
-    ) -> Result<Result<(), Option<Ended>>, RecordError> {
-        self.begin_up_to(last);
-        let Some(record) = RecordsIter::new(header, payload).next() else { return Ok(Ok(())) };
-        Ok(match control::kind(record?.key) {
-            Ok(control::ABORT) => self.aborted(header.producer_id, last).map_err(Some),
-            Ok(control::COMMIT) => {
-                if self.committed(header.producer_id, last) {
-                    Ok(())
-                } else {
-                    Err(None)
-                }
-            }
-            _ => Err(None),
-        })
+        last_offset: Offset,
+    ) -> Result<MarkerStatus, RecordError> {
+        self.advance_to(last_offset);
+        let Some(record) = RecordsIter::new(header, payload).next() else {
+            return Ok(MarkerStatus::Discardable);
+        };
+        let status = match control::kind(record?.key) {
+            Ok(control::ABORT) => self.on_abort_marker(header.producer_id, last_offset),
+            Ok(control::COMMIT) => self.on_commit_marker(header.producer_id, last_offset),
+            _ => MarkerStatus::Needed,
+        };
+        Ok(status)
     }
 
-    fn begin_up_to(&mut self, offset: Offset) {
-        while let Some(first) = self.ahead.first_entry().filter(|it| it.key().0 <= offset) {
-            let aborted = first.remove();
-            let seen = Seen { aborted, has_batches: false };
-            self.ongoing_aborted.entry(aborted.producer_id).or_insert(seen);
+    fn on_abort_marker(&mut self, producer_id: ProducerId, offset: Offset) -> MarkerStatus {
+        self.advance_to(offset);
+        match self.ongoing_aborted.remove(&producer_id) {
+            Some(ongoing) if ongoing.has_batches => {
+                MarkerStatus::NeededWithIndexEntry(ongoing.transaction)
+            }
+            _ => MarkerStatus::Discardable,
+        }
+    }
+
+    fn on_commit_marker(&mut self, producer_id: ProducerId, offset: Offset) -> MarkerStatus {
+        self.advance_to(offset);
+        let has_batches = self.ongoing_committed.remove(&producer_id);
+        if has_batches { MarkerStatus::Needed } else { MarkerStatus::Discardable }
+    }
+
+    /// Counts the aborted transactions that begin at or before `offset` as ongoing.
+    fn advance_to(&mut self, offset: Offset) {
+        while let Some(earliest) = self.upcoming_aborted.first_entry()
+            && earliest.get().first_offset <= offset
+        {
+            let transaction = earliest.remove();
+            let ongoing = OngoingAborted { transaction, has_batches: false };
+            self.ongoing_aborted.entry(transaction.producer_id).or_insert(ongoing);
         }
     }
 }
@@ -122,13 +142,18 @@ mod tests {
     fn a_marker_stays_as_long_as_its_records_were_there() {
         let mut transactions = CleanedTransactions::default();
         transactions.add([aborted(3, 5), aborted(8, 9)].into_iter());
-        assert!(!transactions.data(ID, Offset(2), true), "an earlier, committed one");
-        assert!(!transactions.committed(ID, Offset(2)), "its records were seen");
-        assert!(transactions.data(ID, Offset(4), true));
-        assert_eq!(transactions.aborted(ID, Offset(5)), Err(aborted(3, 5)));
-        assert!(!transactions.data(ProducerId(1), Offset(6), false));
-        // Of the second one, nothing but the marker is left.
-        assert_eq!(transactions.aborted(ID, Offset(9)), Ok(()));
-        assert!(transactions.committed(ID, Offset(10)), "nothing of it was seen");
+        assert!(!transactions.on_data_batch(ID, Offset(2), true), "an earlier, committed one");
+        let status = transactions.on_commit_marker(ID, Offset(2));
+        assert_eq!(status, MarkerStatus::Needed, "its records were seen");
+
+        assert!(transactions.on_data_batch(ID, Offset(4), true));
+        let status = transactions.on_abort_marker(ID, Offset(5));
+        assert_eq!(status, MarkerStatus::NeededWithIndexEntry(aborted(3, 5)));
+        assert!(!transactions.on_data_batch(ProducerId(1), Offset(6), false));
+
+        // Only the marker is left of the second aborted transaction.
+        assert_eq!(transactions.on_abort_marker(ID, Offset(9)), MarkerStatus::Discardable);
+        let status = transactions.on_commit_marker(ID, Offset(10));
+        assert_eq!(status, MarkerStatus::Discardable, "nothing of it was seen");
     }
 }

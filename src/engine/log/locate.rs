@@ -1,7 +1,11 @@
-//! Reading: from an offset to the byte range that a fetch may send. No I/O; what isn't in memory
-//! yet is asked for with a plan.
+//! Translates an offset into the byte range that a fetch may send.
+//!
+//! This module does no I/O. A sealed segment must be *loaded* before it is read, which means that
+//! its `.log` is open and its indexes are in memory. If it is not, the caller gets a plan to run.
 
-use bytes::Bytes;
+use std::cmp::Ordering;
+
+use bytes::{Bytes, BytesMut};
 
 use super::complete::Completed;
 use super::partition::{LogState, PartitionLog, Target};
@@ -11,50 +15,50 @@ use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, usize_of};
-use bytes::BytesMut;
 
-/// How many exact batch starts are remembered: the ends of the last plans and of the last fetches.
+/// The number of batch starts that [`Notes`] remembers in addition to the newest.
 const NOTES_MAX: usize = 32;
 
-/// Where a read stops.
+/// The point at which a read stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadLimit {
-    /// As for consumers.
+    /// Consumers read up to the high watermark.
     HighWatermark,
-    /// At [`PartitionLog::stored_end`], as for followers.
+    /// Followers read up to [`PartitionLog::stored_end`].
     Stored,
 }
 
-/// Where an offset is to be read.
+/// The result of locating an offset.
 #[expect(clippy::large_enum_variant, reason = "a load is rare, and its plan is handed on at once")]
 #[derive(Debug, PartialEq)]
 pub enum Located {
-    /// Nothing to read there yet.
+    /// There is nothing to read at the offset yet.
     Empty,
-    /// A range of a file.
+    /// The read begins in this range of a file.
     Slice(Slice),
-    /// The segment's indexes must be loaded first: run the plan, complete it, locate again.
+    /// The segment must be loaded first. Run this plan, complete it, and locate again.
     Load(Plan),
-    /// A plan given before is loading them, or replaces the segment by its cleaned form: complete
-    /// that one, then locate again.
+    /// An earlier plan is loading the segment, or is replacing it with its compacted form. Complete
+    /// that plan, and locate again.
     Loading,
 }
 
 /// A readable range of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Slice {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Its open `.log`.
+    /// The segment's open `.log`.
     pub file: FileId,
-    /// Start of a batch: of the one with the offset, or of one before it.
+    /// The start of the batch that has the requested offset, or of an earlier batch.
     pub at: Position,
-    /// Readable end of the segment, the end of a batch.
+    /// The readable end of the segment, which is the end of a batch.
     pub end: Position,
-    /// Whether `at` is the start of the very batch; otherwise scan from there.
+    /// Whether the batch at `at` is known to have the offset. If not, the caller scans from there.
     pub exact: bool,
-    /// Where to locate when the scan finds no batch with the offset or a later one: the offsets up
-    /// to the next segment are missing (compacted, or lost and reported by recovery).
+    /// The offset to locate next if the scan finds no batch at or after the requested offset. The
+    /// offsets up to the next segment are then missing: compaction has removed them, or recovery
+    /// has reported them as lost.
     pub next_segment: Option<Offset>,
 }
 
@@ -64,11 +68,11 @@ pub enum ReadError {
     /// OFFSET_OUT_OF_RANGE (1).
     #[error("offset {offset} is out of range: the log has {log_start} to {log_end}")]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// First offset still readable.
+        /// The first offset that is still readable.
         log_start: Offset,
-        /// First offset not assigned.
+        /// The first offset that is not assigned yet.
         log_end: Offset,
     },
     /// KAFKA_STORAGE_ERROR (56).
@@ -76,53 +80,69 @@ pub enum ReadError {
     Offline(super::partition::Cause),
 }
 
-/// Where exactly a batch starts.
+/// The position at which the read of an offset begins, as in [`Slice`].
+struct ReadStart {
+    at: Position,
+    exact: bool,
+}
+
+/// The exact position of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct BatchStart {
     offset: Offset,
-    /// Not the segment: cleaning gives one another file, with batches in other places.
+    /// The segment's base offset would not do here, because compaction gives a segment a new file
+    /// in which the batches have other positions.
     file: FileId,
     at: Position,
 }
 
-/// Exact batch starts.
+/// A small cache of exact batch positions, which spares a sequential reader the scan from an index
+/// entry. It holds the positions at which the last append plans and the last fetches ended.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    /// A reader that keeps up asks for this one.
+    /// A reader that keeps up with the log asks for this batch next.
     newest: Option<BatchStart>,
-    /// The earlier ones. The ring stays empty until the log is first read.
-    ring: Vec<BatchStart>,
-    next: usize,
+    /// A ring buffer of the earlier positions. It stays empty until the log is first read.
+    earlier: Vec<BatchStart>,
+    /// The index in `earlier` that is written next.
+    next_index: usize,
     has_readers: bool,
 }
 
 impl Notes {
-    fn note(&mut self, newest: BatchStart) {
-        let earlier = self.newest.replace(newest);
-        let Some(start) = earlier.filter(|it| self.has_readers && *it != newest) else { return };
-        if self.ring.len() < NOTES_MAX {
-            self.ring.push(start);
-        } else {
-            self.ring[self.next] = start;
+    fn note(&mut self, start: BatchStart) {
+        let Some(previous) = self.newest.replace(start) else { return };
+        if !self.has_readers || previous == start {
+            return;
         }
-        self.next = (self.next + 1) % NOTES_MAX;
+        if self.earlier.len() < NOTES_MAX {
+            self.earlier.push(previous);
+        } else {
+            self.earlier[self.next_index] = previous;
+        }
+        self.next_index = (self.next_index + 1) % NOTES_MAX;
+    }
+
+    fn starts(&self) -> impl Iterator<Item = &BatchStart> {
+        self.newest.iter().chain(&self.earlier)
     }
 
     fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
-        let found =
-            self.newest.iter().chain(&self.ring).find(|it| it.offset == offset && it.file == file);
-        found.map(|it| it.at)
+        let start = self.starts().find(|start| start.offset == offset && start.file == file)?;
+        Some(start.at)
     }
 
+    /// The last known batch start in `file` at or before `limit`.
     fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
-        let starts =
-            self.newest.iter().chain(&self.ring).filter(|it| it.file == file && it.at <= limit);
-        starts.map(|it| it.at).max()
+        self.starts()
+            .filter(|start| start.file == file && start.at <= limit)
+            .map(|start| start.at)
+            .max()
     }
 }
 
 impl PartitionLog {
-    /// Where to read from `offset` on.
+    /// Finds the bytes to read from `offset` on, up to the high watermark.
     ///
     /// # Errors
     /// [`ReadError::OffsetOutOfRange`] before the log start and beyond the log end,
@@ -131,7 +151,7 @@ impl PartitionLog {
         self.locate_to(offset, ReadLimit::HighWatermark)
     }
 
-    /// Finds where to read from `offset` on, up to `limit`.
+    /// Finds the bytes to read from `offset` on, up to `limit`.
     ///
     /// # Errors
     /// As [`PartitionLog::locate`].
@@ -143,6 +163,7 @@ impl PartitionLog {
         self.check_readable()?;
         self.cache.was_read = true;
         self.notes.has_readers = true;
+
         let log_start = self.local_start();
         let log_end = self.cursors.next;
         if offset < log_start || offset > log_end {
@@ -155,28 +176,35 @@ impl PartitionLog {
         if offset >= self.active.base {
             return Ok(Located::Slice(self.locate_active(offset, end)));
         }
-        let number = self.sealed_floor(offset).expect("the log start lies in a segment");
-        // Cleaning may leave nothing of a segment.
-        let rest = self.sealed.range(number..);
-        let number = number + rest.take_while(|segment| segment.size == ByteCount(0)).count();
-        match self.sealed.get(number).map(|segment| offset.max(segment.base)) {
-            Some(offset) if offset >= end.next => Ok(Located::Empty),
-            Some(offset) => Ok(self.locate_sealed(number, offset, end)),
-            None if self.active.base < end.next => {
-                Ok(Located::Slice(self.locate_active(self.active.base, end)))
-            }
-            None => Ok(Located::Empty),
+
+        // Compaction can leave segments empty. The read then begins in the next one with batches.
+        let floor = self.sealed_floor(offset).expect("the log start lies in a segment");
+        let empty_count =
+            self.sealed.range(floor..).take_while(|segment| segment.size == ByteCount(0)).count();
+        let number = floor + empty_count;
+        let offset = match self.sealed.get(number) {
+            Some(segment) => offset.max(segment.base),
+            None => self.active.base,
+        };
+        if offset >= end.next {
+            Ok(Located::Empty)
+        } else if number < self.sealed.len() {
+            Ok(self.locate_sealed(number, offset, end))
+        } else {
+            Ok(Located::Slice(self.locate_active(offset, end)))
         }
     }
 
-    /// The range from `offset` to `limit`, if it has batches, lies in the active segment, and its
-    /// start is known exactly. It never asks for a load.
+    /// Returns the range from `offset` to `limit`, but only if that range has batches, lies in the
+    /// active segment, and has an exactly known start. This method never asks for a load.
     pub(crate) fn locate_exact_tail(&mut self, offset: Offset, limit: ReadLimit) -> Option<Slice> {
         if offset < self.active.base {
             return None;
         }
         let Ok(Located::Slice(slice)) = self.locate_to(offset, limit) else { return None };
-        (slice.exact && slice.next_segment.is_none() && slice.at < slice.end).then_some(slice)
+        let reaches_limit = slice.next_segment.is_none();
+        let has_batches = slice.at < slice.end;
+        (slice.exact && reaches_limit && has_batches).then_some(slice)
     }
 
     /// Fails if the log's state allows no reads.
@@ -187,120 +215,144 @@ impl PartitionLog {
         }
     }
 
-    /// The last sealed segment whose base is at or below the offset.
+    /// The index in `self.sealed` of the last segment whose base is at or below the offset.
     pub(super) fn sealed_floor(&self, offset: Offset) -> Option<usize> {
         self.sealed.partition_point(|segment| segment.base <= offset).checked_sub(1)
     }
 
+    /// The last sealed segment whose base is at or below the offset.
+    fn sealed_floor_segment(&self, offset: Offset) -> Option<&SealedSegment> {
+        self.sealed_floor(offset).map(|number| &self.sealed[number])
+    }
+
+    /// The index in `self.sealed` of the segment with exactly this base offset.
+    pub(super) fn sealed_number_of_base(&self, base: Offset) -> Option<usize> {
+        self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()
+    }
+
     fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
-        let segment = self.active.base;
-        let file = self.active.files.log;
-        let (at, exact) = self.start(segment, file, &self.active.index.offsets, offset);
-        let end = limit.end_in(segment, Position(self.active.size.0));
-        let slice = Slice { segment, file, at, end, exact, next_segment: None };
+        let active = &self.active;
+        let start = self.read_start(active.base, active.files.log, &active.index.offsets, offset);
+        let slice = Slice {
+            segment: active.base,
+            file: active.files.log,
+            at: start.at,
+            end: limit.end_in(active.base, Position(active.size.0)),
+            exact: start.exact,
+            next_segment: None,
+        };
         self.between_corrupt_ranges(slice, offset)
     }
 
     fn locate_sealed(&mut self, number: usize, offset: Offset, limit: Target) -> Located {
-        if let Some(wait) = self.ensure_loaded(number) {
-            return wait;
+        if let Some(load) = self.ensure_loaded(number) {
+            return load;
         }
         let segment = &self.sealed[number];
-        let (file, loaded) = segment.readable().expect("it was just loaded");
-        let (at, exact) = self.start(segment.base, file, &loaded.offsets, offset);
-        let end = limit.end_in(segment.base, Position(segment.size.0));
-        let next_segment = Some(segment.next_base);
-        let segment = segment.base;
-        let slice = Slice { segment, file, at, end, exact, next_segment };
+        let (file, indexes) = segment.readable().expect("it was just loaded");
+        let start = self.read_start(segment.base, file, &indexes.offsets, offset);
+        let slice = Slice {
+            segment: segment.base,
+            file,
+            at: start.at,
+            end: limit.end_in(segment.base, Position(segment.size.0)),
+            exact: start.exact,
+            next_segment: Some(segment.next_base),
+        };
         Located::Slice(self.between_corrupt_ranges(slice, offset))
     }
 
-    /// The start of the batch with the offset, if it is known, or of one before it.
-    fn start(
+    /// Finds the start of the batch that has `offset` if it is known, or else of an earlier batch.
+    fn read_start(
         &self,
         segment: Offset,
         file: FileId,
-        offsets: &[u8],
+        offset_index: &[u8],
         offset: Offset,
-    ) -> (Position, bool) {
+    ) -> ReadStart {
         if let Some(at) = self.notes.start_of(offset, file) {
-            return (at, true);
+            return ReadStart { at, exact: true };
         }
-        let relative = relative(segment, offset).unwrap_or(u32::MAX);
-        match index::floor_by_offset(offsets, relative) {
-            Some(entry) => (Position(u64::from(entry.position)), entry.relative_offset == relative),
-            None => (Position(0), offset == segment),
+        let relative_offset = relative(segment, offset).unwrap_or(u32::MAX);
+        match index::floor_by_offset(offset_index, relative_offset) {
+            Some(entry) => ReadStart {
+                at: Position(u64::from(entry.position)),
+                exact: entry.relative_offset == relative_offset,
+            },
+            None => ReadStart { at: Position(0), exact: offset == segment },
         }
     }
 
+    /// The position up to which consumers may read a segment of this size.
     pub(super) fn readable_end(&self, segment: Offset, size: Position) -> Position {
         self.readable.end_in(segment, size)
     }
 
-    /// Whether a segment's bytes before a position lie before the high watermark.
+    /// Whether all bytes of a segment before `end` lie below the high watermark.
     pub(crate) fn is_committed(&self, segment: Offset, end: Position) -> bool {
         end <= self.readable_end(segment, end)
     }
 
-    /// The last batch start of a slice's segment that is known to lie at or before `limit`, or
-    /// `from` when none behind it is. `limit` itself is returned when it is the segment's readable
-    /// end.
+    /// Rounds `limit` down to a known batch boundary in the slice's segment, but not below `from`.
+    /// The readable end of the segment counts as a boundary.
     pub fn align_end(&self, slice: &Slice, from: Position, limit: Position) -> Position {
-        let segment = slice.segment;
-        let (offsets, size, file) = if segment == self.active.base {
-            let offsets = Some(self.active.index.offsets.as_slice());
-            (offsets, self.active.size, Some(self.active.files.log))
+        let offset_index;
+        let size;
+        let current_file;
+        if slice.segment == self.active.base {
+            offset_index = self.active.index.offsets.as_slice();
+            size = self.active.size;
+            current_file = Some(self.active.files.log);
         } else {
-            let number = self.sealed_floor(segment);
-            let Some(sealed) = number.map(|number| &self.sealed[number]) else { return from };
-            let offsets = sealed.loaded.as_ref().map(|loaded| loaded.offsets.as_ref());
-            (offsets, sealed.size, sealed.log)
-        };
-        // The slice is of the file from before a cleaning: what is known now is of another one.
-        if file != Some(slice.file) {
+            let Some(sealed) = self.sealed_floor_segment(slice.segment) else { return from };
+            offset_index = sealed.loaded_offset_index();
+            size = sealed.size;
+            current_file = sealed.log;
+        }
+        if current_file != Some(slice.file) {
+            // Compaction has replaced the slice's file, so the index describes another file.
             return if limit >= slice.end { slice.end } else { from };
         }
-        let end = self.readable_end(segment, Position(size.0)).max(slice.end);
+
+        let end = self.readable_end(slice.segment, Position(size.0)).max(slice.end);
         if limit >= end {
             return end;
         }
-        let position = u32::try_from(limit.0).unwrap_or(u32::MAX);
-        let entry = offsets.and_then(|offsets| index::floor_by_position(offsets, position));
-        let known = entry.map_or(Position(0), |entry| Position(u64::from(entry.position)));
-        let noted = self.notes.floor(slice.file, limit).unwrap_or(Position(0));
-        known.max(noted).max(from)
+        let entry = index::floor_by_position(offset_index, to_index_position(limit));
+        let indexed_start = entry.map_or(Position(0), |entry| Position(u64::from(entry.position)));
+        let noted_start = self.notes.floor(slice.file, limit).unwrap_or(Position(0));
+        indexed_start.max(noted_start).max(from)
     }
 
-    /// An offset that no record before `to` in a segment reaches: that of the first index entry
-    /// from there on, or where the segment ends (`LocalLog#addAbortedTransactions`). In a sealed
-    /// segment it is that of the second. The entries are in order, so this holds if either is
-    /// wrong, and too low a bound would show aborted records.
+    /// Returns an offset that is greater than that of every record before `to` in a segment
+    /// (`LocalLog#addAbortedTransactions`). Too high a bound does no harm, but too low a bound
+    /// would let consumers see aborted records.
+    ///
+    /// The bound comes from an index entry at or after `to`. Without one it is the segment's end.
     pub fn offset_bound(&self, segment: Offset, file: FileId, to: Position) -> Offset {
         if self.open_log(segment) != Some(file) {
-            // The file is from before a cleaning: too high a bound does no harm.
+            // Compaction has replaced the file.
             return self.cursors.next;
         }
-        let (offsets, end) = if segment == self.active.base {
-            (Some(self.active.index.offsets.as_slice()), self.cursors.next)
-        } else {
-            match self.sealed_floor(segment).map(|number| &self.sealed[number]) {
-                Some(sealed) => {
-                    (sealed.loaded.as_ref().map(|it| it.offsets.as_ref()), sealed.next_base)
-                }
-                None => (None, self.cursors.next),
-            }
-        };
-        let position = u32::try_from(to.0).unwrap_or(u32::MAX);
-        let upper = |position| offsets.and_then(|it| index::upper_position(it, position));
-        let entry = match segment == self.active.base {
-            true => upper(position),
-            false => upper(position).and_then(|first| upper(first.position + 1)),
-        };
-        entry.map_or(end, |entry| entry.offset(segment))
+        let position = to_index_position(to);
+        if segment == self.active.base {
+            let entry = index::upper_position(&self.active.index.offsets, position);
+            return entry.map_or(self.cursors.next, |entry| entry.offset(segment));
+        }
+
+        // The index of a sealed segment may be damaged, so use the second entry and not the first.
+        // The entries are in order, so the bound holds if either one of the two is wrong.
+        let Some(sealed) = self.sealed_floor_segment(segment) else { return self.cursors.next };
+        let offset_index = sealed.loaded_offset_index();
+        let first = index::upper_position(offset_index, position);
+        let second =
+            first.and_then(|first| index::upper_position(offset_index, first.position + 1));
+        second.map_or(sealed.next_base, |entry| entry.offset(segment))
     }
 
-    /// The last entry at or before `limit` in the index of a sealed segment. A start trusts that
-    /// file unread, so whoever goes to the position checks the batch there against the offset.
+    /// The last entry at or before `limit` in the offset index of a sealed segment. Startup accepts
+    /// that index without reading it, so the caller must check that the batch at the entry's
+    /// position has the entry's offset.
     pub(crate) fn sealed_entry(
         &self,
         segment: Offset,
@@ -310,22 +362,21 @@ impl PartitionLog {
         if segment == self.active.base {
             return None;
         }
-        let (_, loaded) =
-            self.sealed[self.sealed_floor(segment)?].readable().filter(|it| it.0 == file)?;
-        let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
-        let entry = index::floor_by_position(&loaded.offsets, limit)?;
+        let (current_file, indexes) = self.sealed_floor_segment(segment)?.readable()?;
+        if current_file != file {
+            return None;
+        }
+        let entry = index::floor_by_position(&indexes.offsets, to_index_position(limit))?;
         Some((entry.offset(segment), Position(entry.position.into())))
     }
 
-    /// Whether an index of a loaded segment had bytes, and none that could be used.
+    /// Whether the load of a segment has found an index file with bytes but no usable entries.
     pub(crate) fn has_refused_index(&self, segment: Offset) -> bool {
-        let Some(sealed) = self.sealed_floor(segment).map(|it| &self.sealed[it]) else {
-            return false;
-        };
-        sealed.loaded.as_ref().is_some_and(|it| {
-            (0 < sealed.index_bytes && it.offsets.is_empty())
-                || (0 < sealed.time_index_bytes && it.times.is_empty())
-        })
+        let Some(sealed) = self.sealed_floor_segment(segment) else { return false };
+        let Some(indexes) = &sealed.loaded else { return false };
+        let refused_offset_index = sealed.index_bytes > 0 && indexes.offsets.is_empty();
+        let refused_time_index = sealed.time_index_bytes > 0 && indexes.times.is_empty();
+        refused_offset_index || refused_time_index
     }
 
     /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
@@ -333,17 +384,17 @@ impl PartitionLog {
         self.notes.note(BatchStart { offset, file, at });
     }
 
-    /// The open `.log` of a segment.
+    /// The `.log` of the segment with this base offset, if that file is open.
     pub(super) fn open_log(&self, segment: Offset) -> Option<FileId> {
         if segment == self.active.base {
             return Some(self.active.files.log);
         }
-        let number = self.sealed.binary_search_by_key(&segment, |it| it.base).ok()?;
+        let number = self.sealed_number_of_base(segment)?;
         self.sealed[number].log
     }
 
-    /// What to wait for before a sealed segment can be read: its `.log` opened, its indexes read
-    /// whole. `None` when that is so already.
+    /// Returns `None` if the sealed segment with this index can be read now. Otherwise it returns
+    /// [`Located::Load`] with a plan that loads the segment, or [`Located::Loading`].
     pub(super) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
         let segment = &self.sealed[number];
         if segment.readable().is_some() {
@@ -352,26 +403,29 @@ impl PartitionLog {
         if segment.is_loading || self.is_swapping(segment.base) {
             return Some(Located::Loading);
         }
+
         let base = segment.base;
-        let log = segment.log;
-        let offsets = segment.index_bytes;
-        let times = segment.time_index_bytes;
+        let index_bytes = segment.index_bytes;
+        let time_index_bytes = segment.time_index_bytes;
         let mut steps = Steps::new();
-        if log.is_none() {
+        if segment.log.is_none() {
             let file = self.new_file();
             steps.push(Step::Open { file, place: place(&self.directory, base, FileKind::Log) });
         }
-        self.load_index(&mut steps, base, FileKind::Index, offsets);
-        self.load_index(&mut steps, base, FileKind::TimeIndex, times);
+        self.push_index_load(&mut steps, base, FileKind::Index, index_bytes);
+        self.push_index_load(&mut steps, base, FileKind::TimeIndex, time_index_bytes);
+
         if steps.is_empty() {
-            self.sealed[number].loaded(None, Loaded::default());
+            // The `.log` is open already, and both indexes are empty.
+            self.sealed[number].set_loaded(None, Loaded::default());
             return None;
         }
         self.sealed[number].is_loading = true;
         Some(Located::Load(Plan { tag: self.tag(Lane::Read, base.0), steps }))
     }
 
-    fn load_index(&mut self, steps: &mut Steps, base: Offset, kind: FileKind, length: u32) {
+    /// Adds the steps that read a whole index file, unless the index is empty.
+    fn push_index_load(&mut self, steps: &mut Steps, base: Offset, kind: FileKind, length: u32) {
         if length == 0 {
             return;
         }
@@ -382,48 +436,61 @@ impl PartitionLog {
         steps.push(Step::Close { file });
     }
 
+    /// Applies the outcome of a plan from [`PartitionLog::ensure_loaded`].
     pub(super) fn complete_load(&mut self, finished: Finished) -> Completed {
         let Finished { plan, result } = finished;
-        let base = Offset(plan.tag.number);
-        let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
-        let number = self.sealed.binary_search_by_key(&base, |segment| segment.base);
-        let number = number.ok().filter(|it| !self.sealed[*it].drops_load());
-        let (Some(number), Ok(())) = (number, result) else {
-            // It failed, or retention or a rebuild was faster: what it opened is of no use.
-            self.housekeeping.close_later(opened(&plan.steps[..done]));
-            let failure = result.err().zip(number);
-            return failure.map_or_else(Completed::default, |(failure, number)| {
-                self.load_failed(number, &plan.steps[..=failure.step], failure.error)
-            });
+        let successful_steps = match result {
+            Ok(()) => &plan.steps[..],
+            Err(failure) => &plan.steps[..failure.step],
         };
-        self.sealed[number].take_load(plan);
+
+        let Some(number) = self.sealed_number_of_base(Offset(plan.tag.number)) else {
+            // Retention has deleted the segment meanwhile.
+            self.housekeeping.close_later(opened(successful_steps));
+            return Completed::default();
+        };
+        let segment = &mut self.sealed[number];
+        if segment.trust.is_load_stale {
+            // A rebuild has replaced the indexes that the plan has read. The readers load again.
+            segment.trust.is_load_stale = false;
+            segment.is_loading = false;
+            self.housekeeping.close_later(opened(successful_steps));
+            return Completed::default();
+        }
+        if let Err(failure) = result {
+            self.housekeeping.close_later(opened(successful_steps));
+            return self.load_failed(number, &plan.steps[..=failure.step], failure.error);
+        }
+
+        segment.apply_load(plan);
         Completed::default()
     }
 
-    /// An index that is gone or short is left out until it is rebuilt; everything else fails the
-    /// read. The last of the steps has failed.
+    /// Handles a load that has failed at the last of `steps`. If an index is missing or too short,
+    /// the segment is read without indexes until the rebuild. Any other error fails the read.
     fn load_failed(&mut self, number: usize, steps: &[Step], error: DiskError) -> Completed {
         let segment = &mut self.sealed[number];
         segment.is_loading = false;
-        let file = steps.iter().rev().find_map(|step| match step {
+        let failed_file = steps.iter().rev().find_map(|step| match step {
             Step::Open { place, .. } => SegmentFile::parse(&place.name),
             _ => None,
         });
-        if let Some(index) = file.filter(|it| it.kind != FileKind::Log)
+        if let Some(file) = failed_file
+            && file.kind != FileKind::Log
             && matches!(error, DiskError::NotFound | DiskError::UnexpectedEnd)
         {
             segment.index_bytes = 0;
             segment.time_index_bytes = 0;
-            self.rebuild_indexes(index.base, &[index.kind]);
+            self.rebuild_indexes(file.base, &[file.kind]);
             return Completed::default();
         }
         Completed { load_failed: Some(error), ..Completed::default() }
     }
 
-    /// Forgets a sealed segment's indexes and closes its `.log`. `None` when nothing is open, and
-    /// while the segment isn't flushed yet or is being loaded.
+    /// Drops a sealed segment's indexes from memory, and returns the plan that closes its `.log`.
+    /// Returns `None` if that file is not open, or if the segment is unflushed or being loaded.
     pub fn unload(&mut self, segment: Offset) -> Option<Plan> {
-        let number = self.sealed.binary_search_by_key(&segment, |it| it.base).ok()?;
+        let number = self.sealed_number_of_base(segment)?;
         let sealed = &mut self.sealed[number];
         if sealed.unflushed.is_some() || sealed.is_loading {
             return None;
@@ -436,77 +503,96 @@ impl PartitionLog {
 }
 
 impl Target {
-    /// How much of a segment of this size lies before it.
+    /// The position at which this end of the log cuts off a segment of the given size.
     fn end_in(self, segment: Offset, size: Position) -> Position {
         match segment.cmp(&self.segment) {
-            std::cmp::Ordering::Less => size,
-            std::cmp::Ordering::Equal => self.at,
-            std::cmp::Ordering::Greater => Position(0),
+            Ordering::Less => size,
+            Ordering::Equal => self.at,
+            Ordering::Greater => Position(0),
         }
     }
 }
 
 impl SealedSegment {
-    /// The open `.log` and the indexes, when both are there.
+    /// The open `.log` and the indexes, if the segment is loaded.
     pub(super) fn readable(&self) -> Option<(FileId, &Loaded)> {
         self.log.zip(self.loaded.as_deref())
     }
 
-    /// Ends a load that has read indexes which were replaced meanwhile. Its readers load again.
-    fn drops_load(&mut self) -> bool {
-        let is_stale = std::mem::take(&mut self.trust.is_load_stale);
-        self.is_loading &= !is_stale;
-        is_stale
+    /// The offset index, or an empty one if the segment is not loaded.
+    fn loaded_offset_index(&self) -> &[u8] {
+        match &self.loaded {
+            Some(indexes) => &indexes.offsets,
+            None => &[],
+        }
     }
 
-    fn loaded(&mut self, log: Option<FileId>, loaded: Loaded) {
+    fn set_loaded(&mut self, opened_log: Option<FileId>, indexes: Loaded) {
         self.is_loading = false;
-        self.log = self.log.or(log);
-        self.loaded = Some(Box::new(loaded));
+        self.log = self.log.or(opened_log);
+        self.loaded = Some(Box::new(indexes));
     }
 
-    /// Takes the buffers of a load home. An index that isn't in order is left out: a scan from the
-    /// segment's base finds every batch, only slower.
-    fn take_load(&mut self, plan: Plan) {
-        let mut steps = plan.steps.into_iter().peekable();
-        let log = match steps.next_if(|_| self.log.is_none()) {
-            Some(Step::Open { file, .. }) => Some(file),
-            _ => None,
-        };
-        let mut reads = steps.filter_map(|step| match step {
+    /// Takes over the file and the buffers of a successful load. An invalid index is replaced by an
+    /// empty one, since a scan from the start of the segment finds every batch, only more slowly.
+    fn apply_load(&mut self, plan: Plan) {
+        let mut steps = plan.steps.into_iter();
+        let mut opened_log = None;
+        // If the `.log` was closed, the first step has opened it.
+        if self.log.is_none()
+            && let Some(Step::Open { file, .. }) = steps.next()
+        {
+            opened_log = Some(file);
+        }
+
+        // The plan has one read for each index that is not empty.
+        let mut buffers = steps.filter_map(|step| match step {
             Step::Read { bytes, .. } => Some(bytes.freeze()),
             _ => None,
         });
-        let offsets = if self.index_bytes > 0 { reads.next() } else { None };
-        let times = if self.time_index_bytes > 0 { reads.next() } else { None };
-        let offsets = offsets.unwrap_or_default();
-        let offsets = offsets.slice(..index::offset_index_used(&offsets));
-        let times = times.unwrap_or_default();
-        let times = times.slice(..index::time_index_used(&times));
-        let is_sound = |result: Result<(), index::IndexError>| result.is_ok();
-        let last = index::offset_entries(&offsets).next_back();
-        let is_inside = last.is_none_or(|it| u64::from(it.position) < self.size.0);
-        let loaded = Loaded {
-            offsets: if is_inside && is_sound(index::check_offset_index(&offsets)) {
-                offsets
-            } else {
-                Bytes::new()
-            },
-            times: if is_sound(index::check_time_index(&times)) { times } else { Bytes::new() },
+        let offset_file = if self.index_bytes > 0 { buffers.next() } else { None };
+        let time_file = if self.time_index_bytes > 0 { buffers.next() } else { None };
+        let indexes = Loaded {
+            offsets: valid_offset_index(&offset_file.unwrap_or_default(), self.size),
+            times: valid_time_index(&time_file.unwrap_or_default()),
         };
-        self.loaded(log, loaded);
+        self.set_loaded(opened_log, indexes);
     }
 }
 
-/// The files that these steps leave open.
+/// Returns the used part of an offset index file. The result is empty if the entries are out of
+/// order or point beyond the end of the `.log`.
+fn valid_offset_index(file: &Bytes, log_size: ByteCount) -> Bytes {
+    let entries = file.slice(..index::offset_index_used(file));
+    let last_entry = index::offset_entries(&entries).next_back();
+    let is_within_log = last_entry.is_none_or(|entry| u64::from(entry.position) < log_size.0);
+    if is_within_log && index::check_offset_index(&entries).is_ok() {
+        entries
+    } else {
+        Bytes::new()
+    }
+}
+
+/// Returns the used part of a time index file. The result is empty if the entries are out of order.
+fn valid_time_index(file: &Bytes) -> Bytes {
+    let entries = file.slice(..index::time_index_used(file));
+    if index::check_time_index(&entries).is_ok() { entries } else { Bytes::new() }
+}
+
+/// Converts a position to the 32 bits of an index entry, saturating.
+fn to_index_position(position: Position) -> u32 {
+    u32::try_from(position.0).unwrap_or(u32::MAX)
+}
+
+/// The files that these steps open and do not close.
 pub(super) fn opened(steps: &[Step]) -> impl Iterator<Item = FileId> + '_ {
-    steps.iter().filter_map(|step| match step {
-        Step::Open { file, .. } | Step::Create { file, .. } => {
-            let is_closed = steps.iter().any(|it| *it == Step::Close { file: *file });
-            (!is_closed).then_some(*file)
-        }
-        _ => None,
-    })
+    steps
+        .iter()
+        .filter_map(|step| match step {
+            Step::Open { file, .. } | Step::Create { file, .. } => Some(*file),
+            _ => None,
+        })
+        .filter(|&file| !steps.contains(&Step::Close { file }))
 }
 
 #[cfg(test)]

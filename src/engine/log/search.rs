@@ -1,8 +1,8 @@
-//! ListOffsets by timestamp: which range of which segment holds the answer.
+//! Finds the range of a segment in which a ListOffsets request by timestamp has its result.
 //!
-//! The log gives the range; whoever asks reads the batches in it and finds the record
-//! (`LogSegment#findOffsetByTimestamp`). Kafka looks in one segment only, and says "none" where
-//! that has lost its records. Here the search goes on behind it.
+//! The log only returns the range. The caller reads the batches in it and finds the record
+//! (`LogSegment#findOffsetByTimestamp`). Kafka searches a single segment, and reports no result if
+//! that segment has lost the matching records. Here the search continues in the later segments.
 
 use super::locate::{Located, ReadError};
 use super::partition::PartitionLog;
@@ -10,42 +10,61 @@ use super::retention::SegmentInfo;
 use super::segment::{Largest, relative};
 use crate::disk::{FileId, Plan};
 use crate::format::index;
-use crate::units::{Offset, Position, Timestamp};
+use crate::units::{ByteCount, Offset, Position, Timestamp};
 
-/// Where the record with a timestamp is to be looked for.
+/// The next step of a search by timestamp.
 #[expect(clippy::large_enum_variant, reason = "a load is rare, and its plan is handed on at once")]
 #[derive(Debug, PartialEq)]
 pub enum TimestampSearch {
     /// No record has such a timestamp.
     Nothing,
-    /// Run this plan, complete it, search again.
+    /// The segment must be loaded first. Run this plan, complete it, and search again.
     Load(Plan),
-    /// A plan given before is loading the segment: complete that one, then search again.
+    /// An earlier plan is loading the segment. Complete that plan, and search again.
     Loading,
     /// Read the batches of this range, in order.
     Scan(Scan),
 }
 
-/// A range of batches, and what to find in it.
+/// A range of batches, and the record to find in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scan {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Its open `.log`.
+    /// The segment's open `.log`.
     pub file: FileId,
-    /// Start of the first batch to look at.
+    /// The start of the first batch to examine.
     pub from: Position,
-    /// Readable end of the segment.
+    /// The readable end of the segment.
     pub to: Position,
-    /// The answer is the first record from here on.
+    /// Records before this offset are deleted, and must be skipped.
     pub offset_min: Offset,
-    /// By timestamp: the first record at or above it. For the newest: the first batch whose max
-    /// timestamp is exactly this, and in it the first record that has it.
+    /// A search by timestamp wants the first record at or above this timestamp. A search for the
+    /// max timestamp wants the first batch with exactly this max timestamp, and in that batch the
+    /// first record that has it.
     pub timestamp: Timestamp,
 }
 
+/// The record that a search wants.
+#[derive(Clone, Copy)]
+enum SearchGoal {
+    /// The first record at or above this timestamp.
+    AtOrAbove(Timestamp),
+    /// The first record with the segment's largest timestamp, whose batch is already known.
+    Largest(Largest),
+}
+
+/// The parts of a segment that a search needs, whether the segment is active or sealed.
+struct SearchedSegment<'a> {
+    base: Offset,
+    file: FileId,
+    size: ByteCount,
+    offset_index: &'a [u8],
+    time_index: &'a [u8],
+}
+
 impl PartitionLog {
-    /// Where to look for the first record, by offset, with a timestamp at or above `target`.
+    /// Searches for the first record, in offset order, with a timestamp at or above `target`.
     ///
     /// # Errors
     /// [`ReadError::Offline`].
@@ -61,75 +80,81 @@ impl PartitionLog {
     ) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
         let from = from.max(self.cursors.log_start);
-        let passed = self.sealed.partition_point(|it| it.next_base <= from);
-        let may_have = |it: SegmentInfo| 0 < it.size.0 && target <= it.largest_timestamp;
-        let found = self.segments_from(passed).position(may_have);
-        let Some(number) = found else { return Ok(TimestampSearch::Nothing) };
-        Ok(self.scan(passed + number, |offsets, times, base, log_start| {
-            let floor = index::floor_by_timestamp(times, target.0);
-            let offset = floor.map_or(base, |entry| entry.offset(base)).max(log_start);
-            (floor_position(offsets, base, offset), target)
-        }))
+        let first_number = self.sealed.partition_point(|segment| segment.next_base <= from);
+        let distance = self
+            .segments_from(first_number)
+            .position(|segment| segment.size.0 > 0 && segment.largest_timestamp >= target);
+        let Some(distance) = distance else { return Ok(TimestampSearch::Nothing) };
+        Ok(self.search_segment(first_number + distance, SearchGoal::AtOrAbove(target)))
     }
 
-    /// The segment of a range that was just given, unless it is the active one.
-    pub(crate) fn sealed_of(&self, range: &Scan) -> Option<SegmentInfo> {
-        let number = self.sealed.binary_search_by_key(&range.segment, |it| it.base).ok()?;
+    /// The segment of a scan that a search has just returned, unless it is the active segment.
+    pub(crate) fn sealed_of(&self, scan: &Scan) -> Option<SegmentInfo> {
+        let number = self.sealed_number_of_base(scan.segment)?;
         Some(self.sealed[number].info())
     }
 
-    /// The time entry that the start of a range in a sealed segment rests on, and a position before
-    /// the first batch with its timestamp. That position comes from the entry before. The entries
-    /// are in order, so it holds if either of them is wrong.
-    pub(crate) fn time_entry_of(&self, range: &Scan) -> Option<(Timestamp, Offset, Position)> {
-        let number = self.sealed.binary_search_by_key(&range.segment, |it| it.base).ok()?;
-        let base = range.segment;
-        let (_, loaded) = self.sealed[number].readable()?;
-        let entry = index::floor_by_timestamp(&loaded.times, range.timestamp.0)?;
-        let before = index::floor_by_timestamp(&loaded.times, entry.timestamp - 1);
-        let from = floor_position(&loaded.offsets, base, before.map_or(base, |it| it.offset(base)));
-        let offset = entry.offset(base);
-        (range.offset_min < offset).then_some((Timestamp(entry.timestamp), offset, from))
+    /// Lets the caller verify the time index entry that determined the start of a scan in a sealed
+    /// segment. Returns the entry's timestamp, the entry's offset, and a position before the first
+    /// batch with that timestamp.
+    ///
+    /// The position comes from the preceding entry. The entries are in order, so the position is
+    /// early enough if either one of the two is wrong.
+    pub(crate) fn time_entry_of(&self, scan: &Scan) -> Option<(Timestamp, Offset, Position)> {
+        let base = scan.segment;
+        let number = self.sealed_number_of_base(base)?;
+        let (_, indexes) = self.sealed[number].readable()?;
+        let entry = index::floor_by_timestamp(&indexes.times, scan.timestamp.0)?;
+
+        let previous_entry = index::floor_by_timestamp(&indexes.times, entry.timestamp - 1);
+        let previous_offset = previous_entry.map_or(base, |previous| previous.offset(base));
+        let verify_from = floor_position(&indexes.offsets, base, previous_offset);
+
+        let entry_offset = entry.offset(base);
+        if entry_offset <= scan.offset_min {
+            // The scan starts from the log start offset, and does not depend on the entry.
+            return None;
+        }
+        Some((Timestamp(entry.timestamp), entry_offset, verify_from))
     }
 
-    /// Where to look for the first record with the newest timestamp of what may be read: a newer
-    /// one that isn't readable yet doesn't hide it.
+    /// Searches for the first record with the largest timestamp among the readable records. A
+    /// larger timestamp above the high watermark does not hide that record.
     ///
     /// # Errors
     /// [`ReadError::Offline`].
     pub fn max_timestamp_search(&mut self) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
-        // The first segment with the newest one has the first record.
-        let is_filled = |number| self.sealed.get(number).is_none_or(|it| 0 < it.size.0);
-        let visible = self.visible_largest().enumerate().filter(|it| is_filled(it.0));
-        let newest = visible.reduce(
-            |one, other| {
-                if one.1.timestamp < other.1.timestamp { other } else { one }
-            },
-        );
-        let Some((number, largest)) = newest else { return Ok(TimestampSearch::Nothing) };
-        let newest = largest.timestamp;
-        Ok(self.scan(number, |offsets, _, base, _| {
-            (floor_position(offsets, base, largest.offset), newest)
-        }))
+        let mut best: Option<(usize, Largest)> = None;
+        for (number, largest) in self.readable_largest_timestamps().enumerate() {
+            let is_empty = self.sealed.get(number).is_some_and(|segment| segment.size.0 == 0);
+            // In a tie the earlier segment wins, because it has the first such record.
+            let is_larger = best.is_none_or(|(_, so_far)| largest.timestamp > so_far.timestamp);
+            if is_larger && !is_empty {
+                best = Some((number, largest));
+            }
+        }
+        let Some((number, largest)) = best else { return Ok(TimestampSearch::Nothing) };
+        Ok(self.search_segment(number, SearchGoal::Largest(largest)))
     }
 
-    /// The largest timestamps of the segments' readable parts, oldest segment first.
-    fn visible_largest(&self) -> impl Iterator<Item = Largest> + '_ {
-        let sealed = self.sealed.iter().map(|segment| (segment.base, segment.largest));
-        let all = sealed.chain([(self.active.base, self.active.largest)]);
-        let readable = self.readable;
-        all.take_while(move |(base, _)| *base <= readable.segment).map(move |(base, largest)| {
-            if base == readable.segment { readable.largest } else { largest }
-        })
+    /// The largest timestamp in the readable part of each segment, oldest segment first.
+    fn readable_largest_timestamps(&self) -> impl Iterator<Item = Largest> + '_ {
+        let readable_end = self.readable;
+        self.sealed
+            .iter()
+            .map(|segment| (segment.base, segment.largest))
+            .chain([(self.active.base, self.active.largest)])
+            .take_while(move |&(base, _)| base <= readable_end.segment)
+            .map(move |(base, largest)| {
+                let is_last_readable = base == readable_end.segment;
+                if is_last_readable { readable_end.largest } else { largest }
+            })
     }
 
-    fn scan(
-        &mut self,
-        number: usize,
-        find: impl Fn(&[u8], &[u8], Offset, Offset) -> (Position, Timestamp),
-    ) -> TimestampSearch {
-        let log_start = self.cursors.log_start;
+    /// Finds the range to scan in one segment. `number` is an index in `self.sealed`, or the length
+    /// of `self.sealed` for the active segment.
+    fn search_segment(&mut self, number: usize, goal: SearchGoal) -> TimestampSearch {
         if number < self.sealed.len() {
             match self.ensure_loaded(number) {
                 Some(Located::Load(plan)) => return TimestampSearch::Load(plan),
@@ -137,29 +162,58 @@ impl PartitionLog {
                 None => {}
             }
         }
-        let (segment, file, size, (from, timestamp)) = match self.sealed.get(number) {
-            Some(sealed) => {
-                let (file, loaded) = sealed.readable().expect("it was just loaded");
-                let found = find(&loaded.offsets, &loaded.times, sealed.base, log_start);
-                (sealed.base, file, sealed.size, found)
+        let segment = self.searched_segment(number);
+        let base = segment.base;
+        let log_start = self.cursors.log_start;
+
+        let (start_offset, timestamp) = match goal {
+            SearchGoal::AtOrAbove(target) => {
+                let entry = index::floor_by_timestamp(segment.time_index, target.0);
+                let entry_offset = entry.map_or(base, |entry| entry.offset(base));
+                (entry_offset.max(log_start), target)
             }
-            None => {
-                let base = self.active.base;
-                let index = &self.active.index;
-                let found = find(&index.offsets, &index.times, base, log_start);
-                (base, self.active.files.log, self.active.size, found)
-            }
+            SearchGoal::Largest(largest) => (largest.offset, largest.timestamp),
         };
-        let to = self.readable_end(segment, Position(size.0));
+        let from = floor_position(segment.offset_index, base, start_offset);
+        let to = self.readable_end(base, Position(segment.size.0));
         if from >= to {
             return TimestampSearch::Nothing;
         }
-        TimestampSearch::Scan(Scan { segment, file, from, to, offset_min: log_start, timestamp })
+        TimestampSearch::Scan(Scan {
+            segment: base,
+            file: segment.file,
+            from,
+            to,
+            offset_min: log_start,
+            timestamp,
+        })
+    }
+
+    /// Borrows the active segment, or a sealed segment that is loaded.
+    fn searched_segment(&self, number: usize) -> SearchedSegment<'_> {
+        let Some(sealed) = self.sealed.get(number) else {
+            return SearchedSegment {
+                base: self.active.base,
+                file: self.active.files.log,
+                size: self.active.size,
+                offset_index: &self.active.index.offsets,
+                time_index: &self.active.index.times,
+            };
+        };
+        let (file, indexes) = sealed.readable().expect("it was just loaded");
+        SearchedSegment {
+            base: sealed.base,
+            file,
+            size: sealed.size,
+            offset_index: &indexes.offsets,
+            time_index: &indexes.times,
+        }
     }
 }
 
-fn floor_position(offsets: &[u8], base: Offset, offset: Offset) -> Position {
-    let relative = relative(base, offset).unwrap_or(u32::MAX);
-    let entry = index::floor_by_offset(offsets, relative);
+/// The position of the last index entry at or before `offset`, or the start of the segment.
+fn floor_position(offset_index: &[u8], base: Offset, offset: Offset) -> Position {
+    let relative_offset = relative(base, offset).unwrap_or(u32::MAX);
+    let entry = index::floor_by_offset(offset_index, relative_offset);
     entry.map_or(Position(0), |entry| Position(u64::from(entry.position)))
 }

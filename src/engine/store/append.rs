@@ -1,11 +1,11 @@
-//! Appends on a shard: those that arrive together for one log share a batch.
+//! Appends on a shard. Appends that arrive together for the same log share one record batch.
 
 use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::pending::{Reply, answer};
+use super::pending::{Reply, send_result};
 use super::shard::{OpenLog, Shard};
 use super::{Error, Log, LogOptions, Record};
 use crate::format::batch::Codec;
@@ -13,14 +13,15 @@ use crate::format::record::BatchBuilder;
 use crate::shard::runtime;
 use crate::units::{Timestamp, TopicId, u64_of};
 
-/// A reader gets whole batches, and damage takes whole batches, so shared ones stay small.
+/// The size limit of a batch that several appends share. It is small because a read fetches whole
+/// batches, and because damage makes a whole batch unreadable.
 const SHARED_BYTES_MAX: u64 = 64 << 10;
 
 /// The records of one call, which are stored together or not at all.
 pub(super) struct Append {
     log: Log,
     records: SmallVec<[Record; 1]>,
-    /// The most bytes that the records take in a batch.
+    /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
     reply: Reply<u64>,
 }
@@ -32,7 +33,15 @@ impl Append {
         Append { log, records, bytes_max, reply }
     }
 
-    /// Finds all that would make the log refuse a batch which this append shares with others.
+    /// Returns the open log that this append goes to, if the append is valid for that log.
+    fn find_log_and_check(&self, shard: &Shard) -> Result<Rc<OpenLog>, Error> {
+        let log = shard.find(&self.log)?;
+        self.check(&log.options.borrow())?;
+        Ok(log)
+    }
+
+    /// Checks in advance every rule for which the log would refuse a batch, so that one invalid
+    /// append does not fail the others in its batch.
     fn check(&self, options: &LogOptions) -> Result<(), Error> {
         let invalid = |reason: &str| Err(Error::InvalidRecord(reason.to_owned()));
         if self.records.is_empty() {
@@ -44,41 +53,46 @@ impl Append {
         if !self.records.iter().all(Record::has_valid_time) {
             return invalid("its time is before 1970, or more than 2^63 ms after it");
         }
-        // The log checks the exact size. This spares it the building of a hopeless batch.
+        // The log checks the exact size. This lower bound avoids building a batch that cannot fit.
         let content_bytes: usize = self.records.iter().map(Record::content_bytes).sum();
         let bytes = u64_of(content_bytes + self.records.len());
         let limit = options.batch_limit();
-        if limit < bytes { Err(Error::TooLarge { bytes, limit }) } else { Ok(()) }
+        if bytes > limit {
+            return Err(Error::TooLarge { bytes, limit });
+        }
+        Ok(())
     }
 }
 
 /// The batches that are being filled, one for each log.
 #[derive(Default)]
-pub(super) struct Batches(FxHashMap<TopicId, Batch>);
+pub(super) struct Batches {
+    by_log: FxHashMap<TopicId, Batch>,
+}
 
 impl Batches {
+    /// Adds an append to the batch of its log, or fails the append if it is invalid.
     pub fn add(&mut self, shard: &Rc<Shard>, append: Append, now: Timestamp) {
-        let checked = shard.find(&append.log).and_then(|log| {
-            append.check(&log.options.borrow())?;
-            Ok(log)
-        });
-        let log = match checked {
+        let log = match append.find_log_and_check(shard) {
             Ok(log) => log,
             Err(error) => {
                 shard.queue.release(append.bytes_max);
-                return answer(append.reply, Err(error));
+                send_result(append.reply, Err(error));
+                return;
             }
         };
-        let batch = self.0.entry(append.log.id()).or_insert_with(|| Batch::new(log.clone()));
+
+        let batch = self.by_log.entry(append.log.id()).or_insert_with(|| Batch::new(log.clone()));
         if !batch.has_room(&append) {
-            std::mem::replace(batch, Batch::new(log)).submit(shard);
+            let full_batch = std::mem::replace(batch, Batch::new(log));
+            full_batch.submit(shard);
         }
         batch.add(append, now);
     }
 
     /// Hands all batches to their logs.
     pub fn submit(&mut self, shard: &Rc<Shard>) {
-        for (_, batch) in self.0.drain() {
+        for (_, batch) in self.by_log.drain() {
             batch.submit(shard);
         }
     }
@@ -87,9 +101,16 @@ impl Batches {
 struct Batch {
     log: Rc<OpenLog>,
     builder: BatchBuilder,
-    /// Each caller, with the number of records before its own.
-    callers: SmallVec<[(Reply<u64>, u32); 2]>,
+    callers: SmallVec<[Caller; 2]>,
+    /// The room that the batch's appends take in the shard's queue.
     admitted_bytes: usize,
+}
+
+/// The caller of one append in a batch.
+struct Caller {
+    reply: Reply<u64>,
+    /// The number of records in the batch before the first record of this append.
+    offset_delta: u32,
 }
 
 impl Batch {
@@ -105,29 +126,37 @@ impl Batch {
     }
 
     fn add(&mut self, append: Append, now: Timestamp) {
-        self.callers.push((append.reply, self.builder.count().unsigned_abs()));
+        let offset_delta = self.builder.count().unsigned_abs();
+        self.callers.push(Caller { reply: append.reply, offset_delta });
         self.admitted_bytes += append.bytes_max;
         for record in &append.records {
             record.add_to(&mut self.builder, now);
         }
     }
 
-    /// Appends the batch, and starts a task that answers its callers.
+    /// Appends the batch to its log. A new task waits until the batch is stored, and then sends
+    /// each caller its result.
     fn submit(self, shard: &Rc<Shard>) {
         let Batch { log, builder, callers, admitted_bytes } = self;
-        let appended = log.partition.append(builder.build());
-        let staged = appended.map(|it| (it, log.partition.wait_for_high_watermark(it.due)));
+        let in_flight = log.partition.append(builder.build()).map(|appended| {
+            let until_stored = log.partition.wait_for_high_watermark(appended.due);
+            (appended.base_offset, until_stored)
+        });
+
         let shard = shard.clone();
         runtime::spawn(async move {
-            let stored = match staged {
-                Ok((appended, durable)) => durable.await.map(|()| appended.base_offset.0),
+            let result = match in_flight {
+                Ok((base_offset, until_stored)) => until_stored.await.map(|()| base_offset),
                 Err(error) => Err(error),
             };
-            let first = stored.map_err(|error| shard.explain(&log, Error::of_append(error)));
+            let result = result.map_err(|error| shard.root_cause(&log, Error::from_append(error)));
             log.publish_offsets();
             shard.queue.release(admitted_bytes);
-            for (reply, before) in callers {
-                answer(reply, first.clone().map(|it| it + u64::from(before)));
+
+            for caller in callers {
+                let offset_delta = u64::from(caller.offset_delta);
+                let first_offset = result.clone().map(|base_offset| base_offset.0 + offset_delta);
+                send_result(caller.reply, first_offset);
             }
         });
     }

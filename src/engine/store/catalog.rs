@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::control::Control;
 use super::directory::Directory;
-use super::opening::{self, History};
+use super::opening::{self, PriorState};
 use super::shard::{ShardSetup, ShardThread};
 use super::{Error, Log, LogOptions, Pending, StoreOptions};
 use crate::disk::thread_group::ThreadGroup;
@@ -24,18 +24,21 @@ use crate::shard::{EngineOptions, journals};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId, u64_of};
 
 pub(super) struct Catalog {
-    /// A log that could not be opened has the reason in place of its entry.
+    /// Every log of the store. A log that could not be opened has its error in place of an entry.
     logs: BTreeMap<TopicName, Result<Entry, Error>>,
-    /// This field comes before `directory`, so that a failed opening unlocks last.
+    /// This field comes before `directory`, so that the shards end before the directory is unlocked
+    /// when a failed opening drops the catalog.
     shards: Vec<ShardThread>,
-    /// How many logs were given to shards, which take them in turn.
-    assigned: usize,
+    /// The number of logs that were assigned to shards so far. The assignment is round-robin.
+    assigned_logs: usize,
     control: Control,
     checkpoints: Arc<RecoveryCheckpoints>,
     has_journals: bool,
+    /// The limit on *unwritten* bytes, which are in a commit journal but not yet in a segment. A
+    /// replay after a crash needs disk space for them.
     unwritten_bytes_max: ByteCount,
-    /// How many unwritten bytes the reserve covers, as the shards were last told.
-    covered: Option<ByteCount>,
+    /// The unwritten bytes for which the reserve holds space, as last reported to the shards.
+    covered_bytes: Option<ByteCount>,
     directory: Directory,
 }
 
@@ -56,93 +59,121 @@ impl Catalog {
         options.check()?;
         let directory = Directory::open(path)?;
         let was_clean = directory.take_clean_marker()?;
-        let count = u32::try_from(options.threads).expect("the options are checked");
-        let journals = journals::for_shards(&directory.path, count, options.journals())
-            .map_err(Error::of_engine)?;
-        let engine = options.of_engine(&directory.path);
+        let shard_count = u32::try_from(options.threads).expect("the options are checked");
+        let journals =
+            journals::for_shards(&directory.path, shard_count, options.journal_options())
+                .map_err(Error::from_engine)?;
+        let engine_options = options.engine_options(&directory.path);
         let mut catalog = Catalog {
             logs: BTreeMap::new(),
             shards: Vec::new(),
-            assigned: 0,
+            assigned_logs: 0,
             control,
             checkpoints: Arc::new(RecoveryCheckpoints::load(&directory.path)),
             has_journals: !journals.files.is_empty(),
             unwritten_bytes_max: options.unwritten_bytes_max(),
-            covered: None,
+            covered_bytes: None,
             directory,
         };
-        for shard in 0..options.threads {
-            catalog.shards.push(ShardThread::start(ShardSetup {
-                thread: options.of_thread(shard),
+
+        for number in 0..options.threads {
+            let journal = journals.files.get(number).cloned();
+            let shard = ShardThread::start(ShardSetup {
+                thread: options.thread_options(number),
                 threads: threads.clone(),
-                engine: EngineOptions {
-                    journal: journals.files.get(shard).cloned(),
-                    ..engine.clone()
-                },
+                engine: EngineOptions { journal, ..engine_options.clone() },
                 checkpoints: catalog.checkpoints.clone(),
                 reserve: catalog.directory.reserve.clone(),
-            })?);
+            })?;
+            catalog.shards.push(shard);
         }
-        let history =
-            if was_clean && journals.were_empty { History::Closed } else { History::Crashed };
-        catalog.open_logs(history)?;
+
+        let prior_state =
+            if was_clean && journals.were_empty { PriorState::Closed } else { PriorState::Crashed };
+        catalog.open_logs(prior_state)?;
         catalog.undo_unfinished_creations()?;
-        catalog.keep_reserve();
+        catalog.maintain_reserve();
         Ok(catalog)
     }
 
-    fn open_logs(&mut self, history: History) -> Result<(), Error> {
+    /// Opens every log in the directory. A log that fails is recorded with its error.
+    fn open_logs(&mut self, prior_state: PriorState) -> Result<(), Error> {
         let mut entries = Vec::new();
-        let mut copies = FxHashMap::<TopicId, usize>::default();
+        let mut folders_by_id = FxHashMap::<TopicId, usize>::default();
         for name in self.directory.find_logs()? {
             let entry = self.read_entry(&name);
             if let Ok(entry) = &entry {
-                *copies.entry(entry.config.topic).or_default() += 1;
+                *folders_by_id.entry(entry.config.topic).or_default() += 1;
             }
             entries.push((name, entry));
         }
-        let start = |entry: Entry| match copies[&entry.config.topic] {
-            1 => Ok((opening::start(&entry.log, &entry.config, history), entry)),
-            _ => Err(self.directory.copied_folder(entry.log.topic())),
-        };
-        let openings = entries.into_iter().map(|(name, entry)| (name, entry.and_then(start)));
-        // All openings start before the first is awaited.
-        let openings = Vec::from_iter(openings);
+
+        // All openings start before the first is awaited, so that they run in parallel.
+        let mut openings = Vec::new();
+        for (name, entry) in entries {
+            let opening = entry.and_then(|entry| {
+                if folders_by_id[&entry.config.topic] > 1 {
+                    return Err(self.directory.copied_folder_error(entry.log.topic()));
+                }
+                let pending = opening::start(&entry.log, &entry.config, prior_state);
+                Ok((pending, entry))
+            });
+            openings.push((name, opening));
+        }
+
         for (name, opening) in openings {
-            let entry = opening.and_then(|(opened, entry)| opened.wait().map(|()| entry));
+            let entry = opening.and_then(|(pending, entry)| {
+                pending.wait()?;
+                Ok(entry)
+            });
             if let Err(error) = &entry {
                 logger::error!("the log {name} cannot be opened: {error}");
             }
             self.logs.insert(name, entry);
         }
-        self.checkpoints.retain(|name| copies.contains_key(&name.topic));
+        self.checkpoints.retain(|name| folders_by_id.contains_key(&name.topic));
         Ok(())
     }
 
-    /// A creation ends with the config file. A log with records stays, whatever it lacks.
+    /// Deletes the logs whose creation was interrupted before its last step, which writes the
+    /// config file. A log that has records is kept even without that file.
     fn undo_unfinished_creations(&mut self) -> Result<(), Error> {
-        let is_unfinished = |entry: &&Entry| !entry.has_config_file && entry.log.end() == 0;
-        let unfinished = self.logs.values().flatten().filter(is_unfinished);
-        let logs = Vec::from_iter(unfinished.map(|entry| entry.log.clone()));
-        logs.iter().try_for_each(|log| self.delete(log.name()))
+        let mut unfinished_logs = Vec::new();
+        for entry in self.logs.values() {
+            if let Ok(entry) = entry
+                && !entry.has_config_file
+                && entry.log.end() == 0
+            {
+                unfinished_logs.push(entry.log.clone());
+            }
+        }
+        for log in &unfinished_logs {
+            self.delete(log.name())?;
+        }
+        Ok(())
     }
 
+    /// Builds the entry of an existing log from its config file, or from defaults if it has none.
     fn read_entry(&mut self, name: &TopicName) -> Result<Entry, Error> {
         let Some(config) = self.directory.read_config(name)? else {
             let topic = self.directory.read_topic_id(name)?.unwrap_or_else(TopicId::random);
             let options = LogOptions::new();
-            // Nothing says whether the log was compacted, so a gap proves no damage.
-            let config = StoredConfig { was_compacted: true, ..first_config(topic, &options) };
+            // The log may have been compacted, so a gap in its offsets must not count as damage.
+            let config = StoredConfig { was_compacted: true, ..initial_config(topic, &options) };
             return Ok(self.new_entry(name, config, options));
         };
-        let options = LogOptions::from_topic_configs(&config.configs);
-        let options = options.ok_or_else(|| self.directory.unusable_config(name))?;
-        Ok(Entry { has_config_file: true, ..self.new_entry(name, config, options) })
+        let Some(options) = LogOptions::from_topic_configs(&config.configs) else {
+            return Err(self.directory.unusable_config_error(name));
+        };
+        let entry = self.new_entry(name, config, options);
+        Ok(Entry { has_config_file: true, ..entry })
     }
 
+    /// Creates the handle of a log, and assigns the log to the next shard.
     fn new_entry(&mut self, name: &TopicName, config: StoredConfig, options: LogOptions) -> Entry {
-        let queue = self.shards[self.assigned % self.shards.len()].queue.clone();
-        self.assigned += 1;
+        let shard = &self.shards[self.assigned_logs % self.shards.len()];
+        let queue = shard.queue.clone();
+        self.assigned_logs += 1;
         let log = Log::new(name.clone(), config.topic, options, queue, self.control.clone());
         Entry { log, config, has_config_file: false }
     }
@@ -152,7 +183,9 @@ impl Catalog {
     }
 
     pub fn log(&self, name: &str) -> Result<Log, Error> {
-        Ok(self.entry(&parse_name(name)?)?.log.clone())
+        let name = parse_name(name)?;
+        let entry = self.entry(&name)?;
+        Ok(entry.log.clone())
     }
 
     pub fn create(&mut self, name: &str, options: LogOptions) -> Result<Log, Error> {
@@ -162,22 +195,23 @@ impl Catalog {
             return Err(Error::AlreadyExists(name.to_string()));
         }
         if self.directory.is_foreign(&name) {
-            let folder = self.directory.folder(&name);
+            let folder = self.directory.folder_path(&name);
             return Err(Error::Io(format!("{} has other files; move it away", folder.display())));
         }
-        // A server could not take both logs over.
-        if let Some(existing) = self.logs.keys().find(|it| it.collides_with(&name)) {
+        // A server that takes the store over could not have both logs as topics.
+        if let Some(existing) = self.logs.keys().find(|other| other.collides_with(&name)) {
             let name = name.to_string();
             let existing = existing.to_string();
             return Err(Error::NameCollision { name, existing });
         }
-        let entry = self.new_entry(&name, first_config(TopicId::random(), &options), options);
+
+        let config = initial_config(TopicId::random(), &options);
+        let entry = self.new_entry(&name, config.clone(), options);
         let log = entry.log.clone();
-        let config = entry.config.clone();
-        opening::start(&log, &config, History::New).wait()?;
+        opening::start(&log, &config, PriorState::New).wait()?;
         self.logs.insert(name.clone(), Ok(entry));
         if let Err(error) = self.store_config(&log, config) {
-            // The first error is the one that explains the failure.
+            // The caller needs the original error, even if this cleanup fails too.
             let _ = self.delete(name.as_str());
             return Err(error);
         }
@@ -188,7 +222,7 @@ impl Catalog {
         options.check()?;
         match self.log(name) {
             Err(Error::NotFound(_)) => self.create(name, options),
-            found => found,
+            result => result,
         }
     }
 
@@ -199,83 +233,113 @@ impl Catalog {
         config.configs = options.to_topic_configs();
         self.store_config(log, config)?;
         log.set_options(options.clone());
-        log.call(async move |open| {
-            open.configure(options);
+        let pending = log.call(async move |open_log| {
+            open_log.configure(options);
             Ok(())
-        })
-        .wait()
+        });
+        pending.wait()
     }
 
     pub fn delete_before(&mut self, log: &Log, offset: u64) -> Result<(), Error> {
         let config = self.config_of(log)?;
         let end = log.end();
-        if end < offset {
+        if offset > end {
             return Err(Error::BeyondEnd { offset, end });
         }
-        if config.log_start.0 < offset {
+        if offset > config.log_start.0 {
             self.store_config(log, StoredConfig { log_start: Offset(offset), ..config })?;
         }
-        log.call(async move |open| open.delete_before(Offset(offset))).wait()
+        log.call(async move |open_log| open_log.delete_before(Offset(offset))).wait()
     }
 
     pub fn delete(&mut self, name: &str) -> Result<(), Error> {
         let name = parse_name(name)?;
-        let found = self.logs.remove(&name).ok_or_else(|| Error::NotFound(name.to_string()))?;
-        // A log that is not open, or whose shard could not rename it, has only its folder left.
-        let retired = found.and_then(|entry| self.retire(entry.log));
-        let deleted = retired.or_else(|_| self.directory.delete_folder(&name));
-        deleted.inspect_err(|error| _ = self.logs.insert(name, Err(error.clone())))
-    }
+        let Some(entry) = self.logs.remove(&name) else {
+            return Err(Error::NotFound(name.to_string()));
+        };
+        let shard_result = entry.and_then(|entry| self.delete_open_log(entry.log));
+        if shard_result.is_ok() {
+            return Ok(());
+        }
 
-    fn retire(&self, log: Log) -> Result<(), Error> {
-        let queue = log.queue().clone();
-        let topic = log.id();
-        let place = self.directory.deleted_place(log.topic());
-        let folder = place.name.clone();
-        queue.call(move |shard| async move { shard.retire(&log, place).await }).wait()?;
-        self.directory.remove_deleted(&folder);
-        self.checkpoints.add(vec![(PartitionName { topic, partition: PartitionId(0) }, None)]);
+        // The log was not open, or its shard could not rename it. Only its folder is left.
+        if let Err(error) = self.directory.delete_folder(&name) {
+            self.logs.insert(name, Err(error.clone()));
+            return Err(error);
+        }
         Ok(())
     }
 
-    /// Keeps the reserve filled, and the write caches within what it covers.
-    pub fn keep_reserve(&mut self) {
+    /// Has the shard close a log and rename its folder, and then removes the files.
+    fn delete_open_log(&self, log: Log) -> Result<(), Error> {
+        let queue = log.queue().clone();
+        let partition = PartitionName { topic: log.id(), partition: PartitionId(0) };
+        let deleted_place = self.directory.deleted_place(log.topic());
+        let deleted_name = deleted_place.name.clone();
+        queue.call(move |shard| async move { shard.retire(&log, deleted_place).await }).wait()?;
+
+        self.directory.remove_deleted(&deleted_name);
+        // `None` cancels the log's recovery checkpoints.
+        self.checkpoints.add(vec![(partition, None)]);
+        Ok(())
+    }
+
+    /// Refills the reserve of disk space, and limits the shards' unwritten bytes to the amount for
+    /// which the reserve holds space.
+    pub fn maintain_reserve(&mut self) {
+        // This updates the reserve's knowledge of whether the disk is full.
         self.directory.reserve.look();
         let covered = self.directory.reserve.hold(self.unwritten_bytes_max).unwrap_or_default();
-        if self.covered.replace(covered) == Some(covered) {
+        if self.covered_bytes == Some(covered) {
             return;
         }
-        let share = ByteCount(covered.0 / u64_of(self.shards.len()));
-        for shard in &self.shards {
-            let limited: Pending<()> = shard.queue.call(move |shard| async move {
-                shard.engine.limit_unwritten(share);
+        self.covered_bytes = Some(covered);
+
+        let limit_per_shard = ByteCount(covered.0 / u64_of(self.shards.len()));
+        for shard_thread in &self.shards {
+            let pending: Pending<()> = shard_thread.queue.call(move |shard| async move {
+                shard.engine.limit_unwritten(limit_per_shard);
                 Ok(())
             });
-            // A shard that has ended needs no limit.
-            let _ = limited.wait();
+            // The call fails only if the shard has ended, and then it needs no limit.
+            let _ = pending.wait();
         }
     }
 
-    /// Closes all logs, waits for all threads, and then frees the directory.
+    /// Closes all logs, waits for all threads, and then unlocks the directory.
     pub fn close(self, threads: &ThreadGroup) -> Result<(), Error> {
         self.directory.reserve.release();
-        self.shards.iter().for_each(|shard| shard.queue.close());
-        let closed = Vec::from_iter(self.shards.into_iter().map(ShardThread::join));
+        for shard in &self.shards {
+            shard.queue.close();
+        }
+
+        // Every thread must have ended before the first error is returned.
+        let shard_results: Vec<_> = self.shards.into_iter().map(ShardThread::join).collect();
         threads.join();
-        closed.into_iter().collect::<Result<(), Error>>()?;
+        for result in shard_results {
+            result?;
+        }
+
         if self.has_journals {
             self.directory.retire_journals()?;
         }
-        // A log that was not opened may still need its recovery.
-        if self.logs.values().all(Result::is_ok) { self.directory.mark_clean() } else { Ok(()) }
+        // A log that could not be opened may still need its recovery.
+        if self.logs.values().all(Result::is_ok) {
+            self.directory.mark_clean()?;
+        }
+        Ok(())
     }
 
     fn entry(&self, name: &TopicName) -> Result<&Entry, Error> {
-        let found = self.logs.get(name).ok_or_else(|| Error::NotFound(name.to_string()))?;
-        found.as_ref().map_err(Error::clone)
+        match self.logs.get(name) {
+            Some(Ok(entry)) => Ok(entry),
+            Some(Err(error)) => Err(error.clone()),
+            None => Err(Error::NotFound(name.to_string())),
+        }
     }
 
-    /// Fails for the handle of a deleted log, even if another log has taken the name.
+    /// Returns a copy of a log's config. It fails for the handle of a deleted log, even if another
+    /// log has taken the name.
     fn config_of(&self, log: &Log) -> Result<StoredConfig, Error> {
         let config = &self.entry(log.topic())?.config;
         if config.topic == log.id() { Ok(config.clone()) } else { Err(log.not_found()) }
@@ -289,15 +353,17 @@ impl Catalog {
     }
 }
 
-fn first_config(topic: TopicId, options: &LogOptions) -> StoredConfig {
+fn initial_config(topic: TopicId, options: &LogOptions) -> StoredConfig {
     let was_compacted = options.is_compacted;
     let configs = options.to_topic_configs();
     StoredConfig { topic, log_start: Offset(0), was_compacted, configs }
 }
 
-/// A server that takes the store over would misread a log with the name of an internal topic.
+/// Validates the name of a log. The names of Kafka's internal topics are refused, because a server
+/// that takes the store over would misread such a log.
 fn parse_name(name: &str) -> Result<TopicName, Error> {
-    let parsed = TopicName::new(name).ok();
-    let allowed = parsed.filter(|it| !it.is_internal() && name != CLUSTER_METADATA);
-    allowed.ok_or_else(|| Error::InvalidName(name.to_owned()))
+    match TopicName::new(name) {
+        Ok(topic) if !topic.is_internal() && name != CLUSTER_METADATA => Ok(topic),
+        _ => Err(Error::InvalidName(name.to_owned())),
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use super::catalog::Catalog;
-use super::pending::{Reply, answer};
+use super::pending::{Reply, send_result};
 use super::{Error, Pending};
 use crate::disk::thread_group::ThreadGroup;
 
@@ -16,32 +16,38 @@ enum Job {
     Close(Reply<()>),
 }
 
-/// The sending end of the control thread's jobs. Once the thread has ended, a job is dropped, which
-/// answers [`Error::Closed`].
+/// Sends jobs to the control thread. Once that thread has ended, a job is dropped, and its caller
+/// gets [`Error::Closed`].
 #[derive(Clone)]
-pub(super) struct Control(mpsc::Sender<Job>);
+pub(super) struct Control {
+    sender: mpsc::Sender<Job>,
+}
 
-/// The receiving end.
-pub(super) struct Jobs(mpsc::Receiver<Job>);
+/// The control thread's end of the channel of jobs.
+pub(super) struct Jobs {
+    receiver: mpsc::Receiver<Job>,
+}
 
 impl Control {
     pub fn new() -> (Control, Jobs) {
         let (sender, receiver) = mpsc::channel();
-        (Control(sender), Jobs(receiver))
+        (Control { sender }, Jobs { receiver })
     }
 
+    /// Runs `work` on the control thread.
     pub fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Catalog) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
         let (reply, pending) = Pending::new();
-        let _ = self.0.send(Job::Run(Box::new(|catalog| answer(reply, work(catalog)))));
+        let job = Job::Run(Box::new(|catalog| send_result(reply, work(catalog))));
+        let _ = self.sender.send(job);
         pending
     }
 
     pub fn close(&self) -> Pending<()> {
         let (reply, pending) = Pending::new();
-        let _ = self.0.send(Job::Close(reply));
+        let _ = self.sender.send(Job::Close(reply));
         pending
     }
 }
@@ -49,20 +55,21 @@ impl Control {
 impl Jobs {
     /// Runs the jobs until the store is closed.
     pub fn serve(self, mut catalog: Catalog, threads: &ThreadGroup) {
-        let mut checked = Instant::now();
-        let reply = loop {
-            match self.0.recv_timeout(RESERVE_CHECK_EVERY) {
+        let mut last_reserve_check = Instant::now();
+        let close_reply = loop {
+            match self.receiver.recv_timeout(RESERVE_CHECK_EVERY) {
                 Ok(Job::Run(work)) => work(&mut catalog),
                 Ok(Job::Close(reply)) => break reply,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => unreachable!("the catalog has a sender"),
             }
-            if RESERVE_CHECK_EVERY <= checked.elapsed() {
-                catalog.keep_reserve();
-                checked = Instant::now();
+            if last_reserve_check.elapsed() >= RESERVE_CHECK_EVERY {
+                catalog.maintain_reserve();
+                last_reserve_check = Instant::now();
             }
         };
-        let closed = catalog.close(threads);
-        answer(reply, closed);
+
+        let result = catalog.close(threads);
+        send_result(close_reply, result);
     }
 }

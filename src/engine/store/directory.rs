@@ -1,7 +1,10 @@
 //! The files of a store outside its logs' segments: the lock, the markers, the configs and the
 //! reserve. All calls here block.
+//!
+//! The *reserve* is a file that holds disk space back. It gives up that space when a full disk
+//! would otherwise prevent a deletion, a clean close or a replay of the journals.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,8 +23,9 @@ use crate::units::{ByteCount, PartitionId, TopicId};
 /// The space that is held back for deleting and closing on a full disk.
 const RESERVE_BYTES: ByteCount = ByteCount(4 << 20);
 
-/// A server's directory has one of these. Its configs and log starts are in files that a store does
-/// not read, so a store would show deleted records and forget the retention.
+/// Any of these files marks the directory of a server. A store refuses such a directory, because it
+/// does not read a server's configs and log start offsets. It would show deleted records and forget
+/// the retention.
 const SERVER_FILES: [&str; 3] =
     [properties::FILE_NAME, "__cluster_metadata-0", checkpoint::LOG_STARTS];
 
@@ -35,20 +39,22 @@ pub(super) struct Directory {
 impl Directory {
     pub fn open(path: &Path) -> Result<Directory, Error> {
         // The program may change its working directory while the store is open.
-        let path = std::path::absolute(path).map_err(|error| Error::of_file(path, &error))?;
-        create_directories(&path).map_err(|error| Error::of_file(&path, &error))?;
-        let lock = DirectoryLock::open(&path).map_err(|error| Error::of_engine(error.into()))?;
-        let directory = Directory { reserve: Reserve::new(&path, RESERVE_BYTES), path, lock };
+        let path = std::path::absolute(path).map_err(|error| Error::from_file(path, &error))?;
+        create_directories(&path).map_err(|error| Error::from_file(&path, &error))?;
+        let lock = DirectoryLock::open(&path).map_err(|error| Error::from_engine(error.into()))?;
+
+        let reserve = Reserve::new(&path, RESERVE_BYTES);
+        let directory = Directory { path, reserve, lock };
         directory.claim()?;
         // After a crash, the replay of the journals may need the reserve's space.
         directory.reserve.release();
         Ok(directory)
     }
 
-    /// Marks the directory as a store, unless it is something else.
+    /// Marks the directory as a store, unless it belongs to a server or has an unknown marker.
     fn claim(&self) -> Result<(), Error> {
         let refuse = |reason| Err(Error::NotAStore { directory: self.path.clone(), reason });
-        if let Some(name) = SERVER_FILES.iter().find(|it| fs::exists(self.path.join(it))) {
+        if let Some(name) = SERVER_FILES.iter().find(|name| fs::exists(self.path.join(name))) {
             return refuse(format!(
                 "it has {name}, so it belongs to a server; run `uringlog serve` on it and use a \
                  Kafka client"
@@ -62,14 +68,15 @@ impl Directory {
         }
     }
 
-    /// Returns whether the store was closed in order. From now on it counts as crashed.
+    /// Removes the marker of a clean close, and returns whether it was there. The store then counts
+    /// as crashed until [`Directory::mark_clean`].
     pub fn take_clean_marker(&self) -> Result<bool, Error> {
-        self.lock.take_clean_marker().map_err(|error| Error::of_file(&self.path, &error))
+        self.lock.take_clean_marker().map_err(|error| Error::from_file(&self.path, &error))
     }
 
-    /// Records that the segments have all that the journals had.
+    /// Records that the commit journals need no replay, because the segments have all their data.
     pub fn retire_journals(&self) -> Result<(), Error> {
-        journals::retire_journals(&self.path).map_err(|error| Error::of_engine(error.into()))
+        journals::retire_journals(&self.path).map_err(|error| Error::from_engine(error.into()))
     }
 
     pub fn mark_clean(&self) -> Result<(), Error> {
@@ -79,11 +86,11 @@ impl Directory {
 
     /// Lists the logs, and finishes the deletions that a crash has interrupted.
     pub fn find_logs(&self) -> Result<Vec<TopicName>, Error> {
-        let listed = list_directory(&self.path).map_err(|error| {
-            Error::of_engine(EngineError::Disk { directory: self.path.clone(), error })
+        let entries = list_directory(&self.path).map_err(|error| {
+            Error::from_engine(EngineError::Disk { directory: self.path.clone(), error })
         })?;
         let mut names = Vec::new();
-        for entry in listed.iter().filter(|it| !it.is_file) {
+        for entry in entries.iter().filter(|entry| !entry.is_file) {
             let Ok(folder) = PartitionDirectory::parse(&entry.name) else { continue };
             match (folder.state, folder.partition) {
                 (DirectoryState::Live, PartitionId(0)) if !self.is_foreign(&folder.topic) => {
@@ -96,70 +103,78 @@ impl Directory {
         Ok(names)
     }
 
-    /// Whether the folder with a log's name has files, and none that a log begins with.
+    /// Whether the folder for this log name belongs to something else: it has files, but neither
+    /// partition metadata nor a segment.
     pub fn is_foreign(&self, name: &TopicName) -> bool {
-        let is_of_log = |name: &str| {
-            name.starts_with(partition_metadata::FILE_NAME) || SegmentFile::parse(name).is_some()
-        };
-        let listed = list_directory(&self.folder(name)).unwrap_or_default();
-        !listed.is_empty() && !listed.iter().any(|entry| is_of_log(&entry.name))
+        let entries = list_directory(&self.folder_path(name)).unwrap_or_default();
+        let has_log_file = entries.iter().any(|entry| {
+            entry.name.starts_with(partition_metadata::FILE_NAME)
+                || SegmentFile::parse(&entry.name).is_some()
+        });
+        !entries.is_empty() && !has_log_file
     }
 
-    pub fn folder(&self, name: &TopicName) -> PathBuf {
+    pub fn folder_path(&self, name: &TopicName) -> PathBuf {
         self.path.join(PartitionDirectory::live(name.clone(), PartitionId(0)).to_string())
     }
 
-    /// Returns `None` for a log whose creation was interrupted, or that an `Engine` has made.
+    /// Returns `None` if the log has no config file, because its creation was interrupted or
+    /// because a bare `Engine` has created it.
     pub fn read_config(&self, name: &TopicName) -> Result<Option<StoredConfig>, Error> {
-        let Some(bytes) = read_small(&self.folder(name).join(CONFIG_NAME))? else {
+        let Some(bytes) = read_small(&self.folder_path(name).join(CONFIG_NAME))? else {
             return Ok(None);
         };
-        StoredConfig::parse(&bytes).map(Some).ok_or_else(|| self.unusable_config(name))
+        StoredConfig::parse(&bytes).map(Some).ok_or_else(|| self.unusable_config_error(name))
     }
 
-    pub fn unusable_config(&self, name: &TopicName) -> Error {
+    pub fn unusable_config_error(&self, name: &TopicName) -> Error {
         Error::Io(format!(
             "{} is damaged, edited, another log's or from a newer release; restore it, or remove \
              it so that the log forgets its options and its delete_before",
-            self.folder(name).join(CONFIG_NAME).display()
+            self.folder_path(name).join(CONFIG_NAME).display()
         ))
     }
 
-    /// The journals and the shards know a log by its id, and would mix two logs that share one.
-    pub fn copied_folder(&self, name: &TopicName) -> Error {
+    /// The error for a log that shares its id with another. The journals and the shards identify a
+    /// log by its id, and would mix the two up.
+    pub fn copied_folder_error(&self, name: &TopicName) -> Error {
         Error::Io(format!(
             "{} has the same id as another log, so one is a copy; move the copy out of the store",
-            self.folder(name).display()
+            self.folder_path(name).display()
         ))
     }
 
     pub fn write_config(&self, name: &TopicName, config: &StoredConfig) -> Result<(), Error> {
-        self.replace(&self.folder(name).join(CONFIG_NAME), &config.print())
+        self.replace(&self.folder_path(name).join(CONFIG_NAME), &config.print())
     }
 
     /// Returns `None` if the file is missing or damaged. The log's recovery deals with that.
     pub fn read_topic_id(&self, name: &TopicName) -> Result<Option<TopicId>, Error> {
-        let bytes = read_small(&self.folder(name).join(partition_metadata::FILE_NAME))?;
-        Ok(bytes.and_then(|it| partition_metadata::parse(&it).ok()))
+        let bytes = read_small(&self.folder_path(name).join(partition_metadata::FILE_NAME))?;
+        Ok(bytes.and_then(|bytes| partition_metadata::parse(&bytes).ok()))
     }
 
     /// Returns a new name under which a log's folder counts as deleted.
     pub fn deleted_place(&self, name: &TopicName) -> Place {
-        let state = DirectoryState::Deleted(Unique(u128::from_be_bytes(TopicId::random().0)));
+        let random_suffix = Unique(u128::from_be_bytes(TopicId::random().0));
+        let state = DirectoryState::Deleted(random_suffix);
         let folder = PartitionDirectory { topic: name.clone(), partition: PartitionId(0), state };
         Place { directory: self.path.as_path().into(), name: folder.to_string().into() }
     }
 
-    /// Deletes the folder of a log that is not open, if there is one.
+    /// Deletes the folder of a log that is not open. A missing folder is no error.
     pub fn delete_folder(&self, name: &TopicName) -> Result<(), Error> {
-        let folder = self.folder(name);
-        let deleted = self.deleted_place(name).name;
-        if fs::symlink_metadata(&folder).is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+        let folder = self.folder_path(name);
+        let deleted_name = self.deleted_place(name).name;
+        if let Err(error) = fs::symlink_metadata(&folder)
+            && error.kind() == io::ErrorKind::NotFound
+        {
             return Ok(());
         }
-        self.with_reserve(&folder, || fs::rename(&folder, self.path.join(&*deleted)))?;
-        fs::sync_directory(&self.path).map_err(|error| Error::of_file(&self.path, &error))?;
-        self.remove_deleted(&deleted);
+
+        self.with_reserve(&folder, || fs::rename(&folder, self.path.join(&*deleted_name)))?;
+        fs::sync_directory(&self.path).map_err(|error| Error::from_file(&self.path, &error))?;
+        self.remove_deleted(&deleted_name);
         Ok(())
     }
 
@@ -170,30 +185,37 @@ impl Directory {
         }
     }
 
+    /// Writes a whole file atomically.
     fn replace(&self, path: &Path, text: &str) -> Result<(), Error> {
         self.with_reserve(path, || fs::replace(path, ".tmp", text.as_bytes()))
     }
 
-    /// A full disk must not prevent the changes that free it.
+    /// Runs `change`, and retries it with space from the reserve while the disk is full. A full
+    /// disk must not prevent the changes that would free space.
     fn with_reserve(&self, path: &Path, change: impl Fn() -> io::Result<()>) -> Result<(), Error> {
         let mut loan = self.reserve.loan(Need::Freeing, "a change to a log");
         loop {
-            match change().map_err(|error| Error::of_file(path, &error)) {
-                Err(Error::DiskFull(_)) if loan.extend() => {}
-                changed => return changed,
+            let result = change().map_err(|error| Error::from_file(path, &error));
+            if !matches!(result, Err(Error::DiskFull(_))) {
+                return result;
+            }
+            let has_freed_space = loan.extend();
+            if !has_freed_space {
+                return result;
             }
         }
     }
 }
 
-/// Reads the start of a file, which is all of it unless the file is none of ours.
+/// Reads at most [`store::BYTES_MAX`] bytes of a file, which is enough for any file that a store
+/// has written. Returns `None` if the file does not exist.
 fn read_small(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     let mut bytes = Vec::new();
-    let read = fs::open(path)
-        .and_then(|file| io::copy(&mut io::Read::take(file, store::BYTES_MAX), &mut bytes));
-    match read {
+    let result =
+        fs::open(path).and_then(|file| io::copy(&mut file.take(store::BYTES_MAX), &mut bytes));
+    match result {
         Ok(_) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::of_file(path, &error)),
+        Err(error) => Err(Error::from_file(path, &error)),
     }
 }

@@ -22,7 +22,7 @@ pub enum Error {
     Locked {
         /// The store's directory.
         directory: PathBuf,
-        /// The process, or 0 if it runs in another container or on another machine.
+        /// The process id, or 0 if the process runs in another container or on another machine.
         pid: u32,
     },
     /// The directory belongs to a server or to a newer release. Nothing in it was changed.
@@ -30,7 +30,7 @@ pub enum Error {
     NotAStore {
         /// The directory.
         directory: PathBuf,
-        /// What was found there, and what to do.
+        /// A description of the problem, with advice.
         reason: String,
     },
     /// No log can have this name.
@@ -100,14 +100,14 @@ pub enum Error {
         /// The offsets that cannot be read.
         offsets: Range<u64>,
     },
-    /// A file cannot be read, written or understood. An append that fails so may be stored or not,
-    /// and its log may refuse further calls until the store is opened again.
+    /// A file cannot be read, written or understood. An append with this error may or may not be
+    /// stored, and its log may refuse further calls until the store is opened again.
     #[error("{0}")]
     Io(String),
 }
 
 impl Error {
-    pub(super) fn of_file(path: &Path, error: &io::Error) -> Error {
+    pub(super) fn from_file(path: &Path, error: &io::Error) -> Error {
         let message = format!("{}: {error}", path.display());
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull(message),
@@ -115,11 +115,11 @@ impl Error {
         }
     }
 
-    pub(super) fn of_thread(error: impl Display) -> Error {
+    pub(super) fn from_thread(error: impl Display) -> Error {
         Error::Io(format!("a thread of the store cannot run: {error}"))
     }
 
-    pub(super) fn of_append(error: AppendError) -> Error {
+    pub(super) fn from_append(error: AppendError) -> Error {
         match error {
             AppendError::MessageTooLarge { size, limit }
             | AppendError::DecompressedTooLarge { size, limit }
@@ -134,24 +134,26 @@ impl Error {
         }
     }
 
-    pub(super) fn of_read(error: ReadError) -> Error {
-        let ReadError::Log(log::ReadError::OffsetOutOfRange { offset, log_start, log_end }) = error
-        else {
-            return Error::Io(error.to_string());
-        };
-        match offset < log_start {
-            true => Error::Overtaken { offset: offset.0, start: log_start.0 },
-            false => Error::BeyondEnd { offset: offset.0, end: log_end.0 },
+    pub(super) fn from_read(error: ReadError) -> Error {
+        match error {
+            ReadError::Log(log::ReadError::OffsetOutOfRange { offset, log_start, log_end }) => {
+                if offset < log_start {
+                    Error::Overtaken { offset: offset.0, start: log_start.0 }
+                } else {
+                    Error::BeyondEnd { offset: offset.0, end: log_end.0 }
+                }
+            }
+            other => Error::Io(other.to_string()),
         }
     }
 
-    pub(super) fn of_engine(error: EngineError) -> Error {
+    pub(super) fn from_engine(error: EngineError) -> Error {
         match error {
             EngineError::Stopped => Error::Closed,
             EngineError::Lock(LockError::Held { directory, pid }) => {
                 Error::Locked { directory, pid }
             }
-            EngineError::Directory { path, error } => Error::of_file(&path, &error),
+            EngineError::Directory { path, error } => Error::from_file(&path, &error),
             EngineError::Disk { error: DiskError::NoSpace, .. }
             | EngineError::Open(OpenError::Disk { error: DiskError::NoSpace, .. })
             | EngineError::Journal(JournalError::Disk { error: DiskError::NoSpace, .. }) => {

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 
 use super::catalog::Catalog;
 use super::control::{Control, Jobs};
-use super::pending::{Reply, answer};
+use super::pending::{Reply, send_result};
 use super::{Error, Log, LogOptions, Pending, StoreOptions};
 use crate::disk::thread_group::ThreadGroup;
 
@@ -27,11 +27,11 @@ struct Shared {
 
 impl Store {
     /// Opens the store in a directory, and creates both if needed. After a crash it recovers every
-    /// acknowledged record. Dropping the result blocks until the directory is free again.
+    /// acknowledged record. Dropping the result blocks until the directory is unlocked again.
     ///
     /// # Errors
-    /// [`Error::Locked`], [`Error::NotAStore`], [`Error::DiskFull`], [`Error::Io`]. A log that
-    /// cannot be opened fails alone, in [`Store::log`].
+    /// [`Error::Locked`], [`Error::NotAStore`], [`Error::DiskFull`], [`Error::Io`]. If a single log
+    /// cannot be opened, the store still opens, and [`Store::log`] returns that log's error.
     pub fn open(directory: impl AsRef<Path>) -> Pending<Store> {
         Store::open_with(directory, StoreOptions::new())
     }
@@ -39,7 +39,7 @@ impl Store {
     /// Opens a store like [`Store::open`], with other options.
     ///
     /// # Errors
-    /// Also [`Error::InvalidOption`].
+    /// [`Error::InvalidOption`], and those of [`Store::open`].
     pub fn open_with(directory: impl AsRef<Path>, options: StoreOptions) -> Pending<Store> {
         let (control, jobs) = Control::new();
         let store = Store(Arc::new(Shared {
@@ -56,15 +56,15 @@ impl Store {
             threads: store.0.threads.clone(),
             store: Arc::downgrade(&store.0),
         };
+
         let builder = thread::Builder::new().name("uringlog-store".to_owned());
-        match builder.spawn(move || opening.run(reply, jobs)) {
-            Ok(thread) => {
-                *store.0.control_thread.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some(thread);
-                pending.with_guard(store)
-            }
-            Err(error) => Pending::failed(Error::of_thread(error)),
-        }
+        let thread = match builder.spawn(move || opening.run(reply, jobs)) {
+            Ok(thread) => thread,
+            Err(error) => return Pending::failed(Error::from_thread(error)),
+        };
+        *store.0.control_thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
+        // Until the caller has its own handle, this one keeps the store open.
+        pending.with_guard(store)
     }
 
     /// Returns the names of all logs, sorted.
@@ -72,7 +72,7 @@ impl Store {
         self.0.control.run(|catalog| Ok(catalog.names()))
     }
 
-    /// Returns a log that exists.
+    /// Returns an existing log.
     ///
     /// # Errors
     /// [`Error::NotFound`], or the reason why its files could not be opened.
@@ -110,8 +110,8 @@ impl Store {
         self.0.control.run(move |catalog| catalog.delete(&name))
     }
 
-    /// Finishes the appends in flight, completes the files and frees the directory. Later calls on
-    /// any handle fail with [`Error::Closed`].
+    /// Finishes the appends in flight, completes the files and unlocks the directory. Later calls
+    /// on any handle fail with [`Error::Closed`].
     ///
     /// # Errors
     /// [`Error::Io`] if a file could not be completed. The next opening then recovers the store.
@@ -128,37 +128,42 @@ impl fmt::Debug for Store {
 
 impl Drop for Shared {
     fn drop(&mut self) {
+        // This sends the request to close. The join below waits for it.
         drop(self.control.close());
         let thread = self.control_thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         // A waker can drop the last handle on a thread of the store, which cannot wait for itself.
-        if let Some(thread) = thread.filter(|_| !self.threads.is_current()) {
+        if let Some(thread) = thread
+            && !self.threads.is_current()
+        {
             // A panic was reported when it happened.
             let _ = thread.join();
         }
     }
 }
 
-/// What the control thread starts with.
+/// The arguments of the control thread.
 struct Opening {
     directory: PathBuf,
     options: StoreOptions,
     control: Control,
     threads: ThreadGroup,
-    /// A strong reference would keep a caller who gives up from closing the store.
+    /// The reference is weak so that the store closes if the caller drops the pending result.
     store: Weak<Shared>,
 }
 
 impl Opening {
+    /// Opens the store, sends the caller the result, and serves jobs until the store is closed.
     fn run(self, reply: Reply<Store>, jobs: Jobs) {
         self.threads.enter();
         match Catalog::open(&self.directory, &self.options, self.control, &self.threads) {
             Ok(catalog) => {
-                answer(reply, self.store.upgrade().map(Store).ok_or(Error::Closed));
+                let store = self.store.upgrade().map(Store);
+                send_result(reply, store.ok_or(Error::Closed));
                 jobs.serve(catalog, &self.threads);
             }
             Err(error) => {
                 self.threads.join();
-                answer(reply, Err(error));
+                send_result(reply, Err(error));
             }
         }
     }

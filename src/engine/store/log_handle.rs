@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::append::Append;
 use super::control::Control;
 use super::queue::Queue;
-use super::record::timestamp_of;
+use super::record::to_timestamp;
 use super::shard::OpenLog;
 use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail, read};
 use crate::format::names::TopicName;
@@ -27,7 +27,9 @@ struct Shared {
     id: TopicId,
     queue: Arc<Queue>,
     control: Control,
+    /// The log's first readable offset, as its shard has last published it.
     start: AtomicU64,
+    /// The log's high watermark, as its shard has last published it.
     end: AtomicU64,
     options: Mutex<LogOptions>,
 }
@@ -38,7 +40,7 @@ impl Log {
         self.0.name.as_str()
     }
 
-    /// The first offset that can be read. It follows retention within about a second.
+    /// The first offset that can be read. It reflects retention within about a second.
     pub fn start(&self) -> u64 {
         self.0.start.load(Ordering::Acquire)
     }
@@ -56,8 +58,8 @@ impl Log {
     /// Appends a record, and returns its offset once the record is durable.
     ///
     /// Appends are stored in the order of the calls, and those in flight together share a sync.
-    /// While 8 MiB are unacknowledged, further appends wait. One whose result is dropped
-    /// during that wait is not stored.
+    /// While 8 MiB are unacknowledged, further appends wait. If the result of an append is dropped
+    /// during that wait, the append is not stored.
     ///
     /// # Errors
     /// [`Error::TooLarge`] and [`Error::InvalidRecord`] store nothing. Neither does
@@ -79,13 +81,16 @@ impl Log {
         }
     }
 
-    /// Reads `count` records from the offset `from` on. It returns fewer at the end of the log, and
-    /// before an error, which the next read reports.
+    /// Reads `count` records from the offset `from` on. It returns fewer if it reaches the end of
+    /// the log, or runs into an error after some records. The next read reports that error.
     ///
     /// # Errors
     /// [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::Damaged`].
     pub fn read(&self, from: u64, count: usize) -> Pending<Vec<StoredRecord>> {
-        self.call(async move |log| Ok(read::records(log, from, count).await?.records))
+        self.call(async move |log| {
+            let chunk = read::records(log, from, count).await?;
+            Ok(chunk.records)
+        })
     }
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
@@ -98,15 +103,19 @@ impl Log {
     /// # Errors
     /// [`Error::Io`].
     pub fn offset_at(&self, time: SystemTime) -> Pending<Option<u64>> {
-        let nearest = if time < UNIX_EPOCH { Timestamp(0) } else { Timestamp(i64::MAX) };
-        let target = timestamp_of(time).unwrap_or(nearest);
+        let target = match to_timestamp(time) {
+            Some(timestamp) => timestamp,
+            None if time < UNIX_EPOCH => Timestamp(0),
+            None => Timestamp(i64::MAX),
+        };
         self.call(async move |log| {
-            let found = log.partition.offset_for_timestamp(target).await.map_err(Error::of_read)?;
-            Ok(found.map(|(_, offset, _)| offset.0))
+            let result = log.partition.offset_for_timestamp(target).await;
+            let record = result.map_err(Error::from_read)?;
+            Ok(record.map(|(_, offset, _)| offset.0))
         })
     }
 
-    /// Deletes the records before an offset, durably. Their space comes free by whole segments.
+    /// Deletes the records before an offset, durably. Space is freed in whole segments.
     ///
     /// # Errors
     /// [`Error::BeyondEnd`].
@@ -125,7 +134,7 @@ impl Log {
     }
 }
 
-// The store's own threads use these.
+// The methods below are for the store's own threads.
 impl Log {
     pub(super) fn new(
         name: TopicName,
@@ -134,10 +143,15 @@ impl Log {
         queue: Arc<Queue>,
         control: Control,
     ) -> Log {
-        let start = AtomicU64::new(0);
-        let end = AtomicU64::new(0);
-        let options = Mutex::new(options);
-        Log(Arc::new(Shared { name, id, queue, control, start, end, options }))
+        Log(Arc::new(Shared {
+            name,
+            id,
+            queue,
+            control,
+            start: AtomicU64::new(0),
+            end: AtomicU64::new(0),
+            options: Mutex::new(options),
+        }))
     }
 
     pub(super) fn topic(&self) -> &TopicName {
@@ -175,7 +189,7 @@ impl Log {
             let log = shard.find(&handle)?;
             let result = work(&log).await;
             log.publish_offsets();
-            result.map_err(|error| shard.explain(&log, error))
+            result.map_err(|error| shard.root_cause(&log, error))
         })
     }
 }

@@ -9,11 +9,12 @@ use crate::format::batch::Codec;
 use crate::log::{CleanupPolicy, Durability, LogConfig};
 use crate::units::ByteCount;
 
-/// Kafka's configs are signed numbers.
+/// The largest value of a numeric config, which Kafka parses as a signed `long`.
 const LONG_MAX: u64 = i64::MAX.unsigned_abs();
-const SEGMENT_BYTES: RangeInclusive<u64> = 1 << 20..=(1 << 31) - 1;
-const BATCH_BYTES: RangeInclusive<u64> = 1 << 10..=128 << 20;
+const SEGMENT_BYTES: RangeInclusive<u64> = (1 << 20)..=((1 << 31) - 1);
+const BATCH_BYTES: RangeInclusive<u64> = (1 << 10)..=(128 << 20);
 
+/// The value of `compression.type` for each codec.
 const CODECS: [(Codec, &str); 5] = [
     (Codec::None, "producer"),
     (Codec::Gzip, "gzip"),
@@ -22,7 +23,7 @@ const CODECS: [(Codec, &str); 5] = [
     (Codec::Zstd, "zstd"),
 ];
 
-/// What a log keeps and how it writes. The options are stored with the log.
+/// The options for a log's retention, segments and writes. They are stored with the log.
 ///
 /// By default every append is durable and nothing is ever deleted. Retention and compaction work on
 /// whole segments, so a record may stay until its segment is full or old.
@@ -66,9 +67,11 @@ impl LogOptions {
         LogOptions { retention_ms: age.into().map(millis), ..self }
     }
 
-    /// Deletes the oldest segments while the others have this many bytes. `None` has no limit.
+    /// Deletes the oldest segment as long as the other segments together have at least this many
+    /// bytes. `None` has no limit.
     pub fn retention_bytes(self, bytes: impl Into<Option<u64>>) -> LogOptions {
-        LogOptions { retention_bytes: bytes.into().map(|it| it.min(LONG_MAX)), ..self }
+        let retention_bytes = bytes.into().map(|limit| limit.min(LONG_MAX));
+        LogOptions { retention_bytes, ..self }
     }
 
     /// Deletes records whose key has a newer record, and tombstones after a day. New records then
@@ -98,13 +101,13 @@ impl LogOptions {
         LogOptions { codec, ..self }
     }
 
-    /// With [`Durability::PageCache`] an append returns before its sync. It then survives a kill,
-    /// but not always a power cut.
+    /// With [`Durability::PageCache`] an append returns before it is synced. Its records then
+    /// survive a crash of the process, but not always a power cut.
     pub fn durability(self, durability: Durability) -> LogOptions {
         LogOptions { durability, ..self }
     }
 
-    /// The most bytes that one batch may have.
+    /// The size limit of one batch, which must also fit a segment.
     pub(super) fn batch_limit(&self) -> u64 {
         self.batch_bytes_max.min(self.segment_bytes)
     }
@@ -119,36 +122,38 @@ impl LogOptions {
         LogConfig {
             retention_ms: self.retention_ms,
             retention_bytes: self.retention_bytes.map(ByteCount),
-            cleanup_policy: CleanupPolicy { delete: self.deletes(), compact: self.is_compacted },
+            cleanup_policy: CleanupPolicy {
+                delete: self.has_delete_policy(),
+                compact: self.is_compacted,
+            },
             segment_bytes: ByteCount(self.segment_bytes),
             segment_ms: self.segment_ms,
             batch_bytes_max: ByteCount(self.batch_bytes_max),
-            compression: Some(self.codec).filter(|it| *it != Codec::None),
+            compression: if self.codec == Codec::None { None } else { Some(self.codec) },
             // Readers pin their files, so a deletion need not wait for them.
             file_delete_delay_ms: 0,
-            // The times are the program's own, not those of a client with a wrong clock.
+            // The program sets its own timestamps, so there is no client's clock to guard against.
             timestamp_after_max_ms: u64::MAX,
             ..LogConfig::defaults(self.durability)
         }
     }
 
-    /// Every option is explicit, so that no default of a server can replace one.
+    /// Lists every option explicitly, so that a server that takes the store over applies none of
+    /// its own defaults.
     pub(super) fn to_topic_configs(&self) -> BTreeMap<String, String> {
-        let limit = |limit: Option<u64>| limit.map_or("-1".to_owned(), |it| it.to_string());
-        let policy = match (self.is_compacted, self.deletes()) {
+        let policy = match (self.is_compacted, self.has_delete_policy()) {
             (false, _) => "delete",
             (true, false) => "compact",
             (true, true) => "compact,delete",
         };
-        let codec = CODECS.iter().find(|it| it.0 == self.codec).expect("all codecs are listed");
         let flush_messages = LogConfig::defaults(self.durability).flush_messages.min(LONG_MAX);
         let configs = [
             ("cleanup.policy", policy.to_owned()),
-            ("compression.type", codec.1.to_owned()),
+            ("compression.type", codec_name(self.codec).to_owned()),
             ("flush.messages", flush_messages.to_string()),
             ("max.message.bytes", self.batch_bytes_max.to_string()),
-            ("retention.bytes", limit(self.retention_bytes)),
-            ("retention.ms", limit(self.retention_ms)),
+            ("retention.bytes", format_limit(self.retention_bytes)),
+            ("retention.ms", format_limit(self.retention_ms)),
             ("segment.bytes", self.segment_bytes.to_string()),
             ("segment.ms", self.segment_ms.to_string()),
         ];
@@ -158,26 +163,49 @@ impl LogOptions {
     /// Returns `None` unless [`LogOptions::to_topic_configs`] could have written these configs.
     pub(super) fn from_topic_configs(configs: &BTreeMap<String, String>) -> Option<LogOptions> {
         let number = |name: &str| configs.get(name)?.parse::<u64>().ok();
-        let codec = configs.get("compression.type")?;
         let options = LogOptions {
+            // The value -1, for no limit, does not parse and so becomes `None`.
             retention_ms: number("retention.ms"),
             retention_bytes: number("retention.bytes"),
             is_compacted: configs.get("cleanup.policy")?.starts_with("compact"),
             segment_bytes: number("segment.bytes")?,
             segment_ms: number("segment.ms")?,
             batch_bytes_max: number("max.message.bytes")?,
-            codec: CODECS.iter().find(|it| it.1 == codec)?.0,
+            codec: parse_codec(configs.get("compression.type")?)?,
             durability: match number("flush.messages")? {
                 1 => Durability::Device,
                 _ => Durability::PageCache,
             },
         };
-        (options.check().is_ok() && options.to_topic_configs() == *configs).then_some(options)
+
+        options.check().ok()?;
+        let round_trips = options.to_topic_configs() == *configs;
+        round_trips.then_some(options)
     }
 
-    /// Without a limit the policy `delete` deletes nothing, and a log needs some policy.
-    fn deletes(&self) -> bool {
+    /// Whether the cleanup policy includes `delete`. A log needs some policy, so one that is not
+    /// compacted always has `delete`, which deletes nothing without a retention limit.
+    fn has_delete_policy(&self) -> bool {
         !self.is_compacted || self.retention_ms.is_some() || self.retention_bytes.is_some()
+    }
+}
+
+fn codec_name(codec: Codec) -> &'static str {
+    let (_, name) =
+        CODECS.into_iter().find(|&(listed, _)| listed == codec).expect("all codecs are listed");
+    name
+}
+
+fn parse_codec(name: &str) -> Option<Codec> {
+    let (codec, _) = CODECS.into_iter().find(|&(_, listed)| listed == name)?;
+    Some(codec)
+}
+
+/// Kafka writes "no limit" as -1.
+fn format_limit(limit: Option<u64>) -> String {
+    match limit {
+        Some(limit) => limit.to_string(),
+        None => "-1".to_owned(),
     }
 }
 
@@ -189,6 +217,6 @@ fn check_range(name: &str, value: u64, range: RangeInclusive<u64>) -> Result<(),
     if range.contains(&value) {
         return Ok(());
     }
-    let (least, most) = range.into_inner();
-    Err(Error::InvalidOption(format!("{name} is {value}, and must be {least} to {most}")))
+    let (min, max) = range.into_inner();
+    Err(Error::InvalidOption(format!("{name} is {value}, and must be {min} to {max}")))
 }

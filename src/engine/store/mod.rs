@@ -6,8 +6,8 @@
 //! Log ----- appends, calls -> queue -> shard thread: an Engine and its Partitions
 //! ```
 //!
-//! Every call hands its work over at once and returns a [`Pending`] result, so appends are stored
-//! in the order of their calls, whoever polls what.
+//! Every call hands its work to one of these threads at once, and returns a [`Pending`] result. So
+//! appends are stored in the order of their calls, regardless of when their results are polled.
 
 mod append;
 mod catalog;

@@ -15,16 +15,19 @@ use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
 use crate::shard::{EngineError, PartitionSpec, now, writeback_errors};
 use crate::units::{LeaderEpoch, Offset, PartitionId};
 
-/// How a log's files were left.
+/// The state of a log's files before the log is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum History {
+pub(super) enum PriorState {
+    /// The files do not exist yet.
     New,
+    /// The store was closed cleanly.
     Closed,
+    /// The store was not closed cleanly, so the files need recovery.
     Crashed,
 }
 
-/// Has the log's shard open it.
-pub(super) fn start(log: &Log, config: &StoredConfig, history: History) -> Pending<()> {
+/// Asks the log's shard to open or create the log.
+pub(super) fn start(log: &Log, config: &StoredConfig, prior_state: PriorState) -> Pending<()> {
     let spec = PartitionSpec {
         topic: log.topic().clone(),
         partition: PartitionId(0),
@@ -35,60 +38,73 @@ pub(super) fn start(log: &Log, config: &StoredConfig, history: History) -> Pendi
     let handle = log.clone();
     let log_start = config.log_start;
     let was_compacted = config.was_compacted;
+
     log.queue().call(move |shard| async move {
         let engine = &shard.engine;
-        let opened = if history == History::New {
+        let result = if prior_state == PriorState::New {
             engine.create(spec).await.map(|partition| (partition, Vec::new()))
         } else {
-            let recovery = Recovery { checkpoints: shard.checkpoints.clone(), history, log_start };
-            let work = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
-            engine.bring(spec, &engine.core.workers, work).await
+            let checkpoints = shard.checkpoints.clone();
+            let recovery = Recovery { checkpoints, prior_state, log_start };
+            let recover = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
+            engine.bring(spec, &engine.core.workers, recover).await
         };
-        let (partition, quarantined) = opened.map_err(Error::of_engine)?;
+        let (partition, quarantined) = result.map_err(Error::from_engine)?;
         shard.add(handle, partition, was_compacted, quarantined);
         Ok(())
     })
 }
 
+/// The blocking part of opening an existing log, which runs on a worker thread.
 struct Recovery {
     checkpoints: Arc<RecoveryCheckpoints>,
-    history: History,
+    prior_state: PriorState,
     log_start: Offset,
 }
 
 impl Recovery {
     /// Checks the log from its newest recovery checkpoint on, and reports what is lost. Returns the
-    /// log and its quarantined offsets.
+    /// log and its *quarantined* offsets, whose damaged batches were moved out of the segments.
     fn run(
         self,
         disk: &mut PlainDisk,
         spec: LogSpec,
     ) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
         let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
-        let points = self.checkpoints.found(name);
-        let reached = self.checkpoints.reached(name);
-        let clean = self.history == History::Closed;
-        // A checkpoint does not apply once retention has changed the segments before it. This
-        // offset spares them the check all the same.
-        let synced = points.iter().map(|it| if it.is_indexed { it.next } else { it.segment });
-        let recovery_point = synced.max();
+        let checkpoints = self.checkpoints.found(name);
+        let checkpointed_end = self.checkpoints.reached(name);
+        let clean = self.prior_state == PriorState::Closed;
+
+        // A checkpoint no longer applies once retention has changed the segments before it. The
+        // recovery point still spares those segments the check.
+        let recovery_point = checkpoints
+            .iter()
+            .map(|point| if point.is_indexed { point.next } else { point.segment })
+            .max();
         if !clean {
             writeback_errors::collect(&spec.directory, recovery_point);
         }
-        let log_start = Some(self.log_start).filter(|it| Offset(0) < *it);
+
+        let log_start = (self.log_start > Offset(0)).then_some(self.log_start);
         let opening = Opening { clean, recovery_point, log_start, leader_epoch_bump: false };
+        // In the device mode a crash can tear only writes that were never acknowledged.
         let tears_unacknowledged = !clean && spec.config.durability() == Durability::Device;
-        let (mut log, report) =
-            PartitionLog::open(disk, spec, OpenOptions::at(opening, &points), now())?;
+        let options = OpenOptions::at(opening, &checkpoints);
+        let (mut log, report) = PartitionLog::open(disk, spec, options, now())?;
         if report.is_lossy() {
             logger::error!(partition = %log.directory().display(), "{report}");
         }
+
         let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
         let epoch = log.leader_epoch().max(last_epoch);
-        let evidence = Evidence { tears_unacknowledged, point: reached, checkpoint: None };
+        let evidence = Evidence { tears_unacknowledged, point: checkpointed_end, checkpoint: None };
         let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
-        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
-        self.checkpoints.opened(name, Some(log.cursors().log_end) < reached)?;
+        let leader_epoch = losses.epoch().unwrap_or(epoch).max(epoch);
+        log.become_leader(leader_epoch, now());
+
+        let log_end = log.cursors().log_end;
+        let ends_before_checkpoint = checkpointed_end.is_some_and(|end| log_end < end);
+        self.checkpoints.opened(name, ends_before_checkpoint)?;
         Ok((log, losses.quarantined()))
     }
 }

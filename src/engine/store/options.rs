@@ -17,11 +17,13 @@ const THREADS_MAX: usize = 256;
 const JOURNALS_MIB: u64 = 16;
 const WRITE_CACHE_BYTES: u64 = 64 << 20;
 const RETENTION_CHECK_MS: u64 = 1_000;
-/// The program keeps most of its descriptors: a store takes one in so many.
+/// A store divides the available file descriptors by this number, and leaves the rest to the
+/// program.
 const DESCRIPTOR_SHARE: usize = 4;
 const FILES_PER_THREAD_MIN: usize = 32;
 
-/// How a store runs. Nothing of this is stored, so each opening may choose anew.
+/// The options for a store's threads and I/O. They are not stored, so they may differ each time the
+/// store is opened.
 #[derive(Clone)]
 #[must_use]
 pub struct StoreOptions {
@@ -38,22 +40,22 @@ impl Default for StoreOptions {
 }
 
 impl StoreOptions {
-    /// One thread that is not pinned, with io_uring if the kernel allows it.
+    /// The defaults: one thread that is not pinned, with io_uring if the kernel allows it.
     pub fn new() -> StoreOptions {
         StoreOptions::default()
     }
 
-    /// Spreads the logs over so many threads, from 1 to 256. Each has its own ring and journal.
+    /// Spreads the logs over this many threads, from 1 to 256. Each has its own ring and journal.
     pub fn threads(self, threads: usize) -> StoreOptions {
         StoreOptions { threads, ..self }
     }
 
-    /// Pins the threads to these cores, in turn.
+    /// Pins the threads to these cores, round-robin.
     pub fn pin_to(self, cores: impl IntoIterator<Item = usize>) -> StoreOptions {
         StoreOptions { cores: cores.into_iter().collect(), ..self }
     }
 
-    /// Insists on io_uring, or on plain system calls.
+    /// Chooses between io_uring and plain system calls, without a fallback.
     pub fn engine(self, kind: EngineKind) -> StoreOptions {
         StoreOptions { kind: Some(kind), ..self }
     }
@@ -70,33 +72,33 @@ impl StoreOptions {
             return Err(Error::InvalidOption(message));
         }
         let allowed = allowed_cores();
-        match self.cores.iter().find(|it| !allowed.contains(it)) {
-            Some(core) => Err(Error::InvalidOption(format!(
-                "pin_to names core {core}, and this thread may use {allowed:?}"
-            ))),
-            None => Ok(()),
+        if let Some(core) = self.cores.iter().find(|core| !allowed.contains(core)) {
+            let message = format!("pin_to names core {core}, and this thread may use {allowed:?}");
+            return Err(Error::InvalidOption(message));
         }
+        Ok(())
     }
 
-    pub(super) fn journals(&self) -> JournalOptions {
+    pub(super) fn journal_options(&self) -> JournalOptions {
         let mib = (JOURNALS_MIB / u64_of(self.threads)).max(1);
         JournalOptions { bytes: ByteCount(mib << 20), ..JournalOptions::default() }
     }
 
-    /// The disk space that a replay may need. Logs are synced in turn, so their files lack at most
-    /// about half of what a journal holds.
+    /// The disk space that a replay of the commit journals may need. Logs are synced one after
+    /// another as a journal fills, so their files lack at most about half of what it holds.
     pub(super) fn unwritten_bytes_max(&self) -> ByteCount {
-        ByteCount(self.journals().bytes.0 / 2 * u64_of(self.threads))
+        let bytes_per_thread = self.journal_options().bytes.0 / 2;
+        ByteCount(bytes_per_thread * u64_of(self.threads))
     }
 
-    pub(super) fn of_thread(&self, shard: usize) -> ThreadOptions {
+    pub(super) fn thread_options(&self, shard: usize) -> ThreadOptions {
         let core = self.cores.iter().cycle().nth(shard).copied();
-        // The ring for files is the engine's own, and there are no sockets.
+        // Tokio suffices, because the engine has its own ring for files and a store has no sockets.
         ThreadOptions { name: format!("uringlog-{shard}"), core, runtime: RuntimeKind::Tokio }
     }
 
     /// The options of each thread's engine, without its journal.
-    pub(super) fn of_engine(&self, directory: &Path) -> EngineOptions {
+    pub(super) fn engine_options(&self, directory: &Path) -> EngineOptions {
         let kind = self.kind.unwrap_or_else(EngineKind::fastest);
         let descriptors = limits::read().descriptors_for_files() / DESCRIPTOR_SHARE;
         let cache_bytes = ByteCount(WRITE_CACHE_BYTES / u64_of(self.threads));

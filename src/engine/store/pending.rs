@@ -10,18 +10,19 @@ use tokio::sync::oneshot;
 
 use super::Error;
 
-/// The end of a [`Pending`] that the store's threads hold. Dropping it answers [`Error::Closed`].
+/// The sending half of a [`Pending`], which a thread of the store holds. If it is dropped without a
+/// result, the caller gets [`Error::Closed`].
 pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
 /// The result of a call that is under way. Await it on any executor, or block with
 /// [`wait`](Pending::wait).
 ///
-/// The work starts with the call, not with the first poll. If the result is dropped, the work is
-/// done completely or not at all.
+/// The work starts with the call, not with the first poll. If the `Pending` is dropped, the work is
+/// done either completely or not at all.
 #[must_use = "only the result says whether the call has succeeded"]
 pub struct Pending<T> {
     result: oneshot::Receiver<Result<T, Error>>,
-    /// A value whose destructor runs when the caller has the result or has given up on it.
+    /// A value that is dropped when the caller receives the result, or drops the `Pending`.
     guard: Option<Box<dyn Send + Sync>>,
 }
 
@@ -33,7 +34,7 @@ impl<T> Pending<T> {
 
     pub(super) fn failed(error: Error) -> Pending<T> {
         let (reply, pending) = Pending::new();
-        answer(reply, Err(error));
+        send_result(reply, Err(error));
         pending
     }
 
@@ -41,10 +42,10 @@ impl<T> Pending<T> {
         Pending { guard: Some(Box::new(guard)), ..self }
     }
 
-    /// Blocks the calling thread until the result is there.
+    /// Blocks the calling thread until the result has arrived.
     ///
     /// # Errors
-    /// Those of the call.
+    /// The errors of the call that returned this `Pending`.
     pub fn wait(self) -> Result<T, Error> {
         block_on(self)
     }
@@ -66,8 +67,8 @@ impl<T> fmt::Debug for Pending<T> {
     }
 }
 
-/// Hands a result to the caller, who may have given up on it.
-pub(super) fn answer<T>(reply: Reply<T>, result: Result<T, Error>) {
+/// Sends a result to the caller. It is no error if the caller has dropped its [`Pending`].
+pub(super) fn send_result<T>(reply: Reply<T>, result: Result<T, Error>) {
     let _ = reply.send(result);
 }
 
@@ -84,6 +85,7 @@ pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
+/// A waker that unparks the thread which waits in [`block_on`].
 struct Unpark(Thread);
 
 impl Wake for Unpark {

@@ -1,8 +1,9 @@
 //! The queue from the callers to one shard, which bounds the bytes of unacknowledged appends.
 //!
-//! An append beyond the bound waits in line, and the shard admits it when earlier ones are
-//! acknowledged. So no append depends on its caller's polling. A caller who gives up takes its
-//! append out of the line, which leaves only memory that some caller still waits for.
+//! An append that is within the bound is *admitted*: the shard will carry it out. Any other append
+//! waits in line until earlier ones are acknowledged. The shard itself admits it then, so no append
+//! depends on being polled by its caller. A caller who drops the result takes the append out of the
+//! line, so the line holds memory only for callers who still wait.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,11 +13,11 @@ use tokio::sync::Notify;
 
 use super::Error;
 use super::append::Append;
-use super::pending::{Pending, answer};
+use super::pending::{Pending, send_result};
 use super::shard::Shard;
 use crate::shard::runtime;
 
-/// A larger append is admitted when it is alone.
+/// The bound on the bytes of admitted appends. A larger append is admitted when it is the only one.
 const ADMITTED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) enum Command {
@@ -32,22 +33,25 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
+    /// The commands that the shard receives next.
     ready: Vec<Command>,
-    /// The appends that are not admitted yet, by their tickets.
+    /// The appends that are not admitted yet, by the numbers of their tickets.
     waiting: BTreeMap<u64, Append>,
     next_ticket: u64,
+    /// The size of the appends that are admitted and have no result yet.
     admitted_bytes: usize,
     is_closed: bool,
 }
 
-/// An append's place in the line, which is given up when this is dropped.
+/// An append's place in the line. Dropping the ticket withdraws the append if it still waits.
 pub(super) struct Ticket {
     queue: Arc<Queue>,
     number: u64,
 }
 
 impl Queue {
-    /// Returns a ticket if the append has to wait.
+    /// Queues an append, and returns a ticket if the append has to wait. A closed queue drops the
+    /// append, so that its caller gets [`Error::Closed`].
     pub fn append(self: &Arc<Self>, append: Append) -> Option<Ticket> {
         let mut state = self.lock();
         if state.is_closed {
@@ -64,30 +68,30 @@ impl Queue {
         Some(Ticket { queue: self.clone(), number })
     }
 
-    /// Runs `work` as a task of the shard, which ends early if the result is dropped.
+    /// Runs `work` as a task on the shard. The task is cancelled if the result is dropped.
     pub fn call<T, F>(&self, work: impl FnOnce(Rc<Shard>) -> F + Send + 'static) -> Pending<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + 'static,
     {
         let (mut reply, pending) = Pending::new();
-        let start = move |shard| {
+        let spawn_task = move |shard| {
             runtime::spawn(async move {
                 tokio::select! {
                     biased;
-                    result = work(shard) => answer(reply, result),
+                    result = work(shard) => send_result(reply, result),
                     () = reply.closed() => {}
                 }
             });
         };
         let state = self.lock();
         if !state.is_closed {
-            self.push(state, Command::Call(Box::new(start)));
+            self.push(state, Command::Call(Box::new(spawn_task)));
         }
         pending
     }
 
-    /// Takes no further commands. Those that it has are still carried out.
+    /// Refuses further commands. The commands that are already queued are still carried out.
     pub fn close(&self) {
         self.lock().is_closed = true;
         self.changed.notify_one();
@@ -95,30 +99,33 @@ impl Queue {
 
     /// Closes the queue and fails all its commands, because the shard has ended.
     pub fn abandon(&self) {
-        let closed = State { is_closed: true, ..State::default() };
-        let abandoned = std::mem::replace(&mut *self.lock(), closed);
-        // This wakes callers, whose code must not run under the lock.
-        drop(abandoned);
+        let closed_state = State { is_closed: true, ..State::default() };
+        let old_state = std::mem::replace(&mut *self.lock(), closed_state);
+        // Dropping the commands wakes their callers, whose code must not run under the lock.
+        drop(old_state);
     }
 
     /// Waits for commands and moves them into the empty `commands`. Returns `false` once the queue
-    /// is closed and all appends are answered.
+    /// is closed and every append has its result.
     pub async fn receive(&self, commands: &mut Vec<Command>) -> bool {
         loop {
             let is_finished = {
                 let mut state = self.lock();
-                state.admit();
+                state.admit_waiting();
                 std::mem::swap(&mut state.ready, commands);
                 state.is_closed && state.admitted_bytes == 0
             };
-            if !commands.is_empty() || is_finished {
-                return !commands.is_empty();
+            if !commands.is_empty() {
+                return true;
+            }
+            if is_finished {
+                return false;
             }
             self.changed.notified().await;
         }
     }
 
-    /// Makes room, because appends of so many bytes were answered.
+    /// Frees the room of admitted appends that have finished.
     pub fn release(&self, bytes: usize) {
         let mut state = self.lock();
         state.admitted_bytes -= bytes;
@@ -127,11 +134,12 @@ impl Queue {
         }
     }
 
+    /// Adds a command and releases the lock. Only the first ready command needs to wake the shard.
     fn push(&self, mut state: MutexGuard<'_, State>, command: Command) {
-        let is_first = state.ready.is_empty();
+        let was_empty = state.ready.is_empty();
         state.ready.push(command);
         drop(state);
-        if is_first {
+        if was_empty {
             self.changed.notify_one();
         }
     }
@@ -142,12 +150,14 @@ impl Queue {
 }
 
 impl State {
-    fn admit(&mut self) {
-        while let Some(first) = self.waiting.first_entry()
-            && has_room(self.admitted_bytes, first.get())
+    /// Admits waiting appends, in their order, as long as there is room.
+    fn admit_waiting(&mut self) {
+        while let Some(oldest) = self.waiting.first_entry()
+            && has_room(self.admitted_bytes, oldest.get())
         {
-            self.admitted_bytes += first.get().bytes_max;
-            self.ready.push(Command::Append(first.remove()));
+            let append = oldest.remove();
+            self.admitted_bytes += append.bytes_max;
+            self.ready.push(Command::Append(append));
         }
     }
 }
@@ -159,7 +169,7 @@ fn has_room(admitted_bytes: usize, append: &Append) -> bool {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let withdrawn = self.queue.lock().waiting.remove(&self.number);
-        // The next append in line may be small enough for the room that there is.
+        // The next append in line may be small enough to be admitted now.
         if withdrawn.is_some() {
             self.queue.changed.notify_one();
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::format::record::{BatchBuilder, NewRecord, RecordView};
 use crate::units::Timestamp;
 
-/// The most bytes that a record or one of its headers takes in a batch, beside its content.
+/// An upper bound on the bytes that a batch needs for a record or a header, besides its content.
 const FRAMING_BYTES_MAX: usize = 36;
 
 /// A record to append: a value, and optionally a key, headers and a time.
@@ -55,41 +55,45 @@ impl Record {
     }
 
     pub(super) fn has_valid_time(&self) -> bool {
-        self.time.is_none_or(|it| timestamp_of(it).is_some())
+        self.time.is_none_or(|time| to_timestamp(time).is_some())
     }
 
     /// The bytes of the key, the value and the headers.
     pub(super) fn content_bytes(&self) -> usize {
-        let fields = self.key.iter().chain(&self.value).map(|it| it.len());
-        let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
-        fields.chain(headers).sum()
+        let key_bytes = self.key.as_deref().map_or(0, <[u8]>::len);
+        let value_bytes = self.value.as_deref().map_or(0, <[u8]>::len);
+        let header_bytes: usize =
+            self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        key_bytes + value_bytes + header_bytes
     }
 
-    /// The most bytes that the record takes in a batch.
+    /// An upper bound on the size of the record in a batch.
     pub(super) fn bytes_max(&self) -> usize {
         self.content_bytes() + FRAMING_BYTES_MAX * (1 + self.headers.len())
     }
 
     pub(super) fn add_to(&self, batch: &mut BatchBuilder, now: Timestamp) {
-        let headers = self.headers.iter().map(|(name, value)| (name.as_bytes(), Some(&**value)));
+        let headers: Vec<(&[u8], Option<&[u8]>)> =
+            self.headers.iter().map(|(name, value)| (name.as_bytes(), Some(&value[..]))).collect();
         batch.push(&NewRecord {
-            timestamp: self.time.and_then(timestamp_of).unwrap_or(now),
+            timestamp: self.time.and_then(to_timestamp).unwrap_or(now),
             key: self.key.as_deref(),
             value: self.value.as_deref(),
-            headers: &Vec::from_iter(headers),
+            headers: &headers,
         });
     }
 }
 
 /// A record that was read from a log.
 ///
-/// Its bytes share a buffer of about 1 MiB with the records around it. Copy those that you keep.
+/// Its bytes share a buffer of about 1 MiB with the records around it. Copy any bytes that you
+/// keep for long, so that the buffer can be freed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct StoredRecord {
     /// The record's place in its log, counted from 0.
     pub offset: u64,
-    /// The time that it was given, or else the time of its append.
+    /// The time from [`Record::with_time`], or by default the time of the append.
     pub time: SystemTime,
     /// The key.
     pub key: Option<Bytes>,
@@ -100,9 +104,9 @@ pub struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Shares the bytes of `payload`, in which the record lies.
+    /// Converts a record that lies in `payload`. The result shares that buffer.
     pub(super) fn new(offset: u64, record: RecordView<'_>, payload: &Bytes) -> StoredRecord {
-        let header = |(name, value): (&[u8], Option<&[u8]>)| {
+        let convert_header = |(name, value): (&[u8], Option<&[u8]>)| {
             let name = String::from_utf8_lossy(name).into_owned();
             (name, payload.slice_ref(value.unwrap_or_default()))
         };
@@ -110,15 +114,16 @@ impl StoredRecord {
         StoredRecord {
             offset,
             time: UNIX_EPOCH + since_1970,
-            key: record.key.map(|it| payload.slice_ref(it)),
-            value: record.value.map(|it| payload.slice_ref(it)),
-            headers: record.headers.map(header).collect(),
+            key: record.key.map(|key| payload.slice_ref(key)),
+            value: record.value.map(|value| payload.slice_ref(value)),
+            headers: record.headers.map(convert_header).collect(),
         }
     }
 }
 
 /// Returns `None` for a time that the format cannot hold.
-pub(super) fn timestamp_of(time: SystemTime) -> Option<Timestamp> {
+pub(super) fn to_timestamp(time: SystemTime) -> Option<Timestamp> {
     let since_1970 = time.duration_since(UNIX_EPOCH).ok()?;
-    since_1970.as_millis().try_into().ok().map(Timestamp)
+    let millis = i64::try_from(since_1970.as_millis()).ok()?;
+    Some(Timestamp(millis))
 }

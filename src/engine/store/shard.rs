@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Mutex;
 
 use super::append::Batches;
-use super::pending::{Reply, answer};
+use super::pending::{Reply, send_result};
 use super::queue::{Command, Queue};
 use super::{Error, Log, LogOptions, Pending};
 use crate::disk::Place;
@@ -27,7 +27,7 @@ use crate::units::{Offset, TopicId};
 const SYNC_CHECK_EVERY: Duration = Duration::from_millis(100);
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
-/// What a shard's thread starts with.
+/// The arguments of a shard's thread.
 pub(super) struct ShardSetup {
     pub thread: ThreadOptions,
     pub threads: ThreadGroup,
@@ -39,23 +39,27 @@ pub(super) struct ShardSetup {
 /// A shard as the control thread sees it. Dropping this closes the shard and waits for it.
 pub(super) struct ShardThread {
     pub queue: Arc<Queue>,
+    /// The thread's outer result says whether its runtime started. The inner one is from [`run`].
     thread: Option<JoinHandle<io::Result<Result<(), Error>>>>,
 }
 
 impl ShardThread {
-    /// Returns when the engine runs.
+    /// Starts the thread, and blocks until its engine runs.
     pub fn start(setup: ShardSetup) -> Result<ShardThread, Error> {
         let queue = Arc::new(Queue::default());
         let (reply, started) = Pending::new();
         let options = setup.thread.clone();
-        let receiver = Receiver(queue.clone());
-        let thread = start_thread(options, move || run(setup, receiver, reply));
-        let shard = ShardThread { queue, thread: Some(thread.map_err(Error::of_thread)?) };
-        match started.wait() {
-            Ok(()) => Ok(shard),
-            // The thread has ended, and its result has the reason.
-            Err(error) => shard.join().and(Err(error)),
+        let receiver = Receiver { queue: queue.clone() };
+        let thread = start_thread(options, move || run(setup, receiver, reply))
+            .map_err(Error::from_thread)?;
+        let shard = ShardThread { queue, thread: Some(thread) };
+
+        if let Err(error) = started.wait() {
+            // The thread has ended. Its own error is more specific than that of the dropped reply.
+            shard.join()?;
+            return Err(error);
         }
+        Ok(shard)
     }
 
     /// Waits until the shard has closed its logs.
@@ -66,36 +70,44 @@ impl ShardThread {
     fn finish(&mut self) -> Result<(), Error> {
         self.queue.close();
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        let ran = thread.join().map_err(|_| Error::of_thread("it has panicked"))?;
-        ran.map_err(Error::of_thread)?
+        match thread.join() {
+            Ok(Ok(shard_result)) => shard_result,
+            Ok(Err(runtime_error)) => Err(Error::from_thread(runtime_error)),
+            Err(_panic) => Err(Error::from_thread("it has panicked")),
+        }
     }
 }
 
 impl Drop for ShardThread {
     fn drop(&mut self) {
-        // The opening has failed, and reports its own error.
+        // A running shard is dropped only if the store fails to open, which has its own error.
         let _ = self.finish();
     }
 }
 
-/// The shard's end of its queue. However the thread ends, no caller is left waiting.
-struct Receiver(Arc<Queue>);
+/// The shard's end of its queue. Dropping it fails all queued commands, so that no caller is left
+/// waiting, even after a panic of the thread.
+struct Receiver {
+    queue: Arc<Queue>,
+}
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        self.0.abandon();
+        self.queue.abandon();
     }
 }
 
+/// The main function of a shard's thread.
 async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
     setup.threads.enter();
-    let engine = Engine::start(setup.engine).map_err(Error::of_engine)?;
+    let engine = Engine::start(setup.engine).map_err(Error::from_engine)?;
     engine.core.background.reserve.set(setup.reserve).expect("the engine is new");
     engine.core.background.shares_heap.set(true);
     engine.core.sync_in_pool();
+
     let shard = Rc::new(Shard {
         engine,
-        queue: receiver.0.clone(),
+        queue: receiver.queue.clone(),
         checkpoints: setup.checkpoints,
         checkpoint_writes: Mutex::default(),
         logs: RefCell::default(),
@@ -103,7 +115,8 @@ async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Resul
     runtime::spawn(shard.clone().schedule_syncs());
     runtime::spawn(shard.clone().record_checkpoints());
     runtime::spawn(shard.clone().publish_offsets());
-    answer(started, Ok(()));
+    send_result(started, Ok(()));
+
     shard.serve().await;
     shard.close().await
 }
@@ -113,12 +126,13 @@ pub(super) struct Shard {
     pub engine: Engine,
     pub queue: Arc<Queue>,
     pub checkpoints: Arc<RecoveryCheckpoints>,
-    /// This lock keeps a newer checkpoint from passing an older one on the way to the file.
+    /// This lock makes the checkpoints reach their file in the order in which they were taken.
     checkpoint_writes: Mutex<()>,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
 }
 
 impl Shard {
+    /// Registers a log whose partition was just opened or created.
     pub fn add(
         &self,
         handle: Log,
@@ -138,21 +152,24 @@ impl Shard {
     }
 
     /// Closes a log and renames its folder, durably.
-    pub async fn retire(&self, handle: &Log, renamed: Place) -> Result<(), Error> {
+    pub async fn retire(&self, handle: &Log, deleted_place: Place) -> Result<(), Error> {
         let log = self.find(handle)?;
         self.logs.borrow_mut().remove(&handle.id());
-        log.partition.retire(renamed).await.map_err(Error::of_engine)
+        log.partition.retire(deleted_place).await.map_err(Error::from_engine)
     }
 
-    /// Names the real cause if a call has failed because its log was closed or deleted meanwhile.
-    pub fn explain(&self, log: &OpenLog, error: Error) -> Error {
+    /// Replaces the error of a call if the store was closed or the log was deleted during the call.
+    pub fn root_cause(&self, log: &OpenLog, error: Error) -> Error {
         if self.engine.core.is_stopped() {
             return Error::Closed;
         }
-        self.find(&log.handle).err().unwrap_or(error)
+        match self.find(&log.handle) {
+            Ok(_) => error,
+            Err(not_found) => not_found,
+        }
     }
 
-    /// Carries out the commands until the queue is closed and every append is answered.
+    /// Carries out the commands until the queue is closed and every append has its result.
     async fn serve(self: &Rc<Self>) {
         let mut commands = Vec::new();
         let mut batches = Batches::default();
@@ -161,23 +178,29 @@ impl Shard {
             for command in commands.drain(..) {
                 match command {
                     Command::Append(append) => batches.add(self, append, now),
-                    Command::Call(start) => start(self.clone()),
+                    Command::Call(spawn_task) => spawn_task(self.clone()),
                 }
             }
             batches.submit(self);
-            // Callers can keep the queue from ever being empty, and the engine needs its turn.
+            // Busy callers may never let the queue run empty, which would starve the engine.
             tokio::task::yield_now().await;
         }
     }
 
     async fn close(&self) -> Result<(), Error> {
-        // The reserve has made room, and a read-only log cannot be closed in order.
+        // A log that a full disk has made read-only cannot be closed cleanly. The catalog has just
+        // released the reserved disk space, so such a log can resume first.
         self.engine.core.resume_now();
         let partitions = self.engine.partitions();
-        let failed = self.engine.close().await;
-        let closing = partitions.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
-        self.write_checkpoints(closing.collect()).await;
-        match failed.first() {
+        let failures = self.engine.close().await;
+
+        let checkpoints = partitions
+            .iter()
+            .filter_map(|partition| partition.cell.log_mut().closing_checkpoint())
+            .collect();
+        self.write_checkpoints(checkpoints).await;
+
+        match failures.first() {
             None => Ok(()),
             Some((path, reason)) => Err(Error::Io(format!(
                 "{} was not closed in order, and the next opening recovers it: {reason}",
@@ -200,23 +223,27 @@ impl Shard {
     /// This is a task of its own, because the sync of the checkpoints' file may take seconds.
     async fn record_checkpoints(self: Rc<Self>) {
         while !self.engine.core.is_stopped() {
-            self.write_checkpoints(self.engine.core.in_turn(Logs::take_checkpoints)).await;
+            let checkpoints = self.engine.core.in_turn(Logs::take_checkpoints);
+            self.write_checkpoints(checkpoints).await;
             tokio::time::sleep(SYNC_CHECK_EVERY).await;
         }
     }
 
     async fn write_checkpoints(&self, frames: Vec<Frame>) {
-        let _alone = self.checkpoint_writes.lock().await;
+        let _guard = self.checkpoint_writes.lock().await;
         if !frames.is_empty() {
             let checkpoints = self.checkpoints.clone();
             self.engine.spawn_blocking(move || checkpoints.add(frames)).await;
         }
     }
 
-    /// Retention moves the start of a log without a call.
+    /// Publishes the offsets of all logs periodically, because retention moves the start of a log
+    /// without any call from a handle.
     async fn publish_offsets(self: Rc<Self>) {
         while !self.engine.core.is_stopped() {
-            self.logs.borrow().values().for_each(|log| log.publish_offsets());
+            for log in self.logs.borrow().values() {
+                log.publish_offsets();
+            }
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
@@ -228,6 +255,7 @@ pub(super) struct OpenLog {
     pub partition: Partition,
     /// The options that the partition has now. Those of the handle change a moment earlier.
     pub options: RefCell<LogOptions>,
+    /// Whether the log may ever have been compacted, in which case gaps in its offsets are normal.
     was_compacted: Cell<bool>,
     /// The offsets that recoveries have found damaged, and moved out of the segments.
     quarantined: Vec<Range<Offset>>,
@@ -247,29 +275,41 @@ impl OpenLog {
         if offset < start {
             return Err(Error::Overtaken { offset, start });
         }
-        if end < offset { Err(Error::BeyondEnd { offset, end }) } else { Ok(end) }
+        if offset > end {
+            return Err(Error::BeyondEnd { offset, end });
+        }
+        Ok(end)
     }
 
-    /// Returns the first offsets of a gap that are lost. Only compaction leaves other gaps.
+    /// Returns the first range of offsets in a gap whose records were lost to damage. Only
+    /// compaction leaves harmless gaps, so in a log that was never compacted the whole gap is lost.
     pub fn lost_in_gap(&self, gap: Range<u64>) -> Option<Range<u64>> {
         if !self.was_compacted.get() {
             return Some(gap);
         }
         let log = self.partition.cell.log();
-        let known = log.corrupt_offsets().chain(self.quarantined.iter().cloned());
-        let within = known.map(|it| it.start.0.max(gap.start)..it.end.0.min(gap.end));
-        within.filter(|it| !it.is_empty()).min_by_key(|it| it.start)
+        let damaged_ranges = log.corrupt_offsets().chain(self.quarantined.iter().cloned());
+        damaged_ranges
+            .map(|damaged| {
+                let start = damaged.start.0.max(gap.start);
+                let end = damaged.end.0.min(gap.end);
+                start..end
+            })
+            .filter(|overlap| !overlap.is_empty())
+            .min_by_key(|overlap| overlap.start)
     }
 
     pub fn configure(&self, options: LogOptions) {
         self.partition.reconfigure(options.to_log_config());
-        self.was_compacted.set(self.was_compacted.get() || options.is_compacted);
+        if options.is_compacted {
+            self.was_compacted.set(true);
+        }
         *self.options.borrow_mut() = options;
     }
 
     pub fn delete_before(&self, offset: Offset) -> Result<(), Error> {
-        let advanced = self.partition.advance_log_start(offset);
-        advanced.map_err(|error| Error::Io(error.to_string()))?;
+        self.partition.advance_log_start(offset).map_err(|error| Error::Io(error.to_string()))?;
+        // Run retention at once, which deletes the segments before the new start.
         self.partition.core.retain_one(&self.partition.cell, now());
         Ok(())
     }

@@ -92,7 +92,7 @@ impl Cut {
             let mut batch = builder.build();
             batch.assign(next, LeaderEpoch(1));
             bytes.extend(batch.as_bytes());
-            next += 1;
+            next = next + 1;
         }
         fs::write(path, bytes).expect("it is ours");
     }

@@ -1,21 +1,21 @@
-//! Access control entries (ACLs) and filters for them, in the numbers that Kafka's metadata log and
-//! its protocol share.
+//! Access control entries (ACLs) and filters for them. The numeric codes are those that Kafka uses
+//! both in its metadata log and in its protocol.
 
 use std::fmt;
 
 /// The name of the one resource of type cluster.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// As a literal name every resource of a type, as a host every address.
+/// As a literal name, this matches every resource of a type. As a host, it matches every address.
 pub const WILDCARD: &str = "*";
 
-/// The principal that stands for all.
+/// The principal that matches every user.
 pub const EVERYONE: &str = "User:*";
 
 /// In a filter, the number that matches every type, pattern, operation or permission.
 pub const ANY: i8 = 1;
 
-/// A number that means nothing in its place.
+/// A code that is not defined for its field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Invalid {field} {code}")]
 pub struct UnknownCode {
@@ -23,27 +23,30 @@ pub struct UnknownCode {
     code: i8,
 }
 
+// Defines an enum whose variants have a code and a name in Kafka. `$field` names the enum in
+// errors.
 macro_rules! codes {
-    ($(#[$about:meta])* $name:ident $field:literal { $($it:ident = $code:literal $word:literal,)* })
-    => {
+    ($(#[$about:meta])* $name:ident $field:literal {
+        $($variant:ident = $code:literal $word:literal,)*
+    }) => {
         $(#[$about])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum $name {
-            $(#[doc = $word] $it,)*
+            $(#[doc = $word] $variant,)*
         }
 
         impl $name {
-            /// All of them.
-            pub const VALUES: &[$name] = &[$($name::$it,)*];
+            /// All variants.
+            pub const VALUES: &[$name] = &[$($name::$variant,)*];
 
             /// Kafka's number.
             pub const fn code(self) -> i8 {
-                match self { $($name::$it => $code,)* }
+                match self { $($name::$variant => $code,)* }
             }
 
             /// Kafka's name.
             pub const fn name(self) -> &'static str {
-                match self { $($name::$it => $word,)* }
+                match self { $($name::$variant => $word,)* }
             }
         }
 
@@ -52,7 +55,7 @@ macro_rules! codes {
 
             fn try_from(code: i8) -> Result<$name, UnknownCode> {
                 match code {
-                    $($code => Ok($name::$it),)*
+                    $($code => Ok($name::$variant),)*
                     _ => Err(UnknownCode { field: $field, code }),
                 }
             }
@@ -61,7 +64,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// What an ACL is about.
+    /// The type of resource that an ACL applies to.
     ResourceType "resourceType" {
         Topic = 2 "TOPIC",
         Group = 3 "GROUP",
@@ -73,7 +76,7 @@ codes! {
 }
 
 codes! {
-    /// Whether an ACL has a whole name or the beginning of names.
+    /// Whether an ACL's name is a whole name or a prefix.
     PatternType "patternType" {
         Literal = 3 "LITERAL",
         Prefixed = 4 "PREFIXED",
@@ -81,7 +84,7 @@ codes! {
 }
 
 codes! {
-    /// What is done with a resource.
+    /// An operation on a resource.
     Operation "operation" {
         All = 2 "ALL",
         Read = 3 "READ",
@@ -109,7 +112,7 @@ codes! {
 }
 
 impl ResourceType {
-    /// What can be done with such a resource (`AclEntry.supportedOperations`).
+    /// The operations that this type of resource supports (`AclEntry.supportedOperations`).
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {
@@ -134,36 +137,36 @@ impl ResourceType {
 }
 
 impl Operation {
-    /// Its place in a set of operations, as the protocol's authorized operations have it.
+    /// The operation's bit in the protocol's sets of authorized operations.
     pub const fn bit(self) -> u16 {
         1 << self.code()
     }
 }
 
-/// What the metadata log calls an ACL by.
+/// The id of an ACL in the metadata log.
 pub type AclId = [u8; 16];
 
-/// One rule. Sorted, those of one resource stand together.
+/// One access rule. The sort order keeps the rules of a resource together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Acl {
     /// The kind of resource.
     pub resource_type: ResourceType,
-    /// Its name, the beginning of names, or [`WILDCARD`].
+    /// The resource's name, a prefix of names, or [`WILDCARD`].
     pub name: String,
-    /// How the name is meant.
+    /// Whether `name` is literal or a prefix.
     pub pattern: PatternType,
     /// `User:NAME`, or [`EVERYONE`].
     pub principal: String,
     /// The client's address, or [`WILDCARD`].
     pub host: String,
-    /// What is allowed or denied.
+    /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// Which of the two.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
 impl Acl {
-    /// Whether it is about the resource of this name.
+    /// Whether the ACL applies to the resource with this name.
     pub fn covers(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
@@ -171,13 +174,13 @@ impl Acl {
         }
     }
 
-    /// Bytes of its name, principal and host.
+    /// The total size of the name, the principal and the host.
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
     }
 }
 
-/// As Kafka's logs show one.
+/// Formats the ACL as Kafka's logs do.
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Acl { resource_type, name, pattern, principal, host, operation, permission } = self;
@@ -193,15 +196,15 @@ impl fmt::Display for Acl {
     }
 }
 
-/// How a filter's name is meant.
+/// The way in which a filter's name selects ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum PatternFilter {
-    /// ACLs with that name, literal or prefixed.
+    /// Selects the ACLs with that name, whether they are literal or prefixed.
     #[default]
     Any,
-    /// All that cover the resource of that name.
+    /// Selects all ACLs that apply to the resource with that name.
     Match,
-    /// Those with that name and this pattern.
+    /// Selects the ACLs with that name and this pattern type.
     Only(PatternType),
 }
 
@@ -230,7 +233,7 @@ impl TryFrom<i8> for PatternFilter {
     }
 }
 
-/// Picks ACLs by their fields, compared as they were written; `None` matches all.
+/// Selects ACLs by their fields. A field is compared literally, and `None` matches every value.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[expect(missing_docs, reason = "the fields are those of an ACL")]
 pub struct AclFilter {
@@ -244,21 +247,21 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
-    /// Whether it picks this one.
+    /// Whether the filter selects this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         let name = self.name.as_deref();
-        let is_named = name.is_none_or(|name| name == acl.name);
-        let has_pattern = match self.pattern {
-            PatternFilter::Any => is_named,
+        let has_same_name = name.is_none_or(|name| name == acl.name);
+        let name_matches = match self.pattern {
+            PatternFilter::Any => has_same_name,
             PatternFilter::Match => name.is_none_or(|name| acl.covers(name)),
-            PatternFilter::Only(pattern) => is_named && pattern == acl.pattern,
+            PatternFilter::Only(pattern) => has_same_name && pattern == acl.pattern,
         };
-        has_pattern
-            && self.resource_type.is_none_or(|it| it == acl.resource_type)
-            && self.principal.as_ref().is_none_or(|it| *it == acl.principal)
-            && self.host.as_ref().is_none_or(|it| *it == acl.host)
-            && self.operation.is_none_or(|it| it == acl.operation)
-            && self.permission.is_none_or(|it| it == acl.permission)
+        name_matches
+            && self.resource_type.is_none_or(|resource_type| resource_type == acl.resource_type)
+            && self.principal.as_ref().is_none_or(|principal| *principal == acl.principal)
+            && self.host.as_ref().is_none_or(|host| *host == acl.host)
+            && self.operation.is_none_or(|operation| operation == acl.operation)
+            && self.permission.is_none_or(|permission| permission == acl.permission)
     }
 }
 
@@ -277,10 +280,13 @@ impl From<Acl> for AclFilter {
     }
 }
 
-/// A filter's number; [`ANY`] is `None`.
+/// Converts a code in a filter. [`ANY`] becomes `None`.
 ///
 /// # Errors
 /// [`UnknownCode`].
 pub fn unless_any<T: TryFrom<i8, Error = UnknownCode>>(code: i8) -> Result<Option<T>, UnknownCode> {
-    (code != ANY).then(|| code.try_into()).transpose()
+    if code == ANY {
+        return Ok(None);
+    }
+    T::try_from(code).map(Some)
 }

@@ -1,71 +1,76 @@
-//! What members of classic groups of consumers put into `metadata` and `assignment`
-//! (`ConsumerProtocolSubscription`, `ConsumerProtocolAssignment`), versions 0 to 3. What newer
-//! versions have behind that is passed over.
+//! The `metadata` and the `assignment` of a member of a classic consumer group, in versions 0 to 3.
+//! Kafka calls them `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`. The fields
+//! that newer versions append are ignored.
 
 use crate::format::compact::{CompactError, Reader};
 use crate::format::group_records::TEXT_BYTES_MAX;
 use crate::format::java_text;
 use crate::units::u64_of;
 
-/// First version of a subscription with the partitions that the member has.
+/// The first version of a subscription that lists the member's partitions.
 const OWNED_FROM: i16 = 1;
-/// First version with the generation that they are of.
+/// The first version that has the generation in which those partitions were assigned.
 const GENERATION_FROM: i16 = 2;
-/// First version with a rack.
+/// The first version with a rack.
 const RACK_FROM: i16 = 3;
-/// Newest version of an assignment.
+/// The newest version of an assignment.
 const ASSIGNMENT_VERSION: i16 = 3;
-/// Version of subscriptions that are written: without a rack.
+/// The version in which subscriptions are written. It has no rack.
 const SUBSCRIPTION_VERSION: i16 = 2;
-/// What a member that has had no assignment yet calls its generation.
+/// The generation of a member that has had no assignment yet.
 const NO_GENERATION: i32 = -1;
 
-/// Topics with partitions.
+/// The smallest size of a string, which is the size of its length.
+const TEXT_BYTES_MIN: usize = size_of::<i16>();
+/// The smallest size of a topic with partitions: an empty name and a partition count.
+const TOPIC_BYTES_MIN: usize = TEXT_BYTES_MIN + size_of::<i32>();
+
+/// Topic names, each with its partition numbers.
 pub type NamedPartitions = Vec<(String, Vec<i32>)>;
 
-/// What a member subscribes to.
+/// A member's subscription.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subscription {
-    /// Version that the member writes.
+    /// The version in which the member wrote the subscription.
     pub version: i16,
-    /// Its topics.
+    /// The subscribed topics.
     pub topics: Vec<String>,
-    /// The partitions that it has; none before version 1.
+    /// The partitions that the member owns. The list is empty before version 1.
     pub owned: NamedPartitions,
-    /// The generation that these are of; -1 when the member doesn't say.
+    /// The generation in which `owned` was assigned, or -1 if the member does not say.
     pub generation: i32,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<String>,
 }
 
 impl Subscription {
-    /// From a member's metadata.
+    /// Decodes a member's metadata.
     ///
     /// # Errors
     /// [`CompactError`].
     pub fn decode(metadata: &[u8]) -> Result<Subscription, CompactError> {
         let mut reader = Reader::new(metadata);
         let version = reader.i16()?;
-        let topics = items(&mut reader, 2, text)?;
-        skip_bytes(&mut reader)?;
-        let owned = if version >= OWNED_FROM { partitions(&mut reader)? } else { Vec::new() };
+        let topics = read_array(&mut reader, TEXT_BYTES_MIN, read_text)?;
+        let _user_data = read_user_data(&mut reader)?;
+        let owned = if version >= OWNED_FROM { read_partitions(&mut reader)? } else { Vec::new() };
         let generation = if version >= GENERATION_FROM { reader.i32()? } else { NO_GENERATION };
-        let rack = if version >= RACK_FROM { nullable_text(&mut reader)? } else { None };
+        let rack = if version >= RACK_FROM { read_nullable_text(&mut reader)? } else { None };
         Ok(Subscription { version, topics, owned, generation, rack })
     }
 }
 
-/// What a member is to have.
+/// A member's assignment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
-    /// Its partitions.
+    /// The assigned partitions.
     pub partitions: NamedPartitions,
-    /// Whether an assignor has put something of its own beside them.
+    /// Whether the assignor has added data of its own.
     pub has_user_data: bool,
 }
 
 impl Assignment {
-    /// From a member's assignment; an empty one is none.
+    /// Decodes a member's assignment. Empty bytes mean that the member has no partitions.
     ///
     /// # Errors
     /// [`CompactError`].
@@ -75,13 +80,13 @@ impl Assignment {
         }
         let mut reader = Reader::new(assignment);
         let _version = reader.i16()?;
-        let partitions = partitions(&mut reader)?;
-        let has_user_data = skip_bytes(&mut reader)?;
+        let partitions = read_partitions(&mut reader)?;
+        let has_user_data = !read_user_data(&mut reader)?.is_empty();
         Ok(Assignment { partitions, has_user_data })
     }
 }
 
-/// An assignment for a member that writes subscriptions of this version.
+/// Encodes an assignment for a member that writes its subscriptions in `version`.
 ///
 /// # Panics
 /// When a topic's name is longer than 32,767 bytes.
@@ -92,7 +97,7 @@ pub fn encode_assignment(version: i16, partitions: &[(String, Vec<i32>)]) -> Vec
     out
 }
 
-/// A subscription: topics, and the partitions that the member has, of a generation.
+/// Encodes a subscription to `topics` for a member that was assigned `owned` in `generation`.
 ///
 /// # Panics
 /// When a topic's name is longer than 32,767 bytes.
@@ -103,21 +108,23 @@ pub fn encode_subscription(
 ) -> Vec<u8> {
     let mut out = SUBSCRIPTION_VERSION.to_be_bytes().to_vec();
     put_count(&mut out, topics.len());
-    topics.iter().for_each(|topic| put_text(&mut out, topic));
+    for topic in topics {
+        put_text(&mut out, topic);
+    }
     put_no_user_data(&mut out);
     put_partitions(&mut out, owned);
     out.extend_from_slice(&generation.to_be_bytes());
     out
 }
 
-/// The topics that a member subscribes to.
+/// Decodes only the subscribed topics from a member's metadata.
 ///
 /// # Errors
 /// [`CompactError`].
 pub fn subscribed_topics(metadata: &[u8]) -> Result<Vec<String>, CompactError> {
     let mut reader = Reader::new(metadata);
     let _version = reader.i16()?;
-    items(&mut reader, 2, text)
+    read_array(&mut reader, TEXT_BYTES_MIN, read_text)
 }
 
 fn put_partitions(out: &mut Vec<u8>, partitions: &[(String, Vec<i32>)]) {
@@ -125,7 +132,9 @@ fn put_partitions(out: &mut Vec<u8>, partitions: &[(String, Vec<i32>)]) {
     for (topic, numbers) in partitions {
         put_text(out, topic);
         put_count(out, numbers.len());
-        numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
+        for number in numbers {
+            out.extend_from_slice(&number.to_be_bytes());
+        }
     }
 }
 
@@ -144,44 +153,47 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&count.to_be_bytes());
 }
 
-fn items<'a, T>(
+/// Reads an array whose items have at least `bytes_min` bytes each. Null is read as empty.
+fn read_array<'a, T>(
     reader: &mut Reader<'a>,
     bytes_min: usize,
-    mut item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
+    mut read_item: impl FnMut(&mut Reader<'a>) -> Result<T, CompactError>,
 ) -> Result<Vec<T>, CompactError> {
     let count = usize::try_from(reader.i32()?).unwrap_or(0);
-    if reader.left() / bytes_min < count {
+    let count_max = reader.left() / bytes_min;
+    if count > count_max {
         return Err(CompactError::Truncated);
     }
-    (0..count).map(|_| item(reader)).collect()
+    (0..count).map(|_| read_item(reader)).collect()
 }
 
-fn partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, CompactError> {
-    items(reader, 6, |reader| {
-        let topic = text(reader)?;
-        Ok((topic, items(reader, 4, Reader::i32)?))
+fn read_partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, CompactError> {
+    read_array(reader, TOPIC_BYTES_MIN, |reader| {
+        let topic = read_text(reader)?;
+        let partitions = read_array(reader, size_of::<i32>(), Reader::i32)?;
+        Ok((topic, partitions))
     })
 }
 
-fn text(reader: &mut Reader<'_>) -> Result<String, CompactError> {
-    nullable_text(reader)?.ok_or(CompactError::Null)
+fn read_text(reader: &mut Reader<'_>) -> Result<String, CompactError> {
+    read_nullable_text(reader)?.ok_or(CompactError::Null)
 }
 
-/// Clients write these strings, so malformed bytes are replaced as in a request. The result may
-/// go into a record.
-fn nullable_text(reader: &mut Reader<'_>) -> Result<Option<String>, CompactError> {
+/// Reads a nullable string. Clients write these strings, so malformed bytes are replaced as in a
+/// request. The result may go into a record, which limits its length.
+fn read_nullable_text(reader: &mut Reader<'_>) -> Result<Option<String>, CompactError> {
     let Ok(length) = usize::try_from(reader.i16()?) else { return Ok(None) };
     let text = java_text::text(reader.take(length)?);
-    if TEXT_BYTES_MAX < text.len() {
+    if text.len() > TEXT_BYTES_MAX {
         return Err(CompactError::LongText(u64_of(text.len())));
     }
     Ok(Some(text.into_owned()))
 }
 
-/// Whether there is anything.
-fn skip_bytes(reader: &mut Reader<'_>) -> Result<bool, CompactError> {
+/// Reads the assignor's own data. Null is read as empty.
+fn read_user_data<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], CompactError> {
     let length = usize::try_from(reader.i32()?).unwrap_or(0);
-    reader.take(length).map(|bytes| !bytes.is_empty())
+    reader.take(length)
 }
 
 #[cfg(test)]
@@ -222,6 +234,6 @@ mod tests {
         assert_eq!(bytes[..2], [0, 3]);
         let read = Assignment::decode(&bytes).expect("it was written");
         assert_eq!((read.partitions, read.has_user_data), (partitions, false));
-        assert_eq!(Assignment::decode(&[]).map(|it| it.partitions), Ok(Vec::new()));
+        assert_eq!(Assignment::decode(&[]).map(|assignment| assignment.partitions), Ok(Vec::new()));
     }
 }

@@ -1,12 +1,13 @@
-//! Metadata records of KRaft: topics, partitions, configs. One stands in the value of each record
-//! of `__cluster_metadata-0`.
+//! The metadata records of KRaft, which describe topics, partitions, configs and more. Each is the
+//! value of one record in `__cluster_metadata-0`.
 //!
 //! ```text
 //! frame version uvarint (1) | record type uvarint | record version uvarint | flexible struct
 //! ```
 //!
-//! Read are all types of Kafka 4.3 and 4.4. A standalone broker owns its log and must give it back
-//! to Kafka whole, so for it what it can't obey (delegation tokens) is an error, never skipped.
+//! This module reads all record types of Kafka 4.3 and 4.4. A standalone broker owns its metadata
+//! log, and must be able to hand the whole log back to Kafka. It therefore never skips a record
+//! that it cannot obey, such as a delegation token, but treats that record as an error.
 
 mod partitions;
 
@@ -22,11 +23,13 @@ use crate::format::acl::{Acl, AclId, UnknownCode};
 use crate::format::compact::{CompactError, Reader, put_nullable_string, put_string, put_tagged};
 use crate::format::kraft_users::{self, QuotaRecord, ScramRecord};
 use crate::format::names::{TopicName, TopicNameError};
+use crate::format::skip_tags;
 use crate::format::varint;
 use crate::units::{BrokerId, ProducerId, TopicId};
 
 const FRAME_VERSION: u32 = 1;
 
+// KRaft's numbers of the record types.
 const TOPIC: u32 = 2;
 const PARTITION: u32 = 3;
 const CONFIG: u32 = 4;
@@ -44,7 +47,13 @@ const BEGIN_TRANSACTION: u32 = 23;
 const END_TRANSACTION: u32 = 24;
 const ABORT_TRANSACTION: u32 = 25;
 
-/// Version of the partition record that is written: with directories and eligible replicas.
+// Kafka's numbers of the resource types that have configs.
+const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_BROKER: i8 = 4;
+const RESOURCE_CLIENT_METRICS: i8 = 16;
+const RESOURCE_GROUP: i8 = 32;
+
+/// The version in which partition records are written. It has directories and eligible replicas.
 const PARTITION_VERSION: u32 = 2;
 const CHANGE_VERSION: u32 = 2;
 
@@ -54,10 +63,10 @@ pub enum KraftError {
     /// The bytes aren't a flexible struct of the type.
     #[error("metadata record: {0}")]
     Compact(#[from] CompactError),
-    /// A frame version other than 1.
+    /// The frame version is not 1.
     #[error("metadata record of frame version {0}, only 1 is supported")]
     Frame(u32),
-    /// A type or version that this broker doesn't know.
+    /// This broker does not know the record's type or version.
     #[error("metadata record of type {kind}, version {version} is not supported")]
     Unknown {
         /// KRaft's number of the type.
@@ -65,26 +74,26 @@ pub enum KraftError {
         /// The version.
         version: u32,
     },
-    /// A partition number below 0.
+    /// A partition number is negative.
     #[error("metadata record: partition {0} is negative")]
     Partition(i32),
-    /// A topic whose name breaks the rules.
+    /// A topic's name is illegal.
     #[error("metadata record: {0}")]
     Topic(#[from] TopicNameError),
-    /// A resource that has no configs.
+    /// A config belongs to a resource type that has no configs in this broker.
     #[error("metadata record: configs of resource type {0} are not supported")]
     Resource(i8),
-    /// An ACL that could not be obeyed.
+    /// An ACL has an unknown code, so the broker could not enforce it.
     #[error("metadata record of an ACL: {0}")]
     Acl(#[from] UnknownCode),
 }
 
-/// What a config belongs to.
+/// The resource that a config belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigResource {
     /// A topic, by name.
     Topic(TopicName),
-    /// A broker by its number as text; empty for all brokers.
+    /// A broker, by its id as text. The empty string means all brokers.
     Broker(String),
     /// A subscription to clients' metrics, by name.
     ClientMetrics(String),
@@ -95,96 +104,93 @@ pub enum ConfigResource {
 /// One metadata record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MetadataRecord {
-    /// A topic exists.
+    /// Creates a topic.
     Topic {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
-        /// Its id.
+        /// The topic's id.
         topic_id: TopicId,
     },
-    /// A partition exists or is replaced as a whole.
+    /// Creates a partition, or replaces its whole state.
     Partition(PartitionRecord),
-    /// Something about a partition changes.
+    /// Changes some fields of a partition's state.
     PartitionChange(PartitionChange),
-    /// A config is set, or removed by a null value.
+    /// Sets a config, or removes it if the value is null.
     Config {
-        /// What it belongs to.
+        /// The resource that the config belongs to.
         resource: ConfigResource,
         /// Kafka's name of the config.
         name: String,
         /// The value as text.
         value: Option<String>,
     },
-    /// A topic is gone, with its partitions and configs.
+    /// Deletes a topic with its partitions and configs.
     RemoveTopic {
-        /// Its id.
+        /// The topic's id.
         topic_id: TopicId,
     },
-    /// A feature's level, `metadata.version` above all.
+    /// Sets the level of a feature, such as `metadata.version`.
     FeatureLevel {
-        /// Name of the feature.
+        /// The feature's name.
         name: String,
-        /// Its level.
+        /// The feature's level.
         level: i16,
     },
-    /// A block of producer ids was handed out.
+    /// Records that a block of producer ids was handed out.
     ProducerIds {
-        /// To this broker.
+        /// The broker that got the block.
         broker: BrokerId,
-        /// In this epoch of it.
+        /// The broker's epoch at that time.
         broker_epoch: i64,
-        /// The first id that wasn't.
+        /// The first id that has not been handed out.
         next: ProducerId,
     },
-    /// A quota of clients or users is set or removed.
+    /// Sets or removes a quota of clients or users.
     ClientQuota(QuotaRecord),
-    /// A user gets a credential.
+    /// Sets a user's credential.
     UserScramCredential(ScramRecord),
-    /// A user's credential is gone.
+    /// Removes a user's credential.
     RemoveUserScramCredential {
         /// The user.
         user: String,
-        /// As in [`ScramRecord`].
+        /// The SCRAM mechanism, numbered as in [`ScramRecord`].
         mechanism: i8,
     },
-    /// An ACL exists.
+    /// Creates an ACL.
     Acl {
-        /// What its removal will call it.
+        /// The id by which a later record can remove the ACL.
         id: AclId,
         /// The rule.
         acl: Acl,
     },
-    /// An ACL is gone.
+    /// Removes an ACL.
     RemoveAcl {
-        /// Its id.
+        /// The ACL's id.
         id: AclId,
     },
-    /// Says nothing.
+    /// Changes nothing.
     NoOp,
-    /// The records behind it count all together, or not at all.
+    /// Begins a transaction. The records after it take effect together or not at all.
     Begin,
-    /// Those since the last beginning count.
+    /// Commits the records since the last `Begin`.
     End,
-    /// Those since the last beginning don't.
+    /// Discards the records since the last `Begin`.
     Abort,
-    /// What only Kafka's controllers write.
+    /// A record that only Kafka's controllers write.
     Cluster(ClusterRecord),
 }
 
 impl MetadataRecord {
-    /// The record's value as it stands in the log.
+    /// Encodes the record as a value for the metadata log.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        let (kind, version) = self.kind();
-        for number in [FRAME_VERSION, kind, version] {
-            varint::put_u32(&mut out, number);
-        }
+        self.header().put(&mut out);
         self.put_fields(&mut out);
         out
     }
 
-    fn kind(&self) -> (u32, u32) {
-        match self {
+    fn header(&self) -> Header {
+        let (kind, version) = match self {
             MetadataRecord::Topic { .. } => (TOPIC, 0),
             MetadataRecord::Partition(_) => (PARTITION, PARTITION_VERSION),
             MetadataRecord::Config { .. } => (CONFIG, 0),
@@ -202,7 +208,8 @@ impl MetadataRecord {
             MetadataRecord::End => (END_TRANSACTION, 0),
             MetadataRecord::Abort => (ABORT_TRANSACTION, 0),
             MetadataRecord::Cluster(_) => unreachable!("it is read, never written"),
-        }
+        };
+        Header { kind, version }
     }
 
     fn put_fields(&self, out: &mut Vec<u8>) {
@@ -258,20 +265,21 @@ impl MetadataRecord {
     /// # Errors
     /// [`KraftError`].
     pub fn decode(value: &[u8]) -> Result<MetadataRecord, KraftError> {
-        let (kind, version, mut reader) = split(value)?;
+        let mut reader = Reader::new(value);
+        let Header { kind, version } = Header::read(&mut reader)?;
         let record = match (kind, version) {
             (PARTITION, 0..=PARTITION_VERSION) => {
-                MetadataRecord::Partition(PartitionRecord::take(&mut reader, version)?)
+                MetadataRecord::Partition(PartitionRecord::read(&mut reader, version)?)
             }
             (PARTITION_CHANGE, 0..=CHANGE_VERSION) => {
-                MetadataRecord::PartitionChange(PartitionChange::take(&mut reader)?)
+                MetadataRecord::PartitionChange(PartitionChange::read(&mut reader)?)
             }
             _ if cluster::is_known(kind, version) => {
-                MetadataRecord::Cluster(cluster::take(&mut reader, kind, version)?)
+                MetadataRecord::Cluster(cluster::read(&mut reader, kind, version)?)
             }
             (_, 0) => {
                 let record = decode_fields(&mut reader, kind)?;
-                reader.tagged(|_, _| Ok(()))?;
+                skip_tags(&mut reader)?;
                 record
             }
             _ => return Err(KraftError::Unknown { kind, version }),
@@ -288,9 +296,10 @@ impl MetadataRecord {
     pub fn decode_in_cluster(value: &[u8]) -> Result<MetadataRecord, KraftError> {
         match MetadataRecord::decode(value) {
             Err(KraftError::Unknown { version: 0, .. } | KraftError::Resource(_)) => {
-                let (kind, _, mut reader) = split(value)?;
-                let record = cluster::take_for_member(&mut reader, kind)?;
-                reader.tagged(|_, _| Ok(()))?;
+                let mut reader = Reader::new(value);
+                let header = Header::read(&mut reader)?;
+                let record = cluster::read_for_member(&mut reader, header.kind)?;
+                skip_tags(&mut reader)?;
                 reader.end()?;
                 Ok(MetadataRecord::Cluster(record))
             }
@@ -299,20 +308,31 @@ impl MetadataRecord {
     }
 }
 
-/// A record's type and version, and a reader at its first field.
-fn split(value: &[u8]) -> Result<(u32, u32, Reader<'_>), KraftError> {
-    let mut reader = Reader::new(value);
-    match reader.uvarint()? {
-        FRAME_VERSION => Ok((reader.uvarint()?, reader.uvarint()?, reader)),
-        frame => Err(KraftError::Frame(frame)),
+/// The type and the version of a record, which precede its fields.
+struct Header {
+    kind: u32,
+    version: u32,
+}
+
+impl Header {
+    fn read(reader: &mut Reader<'_>) -> Result<Header, KraftError> {
+        let frame_version = reader.uvarint()?;
+        if frame_version != FRAME_VERSION {
+            return Err(KraftError::Frame(frame_version));
+        }
+        let kind = reader.uvarint()?;
+        let version = reader.uvarint()?;
+        Ok(Header { kind, version })
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        varint::put_u32(out, FRAME_VERSION);
+        varint::put_u32(out, self.kind);
+        varint::put_u32(out, self.version);
     }
 }
 
-const RESOURCE_TOPIC: i8 = 2;
-const RESOURCE_BROKER: i8 = 4;
-const RESOURCE_CLIENT_METRICS: i8 = 16;
-const RESOURCE_GROUP: i8 = 32;
-
+/// Reads the fields of a record of version 0, up to its tagged fields.
 fn decode_fields(reader: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, KraftError> {
     Ok(match kind {
         TOPIC => MetadataRecord::Topic {
@@ -320,13 +340,7 @@ fn decode_fields(reader: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, K
             topic_id: TopicId(reader.array()?),
         },
         CONFIG => MetadataRecord::Config {
-            resource: match (reader.i8()?, reader.string()?) {
-                (RESOURCE_TOPIC, name) => ConfigResource::Topic(TopicName::new(name)?),
-                (RESOURCE_BROKER, name) => ConfigResource::Broker(name.to_owned()),
-                (RESOURCE_CLIENT_METRICS, name) => ConfigResource::ClientMetrics(name.to_owned()),
-                (RESOURCE_GROUP, name) => ConfigResource::Group(name.to_owned()),
-                (other, _) => return Err(KraftError::Resource(other)),
-            },
+            resource: decode_config_resource(reader)?,
             name: reader.string()?.to_owned(),
             value: reader.nullable_string()?.map(str::to_owned),
         },
@@ -339,9 +353,9 @@ fn decode_fields(reader: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, K
             broker_epoch: reader.i64()?,
             next: ProducerId(reader.i64()?),
         },
-        CLIENT_QUOTA => MetadataRecord::ClientQuota(kraft_users::take_quota(reader)?),
+        CLIENT_QUOTA => MetadataRecord::ClientQuota(kraft_users::read_quota(reader)?),
         USER_SCRAM_CREDENTIAL => {
-            MetadataRecord::UserScramCredential(kraft_users::take_scram(reader)?)
+            MetadataRecord::UserScramCredential(kraft_users::read_scram(reader)?)
         }
         REMOVE_USER_SCRAM_CREDENTIAL => MetadataRecord::RemoveUserScramCredential {
             user: reader.string()?.to_owned(),
@@ -355,6 +369,18 @@ fn decode_fields(reader: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, K
         ABORT_TRANSACTION => MetadataRecord::Abort,
         _ => return Err(KraftError::Unknown { kind, version: 0 }),
     })
+}
+
+fn decode_config_resource(reader: &mut Reader<'_>) -> Result<ConfigResource, KraftError> {
+    let resource_type = reader.i8()?;
+    let name = reader.string()?;
+    match resource_type {
+        RESOURCE_TOPIC => Ok(ConfigResource::Topic(TopicName::new(name)?)),
+        RESOURCE_BROKER => Ok(ConfigResource::Broker(name.to_owned())),
+        RESOURCE_CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
+        RESOURCE_GROUP => Ok(ConfigResource::Group(name.to_owned())),
+        _ => Err(KraftError::Resource(resource_type)),
+    }
 }
 
 fn decode_acl(reader: &mut Reader<'_>) -> Result<Acl, KraftError> {

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::compact::{CompactError, Reader, put_items, put_nullable_string, put_string};
+use super::compact::{
+    CompactError, Reader, put_items, put_nullable_string, put_string, put_tagged,
+};
+use super::{read_compact_bytes, skip_tags};
 
-/// Whom a quota is for: the kind of each part (`user`, `client-id` or `ip`) with its name; `None`
-/// stands for everybody who has no quota of their own.
+/// The clients that a quota applies to. Each entry maps a type (`user`, `client-id` or `ip`) to a
+/// name. The name `None` stands for everybody who has no quota of their own.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// The value of a quota; compared by its bits, so that records can be compared.
+/// The value of a quota. Values are compared by their bits, so that records can implement `Eq`.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaValue(pub f64);
 
@@ -20,7 +23,7 @@ impl PartialEq for QuotaValue {
 
 impl Eq for QuotaValue {}
 
-/// A quota is set or removed.
+/// A record that sets or removes a quota.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuotaRecord {
     /// The entity that the quota applies to.
@@ -31,31 +34,31 @@ pub struct QuotaRecord {
     pub value: Option<QuotaValue>,
 }
 
-/// What a user proves to know a password by (RFC 5802).
+/// A SCRAM credential, with which the broker verifies that a user knows the password (RFC 5802).
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramRecord {
     /// The user.
     pub user: String,
     /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
     pub mechanism: i8,
-    /// What the password was salted with.
+    /// The salt of the password's hash.
     pub salt: Vec<u8>,
     /// The hash of the client's key.
     pub stored_key: Vec<u8>,
     /// The server's key.
     pub server_key: Vec<u8>,
-    /// How often it was hashed.
+    /// The number of hash iterations.
     pub iterations: i32,
 }
 
-/// Keys belong into no log.
+/// Leaves out the keys, which must not appear in any log.
 impl std::fmt::Debug for ScramRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ScramRecord({}, mechanism {})", self.user, self.mechanism)
     }
 }
 
-/// Fewest bytes of an entity's part: two lengths and no tagged fields.
+/// The smallest size of an entity's part: two lengths and a tag count.
 const ENTITY_BYTES_MIN: usize = 3;
 
 pub(super) fn put_quota(out: &mut Vec<u8>, record: &QuotaRecord) {
@@ -63,18 +66,20 @@ pub(super) fn put_quota(out: &mut Vec<u8>, record: &QuotaRecord) {
     put_items(out, &parts, |out, (kind, name)| {
         put_string(out, kind);
         put_nullable_string(out, name.as_deref());
-        out.push(0);
+        put_tagged(out, &[]);
     });
     put_string(out, &record.key);
-    out.extend(record.value.map_or(0.0, |value| value.0).to_be_bytes());
-    out.push(u8::from(record.value.is_none()));
+    let is_removed = record.value.is_none();
+    let value = record.value.map_or(0.0, |value| value.0);
+    out.extend(value.to_be_bytes());
+    out.push(u8::from(is_removed));
 }
 
-pub(super) fn take_quota(reader: &mut Reader<'_>) -> Result<QuotaRecord, CompactError> {
+pub(super) fn read_quota(reader: &mut Reader<'_>) -> Result<QuotaRecord, CompactError> {
     let parts = reader.items(ENTITY_BYTES_MIN, |reader| {
         let kind = reader.string()?.to_owned();
         let name = reader.nullable_string()?.map(str::to_owned);
-        reader.tagged(|_, _| Ok(()))?;
+        skip_tags(reader)?;
         Ok((kind, name))
     })?;
     let key = reader.string()?.to_owned();
@@ -93,14 +98,13 @@ pub(super) fn put_scram(out: &mut Vec<u8>, record: &ScramRecord) {
     out.extend(record.iterations.to_be_bytes());
 }
 
-pub(super) fn take_scram(reader: &mut Reader<'_>) -> Result<ScramRecord, CompactError> {
-    let byte = |reader: &mut Reader<'_>| reader.array().map(|[byte]| byte);
+pub(super) fn read_scram(reader: &mut Reader<'_>) -> Result<ScramRecord, CompactError> {
     Ok(ScramRecord {
         user: reader.string()?.to_owned(),
         mechanism: reader.i8()?,
-        salt: reader.items(1, byte)?,
-        stored_key: reader.items(1, byte)?,
-        server_key: reader.items(1, byte)?,
+        salt: read_compact_bytes(reader)?,
+        stored_key: read_compact_bytes(reader)?,
+        server_key: read_compact_bytes(reader)?,
         iterations: reader.i32()?,
     })
 }

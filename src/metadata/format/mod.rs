@@ -18,3 +18,13 @@ pub mod share_records;
 pub mod share_state;
 
 pub use uringlog_engine::format::*;
+
+/// Skips the tagged fields at the end of a struct in the flexible encoding.
+fn skip_tags(reader: &mut compact::Reader<'_>) -> Result<(), compact::CompactError> {
+    reader.tagged(|_, _| Ok(()))
+}
+
+/// Reads a byte string in the flexible encoding.
+fn read_compact_bytes(reader: &mut compact::Reader<'_>) -> Result<Vec<u8>, compact::CompactError> {
+    reader.items(1, |reader| reader.array().map(|[byte]| byte))
+}

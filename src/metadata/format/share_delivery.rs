@@ -1,4 +1,5 @@
-//! The values that a share consumer and a leader exchange, for both the wire and the state.
+//! The values that a share consumer and a leader exchange. Both the wire protocol and the state of
+//! a share-partition use them.
 
 use std::ops::Range;
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 
 use crate::units::{Offset, TopicId};
 
-/// A partition as a request names it.
+/// A topic id and a partition number, as a request gives them.
 pub type NamedPartition = (TopicId, i32);
 
 /// Offsets that a fetch has locked.
@@ -14,17 +15,17 @@ pub type NamedPartition = (TopicId, i32);
 pub struct Acquired {
     /// The offsets.
     pub offsets: Range<Offset>,
-    /// The number of this delivery, from 1 on.
+    /// The delivery count, which is 1 for the first delivery.
     pub count: i16,
 }
 
-/// Consecutive offsets as a request names them. Nothing here has been checked.
+/// An acknowledgement of consecutive offsets, as a request gives it. Its fields are unchecked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledgement {
     /// The first offset.
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// One type for all offsets, or one for each.
+    /// The acknowledge types: either one for all offsets, or one for each offset.
     pub types: Bytes,
 }

@@ -1,4 +1,5 @@
-//! The state of a share-partition as the share coordinator takes and gives it.
+//! The state of a share-partition, as the share coordinator stores and returns it. A
+//! *share-partition* is one partition as one share group consumes it.
 
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
@@ -8,13 +9,14 @@ use bytes::BufMut;
 
 use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, TopicId};
 
-/// The batches of one stored state.
+/// The most batches in one stored state.
 pub const STATE_RANGES_MAX: usize = 40_000;
 
 /// A record batch of this size holds the snapshot of the largest state, with the longest name.
 pub const SNAPSHOT_BYTES_MAX: ByteCount = ByteCount(1 << 20);
 
-/// Names a share-partition. Its text decides the partition of `__share_group_state`.
+/// Identifies a share-partition. The key's `Display` form determines which partition of
+/// `__share_group_state` stores the state.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ShareKey {
     /// The share group.
@@ -25,7 +27,8 @@ pub struct ShareKey {
     pub partition: PartitionId,
 }
 
-/// The states of a record that are stored. Of two with one delivery count, the greater one holds.
+/// The states of a record that are stored. If two states have the same delivery count, the greater
+/// one takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DeliveryState {
     /// The record is to be delivered.
@@ -43,24 +46,26 @@ pub enum DeliveryState {
 pub struct StateBatch {
     /// The offsets, of which there is at least one.
     pub offsets: Range<Offset>,
-    /// Their state.
+    /// The delivery state of the offsets.
     pub state: DeliveryState,
-    /// The number of times that they were delivered.
+    /// The number of times that the records were delivered.
     pub count: i16,
 }
 
-/// A whole state as it is read, or a change as it is written.
+/// Either a whole state, which a read returns, or a change, which a write merges into the state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredState {
     /// The group epoch of the last initialization, which fences older writes.
     pub state_epoch: i32,
     /// The epoch of the partition's leader, which fences older leaders.
     pub leader_epoch: LeaderEpoch,
-    /// All earlier offsets are done. With `None`, the leader has yet to choose it.
+    /// The start offset, before which all records are done. It is `None` until the leader has
+    /// chosen one.
     pub start: Option<Offset>,
     /// The number of acknowledged and archived offsets from the start on, or -1 if unknown.
     pub done_count: i32,
-    /// Offsets from the start on, in ascending order. Those in no batch were never delivered.
+    /// The states of the offsets from the start on, in ascending order. An offset that is in no
+    /// batch was never delivered.
     pub batches: Vec<StateBatch>,
 }
 
@@ -105,8 +110,8 @@ impl StateBatch {
     /// The size of an encoded batch, which is the same in records and in requests.
     pub const BYTES: usize = 20;
 
-    /// Takes the fields of an encoded batch; `None` if they cover no offset. An unknown state
-    /// counts as available, so that no record is skipped.
+    /// Builds a batch from its encoded fields, or returns `None` if they cover no offset. An
+    /// unknown state counts as available, so that no record is skipped.
     pub fn from_wire(offsets: RangeInclusive<i64>, state: i8, count: i16) -> Option<StateBatch> {
         let start = Offset::from_wire(*offsets.start()).unwrap_or_default();
         let end = Offset::from_wire(offsets.end().saturating_add(1))?;
@@ -116,10 +121,14 @@ impl StateBatch {
             4 => DeliveryState::Archived,
             _ => DeliveryState::Available,
         };
-        (start < end).then_some(StateBatch { offsets: start..end, state, count: count.max(0) })
+        if start >= end {
+            return None;
+        }
+        Some(StateBatch { offsets: start..end, state, count: count.max(0) })
     }
 
-    /// The first and the last offset, the state, the count, and no tagged fields.
+    /// Encodes the first and the last offset, the state and the count. The last byte stays zero,
+    /// which means that there are no tagged fields.
     pub fn encode(&self) -> [u8; StateBatch::BYTES] {
         let mut bytes = [0; StateBatch::BYTES];
         let mut out = &mut bytes[..];

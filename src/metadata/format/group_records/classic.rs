@@ -2,29 +2,37 @@
 
 use bytes::Bytes;
 
-use super::{RecordError, bytes, put_bytes, put_nullable_text, put_text};
+use super::{CLASSIC_GROUP, RecordError, put_bytes, put_nullable_text, put_text, read_bytes};
 use crate::format::compact::{CompactError, Reader};
+use crate::format::{read_compact_bytes, skip_tags};
 use crate::units::Timestamp;
 
-/// Version written.
+/// The version that is written.
 const VERSION: i16 = 3;
-/// Newest version that is read; the first one with the flexible encoding.
+/// The newest version that is read. It is the first with the flexible encoding.
 const VERSION_FLEXIBLE: i16 = 4;
-/// Least that a member takes.
+
+const REBALANCE_TIMEOUT_FROM: i16 = 1;
+const STATE_TIMESTAMP_FROM: i16 = 2;
+const INSTANCE_FROM: i16 = 3;
+
+/// The size that a member is assumed to have at least in the plain encoding: the lengths of four
+/// strings, a timeout, and the lengths of two byte strings.
 const MEMBER_BYTES_MIN: usize = 4 * 2 + 4 + 2 * 4;
 
 /// A classic group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupMetadata {
-    /// `consumer`, `connect`, …; empty when no member has ever joined.
+    /// The protocol type, such as `consumer` or `connect`. It is empty if no member has ever
+    /// joined.
     pub protocol_type: String,
-    /// Grows with every rebalance.
+    /// The generation, which grows with every rebalance.
     pub generation: i32,
     /// The protocol that the members have agreed on.
     pub protocol: Option<String>,
-    /// Id of the leading member.
+    /// The id of the member that leads the group.
     pub leader: Option<String>,
-    /// Since when it has its state; -1 when that isn't known.
+    /// The time of the group's last change of state, or -1 if that is unknown.
     pub state_timestamp: Timestamp,
     /// The members.
     pub members: Vec<MemberMetadata>,
@@ -33,26 +41,26 @@ pub struct GroupMetadata {
 /// A member of a classic group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberMetadata {
-    /// Its id.
+    /// The member's id.
     pub id: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
     /// The client's own name.
     pub client_id: String,
-    /// Where it comes from, as Java prints an address: a slash before it.
+    /// The client's address with a leading slash, as Java prints it.
     pub client_host: String,
-    /// How long it may take to join again.
+    /// The time that the member may take to join again.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent.
+    /// The time after which a silent member is removed.
     pub session_timeout_ms: i32,
-    /// What it has said about itself for the protocol.
+    /// The member's metadata for the group's protocol.
     pub subscription: Bytes,
-    /// What the leader has assigned to it.
+    /// The assignment that the leader has given the member.
     pub assignment: Bytes,
 }
 
 impl GroupMetadata {
-    /// As a record's value.
+    /// Encodes a record's value.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = VERSION.to_be_bytes().to_vec();
         put_text(&mut out, &self.protocol_type);
@@ -68,7 +76,7 @@ impl GroupMetadata {
         out
     }
 
-    /// From a record's value, versions 0 to 4.
+    /// Decodes a record's value in any version from 0 to 4.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -76,9 +84,9 @@ impl GroupMetadata {
         let mut reader = Reader::new(bytes);
         let version = reader.i16()?;
         let group = match version {
-            0..=VERSION => plain(version, &mut reader)?,
-            VERSION_FLEXIBLE => flexible(&mut reader)?,
-            _ => return Err(RecordError::Version { key: 2, version }),
+            0..=VERSION => read_plain_group(version, &mut reader)?,
+            VERSION_FLEXIBLE => read_flexible_group(&mut reader)?,
+            _ => return Err(RecordError::Version { key: CLASSIC_GROUP, version }),
         };
         reader.end()?;
         Ok(group)
@@ -98,80 +106,88 @@ impl MemberMetadata {
     }
 }
 
-fn plain(version: i16, reader: &mut Reader<'_>) -> Result<GroupMetadata, CompactError> {
+fn read_plain_group(version: i16, reader: &mut Reader<'_>) -> Result<GroupMetadata, CompactError> {
     let owned = |text: Option<&str>| text.map(str::to_owned);
     let protocol_type = reader.plain_string()?.to_owned();
     let generation = reader.i32()?;
     let protocol = owned(reader.nullable_plain_string()?);
     let leader = owned(reader.nullable_plain_string()?);
-    let state_timestamp = if version >= 2 { Timestamp(reader.i64()?) } else { Timestamp::NONE };
+    let state_timestamp =
+        if version >= STATE_TIMESTAMP_FROM { Timestamp(reader.i64()?) } else { Timestamp::NONE };
+
     let count = usize::try_from(reader.i32()?).map_err(|_| CompactError::Null)?;
-    if reader.left() / MEMBER_BYTES_MIN < count {
+    let count_max = reader.left() / MEMBER_BYTES_MIN;
+    if count > count_max {
         return Err(CompactError::Truncated);
     }
     let mut members = Vec::with_capacity(count);
     for _ in 0..count {
-        let id = reader.plain_string()?.to_owned();
-        let instance = if version >= 3 { owned(reader.nullable_plain_string()?) } else { None };
-        let client_id = reader.plain_string()?.to_owned();
-        let client_host = reader.plain_string()?.to_owned();
-        let rebalance = if version >= 1 { reader.i32()? } else { -1 };
-        let session_timeout_ms = reader.i32()?;
-        members.push(MemberMetadata {
-            id,
-            instance,
-            client_id,
-            client_host,
-            rebalance_timeout_ms: rebalance_of(rebalance, session_timeout_ms),
-            session_timeout_ms,
-            subscription: Bytes::copy_from_slice(bytes(reader)?),
-            assignment: Bytes::copy_from_slice(bytes(reader)?),
-        });
+        members.push(read_plain_member(version, reader)?);
     }
     Ok(GroupMetadata { protocol_type, generation, protocol, leader, state_timestamp, members })
 }
 
-fn flexible(reader: &mut Reader<'_>) -> Result<GroupMetadata, CompactError> {
+fn read_plain_member(
+    version: i16,
+    reader: &mut Reader<'_>,
+) -> Result<MemberMetadata, CompactError> {
+    let id = reader.plain_string()?.to_owned();
+    let instance = if version >= INSTANCE_FROM { reader.nullable_plain_string()? } else { None };
+    let client_id = reader.plain_string()?.to_owned();
+    let client_host = reader.plain_string()?.to_owned();
+    let rebalance_timeout_ms = if version >= REBALANCE_TIMEOUT_FROM { reader.i32()? } else { -1 };
+    let session_timeout_ms = reader.i32()?;
+    Ok(MemberMetadata {
+        id,
+        instance: instance.map(str::to_owned),
+        client_id,
+        client_host,
+        rebalance_timeout_ms: effective_rebalance_timeout(rebalance_timeout_ms, session_timeout_ms),
+        session_timeout_ms,
+        subscription: Bytes::copy_from_slice(read_bytes(reader)?),
+        assignment: Bytes::copy_from_slice(read_bytes(reader)?),
+    })
+}
+
+fn read_flexible_group(reader: &mut Reader<'_>) -> Result<GroupMetadata, CompactError> {
     let group = GroupMetadata {
         protocol_type: reader.string()?.to_owned(),
         generation: reader.i32()?,
         protocol: reader.nullable_string()?.map(str::to_owned),
         leader: reader.nullable_string()?.map(str::to_owned),
         state_timestamp: Timestamp(reader.i64()?),
-        members: reader.items(MEMBER_BYTES_MIN / 2, flexible_member)?,
+        // A member can be smaller here, because a compact length may take only one byte.
+        members: reader.items(MEMBER_BYTES_MIN / 2, read_flexible_member)?,
     };
-    reader.tagged(|_, _| Ok(()))?;
+    skip_tags(reader)?;
     Ok(group)
 }
 
-fn flexible_member(reader: &mut Reader<'_>) -> Result<MemberMetadata, CompactError> {
+fn read_flexible_member(reader: &mut Reader<'_>) -> Result<MemberMetadata, CompactError> {
     let id = reader.string()?.to_owned();
     let instance = reader.nullable_string()?.map(str::to_owned);
     let client_id = reader.string()?.to_owned();
     let client_host = reader.string()?.to_owned();
-    let rebalance = reader.i32()?;
+    let rebalance_timeout_ms = reader.i32()?;
     let session_timeout_ms = reader.i32()?;
     let member = MemberMetadata {
         id,
         instance,
         client_id,
         client_host,
-        rebalance_timeout_ms: rebalance_of(rebalance, session_timeout_ms),
+        rebalance_timeout_ms: effective_rebalance_timeout(rebalance_timeout_ms, session_timeout_ms),
         session_timeout_ms,
-        subscription: compact_bytes(reader)?,
-        assignment: compact_bytes(reader)?,
+        subscription: Bytes::from(read_compact_bytes(reader)?),
+        assignment: Bytes::from(read_compact_bytes(reader)?),
     };
-    reader.tagged(|_, _| Ok(()))?;
+    skip_tags(reader)?;
     Ok(member)
 }
 
-fn compact_bytes(reader: &mut Reader<'_>) -> Result<Bytes, CompactError> {
-    reader.items(1, Reader::array::<1>).map(|bytes| Bytes::from(bytes.concat()))
-}
-
-/// Before there was a rebalance timeout, the session's was used for both.
-fn rebalance_of(rebalance: i32, session: i32) -> i32 {
-    if rebalance == -1 { session } else { rebalance }
+/// Old records have no rebalance timeout, which is read as -1. The session timeout then serves as
+/// both.
+fn effective_rebalance_timeout(rebalance_ms: i32, session_ms: i32) -> i32 {
+    if rebalance_ms == -1 { session_ms } else { rebalance_ms }
 }
 
 #[cfg(test)]

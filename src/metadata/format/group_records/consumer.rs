@@ -3,126 +3,142 @@
 
 use bytes::Bytes;
 
-use super::RecordError;
+use super::{CURRENT, MEMBER, MODERN_GROUP, REGULAR_EXPRESSION, RecordError, TARGET};
 use crate::format::compact::{self, CompactError, Reader};
+use crate::format::{read_compact_bytes, skip_tags};
 use crate::units::{Timestamp, TopicId};
 
 const VERSION: i16 = 0;
+/// No struct in these records has more than one tagged field, and that field has this tag.
 const TAG: u32 = 0;
+
+/// The smallest size of a topic in an assignment: its id, its partition count and its tag count.
+const TOPIC_BYTES_MIN: usize = size_of::<TopicId>() + 2;
+/// The smallest size of a classic member's protocol: two lengths and a tag count.
+const PROTOCOL_BYTES_MIN: usize = 3;
+
+// A nullable struct begins with one of these markers.
+const STRUCT_ABSENT: u8 = 0;
+const STRUCT_PRESENT: u8 = 1;
 
 /// Some partitions of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicPartitions {
     /// The topic.
     pub topic_id: TopicId,
-    /// Numbers of its partitions.
+    /// The partition numbers.
     pub partitions: Vec<i32>,
-    /// Epochs at which the partitions were assigned, one for each; empty when not known.
+    /// The epoch at which each partition was assigned. The list is empty if the epochs are unknown.
     pub epochs: Vec<i32>,
 }
 
-/// A member as it subscribes (`ConsumerGroupMemberMetadataValue`).
+/// A member with its subscription (`ConsumerGroupMemberMetadataValue`). *Modern* means that its
+/// group uses the consumer protocol.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ModernMember {
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<String>,
     /// The client's own name.
     pub client_id: String,
-    /// Where it comes from.
+    /// The client's address.
     pub client_host: String,
-    /// Topics it subscribes to by name.
+    /// The topics that the member subscribes to by name.
     pub topics: Vec<String>,
-    /// Topics it subscribes to by a regular expression.
+    /// The regular expression by which the member subscribes to topics.
     pub regex: Option<String>,
-    /// How long it may take to give partitions up.
+    /// The time that the member may take to give up partitions.
     pub rebalance_timeout_ms: i32,
-    /// The assignor it prefers.
+    /// The assignor that the member prefers.
     pub assignor: Option<String>,
-    /// What it said of itself when it speaks the classic protocol.
+    /// The additional fields of a member that uses the classic protocol.
     pub classic: Option<ClassicMember>,
 }
 
 /// A member that speaks the classic protocol in a group with the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClassicMember {
-    /// How long it may be silent.
+    /// The time after which a silent member is removed.
     pub session_timeout_ms: i32,
-    /// Its protocols with what it says about itself for each.
+    /// The name of each protocol that the member supports, with the member's metadata for it.
     pub protocols: Vec<(String, Bytes)>,
 }
 
-/// What a member has (`ConsumerGroupCurrentMemberAssignmentValue`).
+/// A member's current assignment (`ConsumerGroupCurrentMemberAssignmentValue`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CurrentAssignment {
     /// The member's epoch.
     pub epoch: i32,
-    /// The one before.
+    /// The member's previous epoch.
     pub previous_epoch: i32,
-    /// 0 stable, 1 revoking, 2 waiting for others to release, 127 unknown.
+    /// The member's state: 0 stable, 1 revoking, 2 waiting for others to release, 127 unknown.
     pub state: i8,
-    /// Partitions that it has.
+    /// The partitions that the member owns.
     pub assigned: Vec<TopicPartitions>,
-    /// Partitions that it is to give up.
+    /// The partitions that the member must give up.
     pub revoking: Vec<TopicPartitions>,
 }
 
-/// Epoch of a target assignment (`ConsumerGroupTargetAssignmentMetadataValue`).
+/// The epoch of a target assignment (`ConsumerGroupTargetAssignmentMetadataValue`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TargetEpoch {
     /// The epoch.
     pub epoch: i32,
-    /// When it was computed; 0 when that isn't known.
+    /// The time at which the assignment was computed, or 0 if that is unknown.
     pub timestamp: Timestamp,
 }
 
-/// Topics that a regular expression names (`ConsumerGroupRegularExpressionValue`).
+/// The topics that match a regular expression (`ConsumerGroupRegularExpressionValue`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RegularExpression {
     /// The topics.
     pub topics: Vec<String>,
-    /// Version of the metadata that it was resolved with.
+    /// The version of the metadata with which the expression was resolved.
     pub version: i64,
-    /// When it was resolved.
+    /// The time at which the expression was resolved.
     pub timestamp: Timestamp,
 }
 
-pub(super) fn start() -> Vec<u8> {
+/// Starts a value by writing its version.
+pub(super) fn start_value() -> Vec<u8> {
     VERSION.to_be_bytes().to_vec()
 }
 
-pub(super) fn reader(key: i16, bytes: &[u8]) -> Result<Reader<'_>, RecordError> {
+/// Checks a value's version, and returns a reader at its first field. `key_type` is only for the
+/// error.
+pub(super) fn value_reader(key_type: i16, bytes: &[u8]) -> Result<Reader<'_>, RecordError> {
     let mut reader = Reader::new(bytes);
     match reader.i16()? {
         VERSION => Ok(reader),
-        version => Err(RecordError::Version { key, version }),
+        version => Err(RecordError::Version { key: key_type, version }),
     }
 }
 
-pub(super) fn no_tags(out: &mut Vec<u8>) {
+pub(super) fn put_no_tags(out: &mut Vec<u8>) {
     compact::put_tagged(out, &[]);
 }
 
-/// The value of a group's epoch: the hash of its topics' metadata is left out when it is 0.
+/// Encodes a group's epoch and the hash of its topics' metadata. A hash of 0 is left out.
 pub fn encode_group(epoch: i32, hash: i64) -> Vec<u8> {
-    let mut out = start();
+    let mut out = start_value();
     out.extend_from_slice(&epoch.to_be_bytes());
     let tags = if hash == 0 { Vec::new() } else { vec![(TAG, hash.to_be_bytes().to_vec())] };
     compact::put_tagged(&mut out, &tags);
     out
 }
 
-/// A group's epoch and the hash of its topics' metadata.
+/// Decodes a group's epoch and the hash of its topics' metadata.
 pub fn decode_group(bytes: &[u8]) -> Result<(i32, i64), RecordError> {
-    let mut reader = reader(3, bytes)?;
+    let mut reader = value_reader(MODERN_GROUP, bytes)?;
     let epoch = reader.i32()?;
-    let hash = tagged_i64(&mut reader)?;
+    let hash = read_tagged_i64(&mut reader)?;
     reader.end()?;
     Ok((epoch, hash))
 }
 
-fn tagged_i64(reader: &mut Reader<'_>) -> Result<i64, CompactError> {
+/// Reads the tagged fields of a struct whose only one is an `i64`. An absent field is 0.
+fn read_tagged_i64(reader: &mut Reader<'_>) -> Result<i64, CompactError> {
     let mut value = 0;
     reader.tagged(|tag, mut field| {
         if tag == TAG {
@@ -134,12 +150,13 @@ fn tagged_i64(reader: &mut Reader<'_>) -> Result<i64, CompactError> {
 }
 
 impl TargetEpoch {
-    /// As a record's value.
+    /// Encodes a record's value. Its layout is that of a group's epoch, with the timestamp in place
+    /// of the hash.
     pub fn encode(&self) -> Vec<u8> {
         encode_group(self.epoch, self.timestamp.0)
     }
 
-    /// From a record's value.
+    /// Decodes a record's value.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -150,9 +167,9 @@ impl TargetEpoch {
 }
 
 impl ModernMember {
-    /// As a record's value.
+    /// Encodes a record's value.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = start();
+        let mut out = start_value();
         compact::put_nullable_string(&mut out, self.instance.as_deref());
         compact::put_nullable_string(&mut out, self.rack.as_deref());
         compact::put_string(&mut out, &self.client_id);
@@ -161,32 +178,37 @@ impl ModernMember {
         compact::put_nullable_string(&mut out, self.regex.as_deref());
         out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
         compact::put_nullable_string(&mut out, self.assignor.as_deref());
-        // That there is none is written down: without the tag Kafka takes an empty struct.
-        let classic = self.classic.as_ref().map_or_else(|| vec![0], ClassicMember::encode);
+
+        // The tag is written even for null, because Kafka reads a missing tag as an empty struct.
+        let classic = match &self.classic {
+            Some(classic) => classic.encode(),
+            None => vec![STRUCT_ABSENT],
+        };
         compact::put_tagged(&mut out, &[(TAG, classic)]);
         out
     }
 
-    /// From a record's value.
+    /// Decodes a record's value.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &[u8]) -> Result<ModernMember, RecordError> {
-        let mut reader = reader(5, bytes)?;
+        let mut reader = value_reader(MEMBER, bytes)?;
         let owned = |text: Option<&str>| text.map(str::to_owned);
         let mut member = ModernMember {
             instance: owned(reader.nullable_string()?),
             rack: owned(reader.nullable_string()?),
             client_id: reader.string()?.to_owned(),
             client_host: reader.string()?.to_owned(),
-            topics: texts(&mut reader)?,
+            topics: read_texts(&mut reader)?,
             regex: owned(reader.nullable_string()?),
             rebalance_timeout_ms: reader.i32()?,
             assignor: owned(reader.nullable_string()?),
             classic: None,
         };
         reader.tagged(|tag, mut field| {
-            // A struct that may be null says first whether it is there.
+            // The field is a nullable struct, whose first byte is positive if the struct is
+            // present.
             if tag == TAG && field.i8()? > 0 {
                 member.classic = Some(ClassicMember::decode(&mut field)?);
             }
@@ -197,32 +219,32 @@ impl ModernMember {
     }
 }
 
-pub(super) fn texts(reader: &mut Reader<'_>) -> Result<Vec<String>, CompactError> {
+pub(super) fn read_texts(reader: &mut Reader<'_>) -> Result<Vec<String>, CompactError> {
     reader.items(1, |reader| reader.string().map(str::to_owned))
 }
 
 impl ClassicMember {
     fn encode(&self) -> Vec<u8> {
-        let mut out = vec![1];
+        let mut out = vec![STRUCT_PRESENT];
         out.extend_from_slice(&self.session_timeout_ms.to_be_bytes());
         compact::put_items(&mut out, &self.protocols, |out, (name, metadata)| {
             compact::put_string(out, name);
             compact::put_items(out, metadata, |out, byte| out.push(*byte));
-            no_tags(out);
+            put_no_tags(out);
         });
-        no_tags(&mut out);
+        put_no_tags(&mut out);
         out
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<ClassicMember, CompactError> {
         let session_timeout_ms = reader.i32()?;
-        let protocols = reader.items(3, |reader| {
+        let protocols = reader.items(PROTOCOL_BYTES_MIN, |reader| {
             let name = reader.string()?.to_owned();
-            let metadata = reader.items(1, Reader::array::<1>)?.concat();
-            reader.tagged(|_, _| Ok(()))?;
+            let metadata = read_compact_bytes(reader)?;
+            skip_tags(reader)?;
             Ok((name, Bytes::from(metadata)))
         })?;
-        reader.tagged(|_, _| Ok(()))?;
+        skip_tags(reader)?;
         Ok(ClassicMember { session_timeout_ms, protocols })
     }
 }
@@ -232,23 +254,24 @@ fn put_partitions(out: &mut Vec<u8>, topics: &[TopicPartitions]) {
     compact::put_items(out, topics, |out, topic| {
         out.extend_from_slice(&topic.topic_id.0);
         compact::put_items(out, &topic.partitions, put_i32);
-        let mut epochs = Vec::new();
-        if !topic.epochs.is_empty() {
+        if topic.epochs.is_empty() {
+            put_no_tags(out);
+        } else {
+            let mut epochs = Vec::new();
             compact::put_items(&mut epochs, &topic.epochs, put_i32);
+            compact::put_tagged(out, &[(TAG, epochs)]);
         }
-        let tags = if epochs.is_empty() { Vec::new() } else { vec![(TAG, epochs)] };
-        compact::put_tagged(out, &tags);
     });
 }
 
-fn partitions(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, CompactError> {
-    reader.items(18, |reader| {
+fn read_partitions(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, CompactError> {
+    reader.items(TOPIC_BYTES_MIN, |reader| {
         let topic_id = TopicId(reader.array()?);
-        let partitions = reader.items(4, Reader::i32)?;
+        let partitions = reader.items(size_of::<i32>(), Reader::i32)?;
         let mut epochs = Vec::new();
         reader.tagged(|tag, mut field| {
             if tag == TAG {
-                epochs = field.nullable_items(4, Reader::i32)?.unwrap_or_default();
+                epochs = field.nullable_items(size_of::<i32>(), Reader::i32)?.unwrap_or_default();
             }
             Ok(())
         })?;
@@ -256,76 +279,76 @@ fn partitions(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, CompactEr
     })
 }
 
-/// The value of a member's target assignment.
+/// Encodes a member's target assignment as a record's value.
 pub fn encode_target(topics: &[TopicPartitions]) -> Vec<u8> {
-    let mut out = start();
+    let mut out = start_value();
     put_partitions(&mut out, topics);
-    no_tags(&mut out);
+    put_no_tags(&mut out);
     out
 }
 
-/// A member's target assignment.
+/// Decodes a member's target assignment from a record's value.
 pub fn decode_target(bytes: &[u8]) -> Result<Vec<TopicPartitions>, RecordError> {
-    let mut reader = reader(7, bytes)?;
-    let topics = partitions(&mut reader)?;
-    reader.tagged(|_, _| Ok(()))?;
+    let mut reader = value_reader(TARGET, bytes)?;
+    let topics = read_partitions(&mut reader)?;
+    skip_tags(&mut reader)?;
     reader.end()?;
     Ok(topics)
 }
 
 impl CurrentAssignment {
-    /// As a record's value.
+    /// Encodes a record's value.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = start();
+        let mut out = start_value();
         out.extend_from_slice(&self.epoch.to_be_bytes());
         out.extend_from_slice(&self.previous_epoch.to_be_bytes());
         out.extend_from_slice(&self.state.to_be_bytes());
         put_partitions(&mut out, &self.assigned);
         put_partitions(&mut out, &self.revoking);
-        no_tags(&mut out);
+        put_no_tags(&mut out);
         out
     }
 
-    /// From a record's value.
+    /// Decodes a record's value.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &[u8]) -> Result<CurrentAssignment, RecordError> {
-        let mut reader = reader(8, bytes)?;
+        let mut reader = value_reader(CURRENT, bytes)?;
         let current = CurrentAssignment {
             epoch: reader.i32()?,
             previous_epoch: reader.i32()?,
             state: reader.i8()?,
-            assigned: partitions(&mut reader)?,
-            revoking: partitions(&mut reader)?,
+            assigned: read_partitions(&mut reader)?,
+            revoking: read_partitions(&mut reader)?,
         };
-        reader.tagged(|_, _| Ok(()))?;
+        skip_tags(&mut reader)?;
         reader.end()?;
         Ok(current)
     }
 }
 
 impl RegularExpression {
-    /// As a record's value.
+    /// Encodes a record's value.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = start();
+        let mut out = start_value();
         compact::put_items(&mut out, &self.topics, |out, topic| compact::put_string(out, topic));
         out.extend_from_slice(&self.version.to_be_bytes());
         out.extend_from_slice(&self.timestamp.0.to_be_bytes());
-        no_tags(&mut out);
+        put_no_tags(&mut out);
         out
     }
 
-    /// From a record's value.
+    /// Decodes a record's value.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &[u8]) -> Result<RegularExpression, RecordError> {
-        let mut reader = reader(16, bytes)?;
-        let topics = texts(&mut reader)?;
+        let mut reader = value_reader(REGULAR_EXPRESSION, bytes)?;
+        let topics = read_texts(&mut reader)?;
         let version = reader.i64()?;
         let timestamp = Timestamp(reader.i64()?);
-        reader.tagged(|_, _| Ok(()))?;
+        skip_tags(&mut reader)?;
         reader.end()?;
         Ok(RegularExpression { topics, version, timestamp })
     }

@@ -1,13 +1,13 @@
-//! Records of `__consumer_offsets`, as Kafka 4.3.1 writes them (`GroupCoordinatorRecordHelpers`),
-//! and as it and older ones have written them.
+//! The records of `__consumer_offsets`. They are written as Kafka 4.3.1 writes them
+//! (`GroupCoordinatorRecordHelpers`), and the versions of older releases can be read too.
 //!
 //! ```text
 //! key    type i16, fields in the plain encoding (a string has its length as i16)
 //! value  version i16, fields: plain, or flexible as the schema of that version says
 //! ```
 //!
-//! Versions written: 4 of an offset (1 when a client set its own retention), 3 of a classic group,
-//! 0 of everything else.
+//! An offset is written in version 4, or in version 1 if the client has set its own retention. A
+//! classic group is written in version 3, and everything else in version 0.
 
 mod classic;
 mod consumer;
@@ -27,7 +27,20 @@ pub use share::{
 use super::compact::{CompactError, Reader};
 use super::schema::SchemaError;
 
-/// What a record is about.
+// The types of keys. Old releases of Kafka wrote offsets with type 0.
+const OLD_OFFSET: i16 = 0;
+const OFFSET: i16 = 1;
+const CLASSIC_GROUP: i16 = 2;
+const MODERN_GROUP: i16 = 3;
+const PARTITION_METADATA: i16 = 4;
+const MEMBER: i16 = 5;
+const TARGET_EPOCH: i16 = 6;
+const TARGET: i16 = 7;
+const CURRENT: i16 = 8;
+const REGULAR_EXPRESSION: i16 = 16;
+
+/// A record's key. The first string of each variant is the group id. A *modern* group is one with
+/// the consumer protocol (KIP-848).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Key {
     /// An offset that a group has committed (types 0 and 1).
@@ -41,40 +54,40 @@ pub enum Key {
     },
     /// A classic group (type 2).
     Group(String),
-    /// Epoch of a group with the consumer protocol (type 3).
+    /// The epoch of a modern group (type 3).
     ModernGroup(String),
-    /// Its topics, which Kafka has not written since 4.1 (type 4).
+    /// The topics of a modern group, which Kafka has not written since 4.1 (type 4).
     PartitionMetadata(String),
-    /// A member of it (type 5).
+    /// The member of a modern group that has this member id (type 5).
     Member(String, String),
-    /// Epoch of its target assignment (type 6).
+    /// The epoch of a modern group's target assignment (type 6).
     TargetEpoch(String),
-    /// What a member is to have (type 7).
+    /// The target assignment of the member with this id (type 7).
     Target(String, String),
-    /// What a member has (type 8).
+    /// The current assignment of the member with this id (type 8).
     Current(String, String),
-    /// The topics that a regular expression names (type 16).
+    /// The topics that match this regular expression (type 16).
     RegularExpression(String, String),
 }
 
-/// Why bytes are no record that is known here.
+/// The reason why a record cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// A type of key that a newer Kafka, or a feature that isn't here, has written.
+    /// The key's type belongs to a newer Kafka, or to a feature that this broker lacks.
     #[error("records of type {0} are not known")]
     Type(i16),
-    /// A version of a value that isn't known.
+    /// The value's version is unknown.
     #[error("a value of type {key} has the unknown version {version}")]
     Version {
         /// The key's type.
         key: i16,
-        /// As found.
+        /// The value's version.
         version: i16,
     },
-    /// A field is wrong.
+    /// A field is truncated or malformed.
     #[error(transparent)]
     Field(#[from] CompactError),
-    /// As the schema's reader says.
+    /// Decoding the record by its schema has failed.
     #[error(transparent)]
     Schema(#[from] SchemaError),
 }
@@ -83,19 +96,19 @@ impl Key {
     /// The type that begins the key.
     pub fn number(&self) -> i16 {
         match self {
-            Key::Offset { .. } => 1,
-            Key::Group(_) => 2,
-            Key::ModernGroup(_) => 3,
-            Key::PartitionMetadata(_) => 4,
-            Key::Member(..) => 5,
-            Key::TargetEpoch(_) => 6,
-            Key::Target(..) => 7,
-            Key::Current(..) => 8,
-            Key::RegularExpression(..) => 16,
+            Key::Offset { .. } => OFFSET,
+            Key::Group(_) => CLASSIC_GROUP,
+            Key::ModernGroup(_) => MODERN_GROUP,
+            Key::PartitionMetadata(_) => PARTITION_METADATA,
+            Key::Member(..) => MEMBER,
+            Key::TargetEpoch(_) => TARGET_EPOCH,
+            Key::Target(..) => TARGET,
+            Key::Current(..) => CURRENT,
+            Key::RegularExpression(..) => REGULAR_EXPRESSION,
         }
     }
 
-    /// As bytes.
+    /// Encodes the key.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = self.number().to_be_bytes().to_vec();
         match self {
@@ -108,41 +121,43 @@ impl Key {
             | Key::ModernGroup(group)
             | Key::PartitionMetadata(group)
             | Key::TargetEpoch(group) => put_text(&mut out, group),
-            Key::Member(group, other)
-            | Key::Target(group, other)
-            | Key::Current(group, other)
-            | Key::RegularExpression(group, other) => {
+            Key::Member(group, member)
+            | Key::Target(group, member)
+            | Key::Current(group, member) => {
                 put_text(&mut out, group);
-                put_text(&mut out, other);
+                put_text(&mut out, member);
+            }
+            Key::RegularExpression(group, expression) => {
+                put_text(&mut out, group);
+                put_text(&mut out, expression);
             }
         }
         out
     }
 
-    /// From bytes.
+    /// Decodes a key.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Key, RecordError> {
         let mut reader = Reader::new(bytes);
         let number = reader.i16()?;
-        let group = |reader: &mut Reader<'_>| reader.plain_string().map(str::to_owned);
-        let pair =
-            |reader: &mut Reader<'_>| Ok::<_, CompactError>((group(reader)?, group(reader)?));
+        let mut read_text = || reader.plain_string().map(str::to_owned);
         let key = match number {
-            0 | 1 => Key::Offset {
-                group: group(&mut reader)?,
-                topic: group(&mut reader)?,
-                partition: reader.i32()?,
-            },
-            2 => Key::Group(group(&mut reader)?),
-            3 => Key::ModernGroup(group(&mut reader)?),
-            4 => Key::PartitionMetadata(group(&mut reader)?),
-            5 => pair(&mut reader).map(|(group, member)| Key::Member(group, member))?,
-            6 => Key::TargetEpoch(group(&mut reader)?),
-            7 => pair(&mut reader).map(|(group, member)| Key::Target(group, member))?,
-            8 => pair(&mut reader).map(|(group, member)| Key::Current(group, member))?,
-            16 => pair(&mut reader).map(|(group, text)| Key::RegularExpression(group, text))?,
+            OLD_OFFSET | OFFSET => {
+                let group = read_text()?;
+                let topic = read_text()?;
+                let partition = reader.i32()?;
+                Key::Offset { group, topic, partition }
+            }
+            CLASSIC_GROUP => Key::Group(read_text()?),
+            MODERN_GROUP => Key::ModernGroup(read_text()?),
+            PARTITION_METADATA => Key::PartitionMetadata(read_text()?),
+            MEMBER => Key::Member(read_text()?, read_text()?),
+            TARGET_EPOCH => Key::TargetEpoch(read_text()?),
+            TARGET => Key::Target(read_text()?, read_text()?),
+            CURRENT => Key::Current(read_text()?, read_text()?),
+            REGULAR_EXPRESSION => Key::RegularExpression(read_text()?, read_text()?),
             other => return Err(RecordError::Type(other)),
         };
         reader.end()?;
@@ -150,7 +165,8 @@ impl Key {
     }
 }
 
-/// Longest string of the plain encoding; callers hold names against it.
+/// The longest string in the plain encoding. Callers must check names against this limit before
+/// they encode them.
 pub const TEXT_BYTES_MAX: usize = 32_767;
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
@@ -172,7 +188,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], CompactError> {
+fn read_bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], CompactError> {
     let length = usize::try_from(reader.i32()?).map_err(|_| CompactError::Null)?;
     reader.take(length)
 }

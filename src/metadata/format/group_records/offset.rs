@@ -1,13 +1,16 @@
 //! An offset that a group has committed (`OffsetCommitValue`).
 
-use super::{RecordError, put_text};
+use super::{OFFSET, RecordError, put_text};
 use crate::format::compact::{self, Reader};
 use crate::units::{Timestamp, TopicId};
 
-/// Version written.
+/// The version that is normally written.
 const VERSION: i16 = 4;
-/// Version written when the client has set its own retention time.
+/// The version that is written if the client has set its own retention time. No other version has
+/// an expiry time.
 const VERSION_WITH_EXPIRY: i16 = 1;
+const LEADER_EPOCH_FROM: i16 = 3;
+const FLEXIBLE_FROM: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
 
 /// An offset that a group has committed.
@@ -15,20 +18,20 @@ const TOPIC_ID_TAG: u32 = 0;
 pub struct CommittedOffset {
     /// The offset, as the client named it.
     pub offset: i64,
-    /// Leader epoch of the last record consumed; -1 for none.
+    /// The leader epoch of the last consumed record, or -1 for none.
     pub leader_epoch: i32,
-    /// The client's own text.
+    /// A string that the client stores with the offset.
     pub metadata: String,
-    /// When it was committed.
+    /// The time of the commit.
     pub commit_timestamp: Timestamp,
-    /// When it expires, if the client has said so; -1 otherwise.
+    /// The time at which the offset expires if the client has set one, and -1 otherwise.
     pub expire_timestamp: Timestamp,
-    /// Id of the topic; zero when it isn't known.
+    /// The topic's id, or zero if that is unknown.
     pub topic_id: TopicId,
 }
 
 impl CommittedOffset {
-    /// As a record's value.
+    /// Encodes a record's value.
     pub fn encode(&self) -> Vec<u8> {
         let expires = self.expire_timestamp != Timestamp::NONE;
         let version = if expires { VERSION_WITH_EXPIRY } else { VERSION };
@@ -40,6 +43,7 @@ impl CommittedOffset {
             out.extend_from_slice(&self.expire_timestamp.0.to_be_bytes());
             return out;
         }
+
         out.extend_from_slice(&self.leader_epoch.to_be_bytes());
         compact::put_string(&mut out, &self.metadata);
         out.extend_from_slice(&self.commit_timestamp.0.to_be_bytes());
@@ -51,7 +55,7 @@ impl CommittedOffset {
         out
     }
 
-    /// From a record's value, versions 0 to 4.
+    /// Decodes a record's value in any version from 0 to 4.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -59,20 +63,19 @@ impl CommittedOffset {
         let mut reader = Reader::new(bytes);
         let version = reader.i16()?;
         if !(0..=VERSION).contains(&version) {
-            return Err(RecordError::Version { key: 1, version });
+            return Err(RecordError::Version { key: OFFSET, version });
         }
+
         let offset = reader.i64()?;
-        let leader_epoch = if version >= 3 { reader.i32()? } else { -1 };
-        let metadata = match version {
-            4.. => reader.string()?,
-            _ => reader.plain_string()?,
-        };
+        let is_flexible = version >= FLEXIBLE_FROM;
+        let leader_epoch = if version >= LEADER_EPOCH_FROM { reader.i32()? } else { -1 };
+        let metadata = if is_flexible { reader.string()? } else { reader.plain_string()? };
         let metadata = metadata.to_owned();
         let commit_timestamp = Timestamp(reader.i64()?);
         let expire_timestamp =
-            if version == 1 { Timestamp(reader.i64()?) } else { Timestamp::NONE };
+            if version == VERSION_WITH_EXPIRY { Timestamp(reader.i64()?) } else { Timestamp::NONE };
         let mut topic_id = TopicId::ZERO;
-        if version >= 4 {
+        if is_flexible {
             reader.tagged(|tag, mut field| {
                 if tag == TOPIC_ID_TAG {
                     topic_id = TopicId(field.array()?);
@@ -80,6 +83,7 @@ impl CommittedOffset {
                 Ok(())
             })?;
         }
+
         reader.end()?;
         Ok(CommittedOffset {
             offset,

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::consumer::{no_tags, reader, start, texts};
+use super::consumer::{put_no_tags, read_texts, start_value, value_reader};
 use super::{RecordError, TargetEpoch, put_text};
 use crate::format::compact::{self, CompactError, Reader};
+use crate::format::skip_tags;
 use crate::units::TopicId;
 
+// The types of keys.
 const MEMBER: i16 = 10;
 const EPOCH: i16 = 11;
 const TARGET_EPOCH: i16 = 12;
@@ -24,7 +26,8 @@ const TOPIC_BYTES_MIN: usize = size_of::<TopicId>() + 2;
 /// The partitions of a member, by topic.
 pub type ShareAssignment = Vec<(TopicId, Vec<i32>)>;
 
-/// A record of a share group, without the group's id. `None` is a tombstone.
+/// A record of a share group, without the group's id. An `Arc<str>` is a member id, and a value of
+/// `None` is a tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShareGroupRecord {
     /// A member's subscription.
@@ -35,7 +38,7 @@ pub enum ShareGroupRecord {
     TargetEpoch(Option<TargetEpoch>),
     /// The assignment that a member gets with its next heartbeat.
     Target(Arc<str>, Option<ShareAssignment>),
-    /// The assignment that a member was told.
+    /// The assignment that was last sent to a member.
     Current(Arc<str>, Option<ShareCurrent>),
     /// The topics for which the share coordinator may have state.
     Topics(Option<BTreeMap<TopicId, ShareTopic>>),
@@ -106,32 +109,32 @@ impl ShareGroupRecord {
         out
     }
 
-    /// The record's value.
+    /// The record's value, or `None` for a tombstone.
     pub fn value(&self) -> Option<Vec<u8>> {
-        let mut out = start();
+        let mut out = start_value();
         match self {
-            Self::Member(_, it) => put_subscription(&mut out, it.as_ref()?),
-            Self::Epoch(it) => {
-                let ShareEpoch { epoch, hash } = it.as_ref()?;
+            Self::Member(_, subscription) => put_subscription(&mut out, subscription.as_ref()?),
+            Self::Epoch(group_epoch) => {
+                let ShareEpoch { epoch, hash } = group_epoch.as_ref()?;
                 put_i32(&mut out, epoch);
                 out.extend_from_slice(&hash.to_be_bytes());
             }
-            Self::TargetEpoch(it) => return it.as_ref().map(TargetEpoch::encode),
-            Self::Target(_, it) => put_assignment(&mut out, it.as_ref()?),
-            Self::Current(_, it) => {
-                let ShareCurrent { epoch, previous_epoch, assigned } = it.as_ref()?;
+            Self::TargetEpoch(epoch) => return epoch.as_ref().map(TargetEpoch::encode),
+            Self::Target(_, assignment) => put_assignment(&mut out, assignment.as_ref()?),
+            Self::Current(_, current) => {
+                let ShareCurrent { epoch, previous_epoch, assigned } = current.as_ref()?;
                 put_i32(&mut out, epoch);
                 put_i32(&mut out, previous_epoch);
                 out.push(STABLE);
                 put_assignment(&mut out, assigned);
             }
-            Self::Topics(it) => put_topics(&mut out, it.as_ref()?),
+            Self::Topics(topics) => put_topics(&mut out, topics.as_ref()?),
         }
-        no_tags(&mut out);
+        put_no_tags(&mut out);
         Some(out)
     }
 
-    /// Reads a record, and returns it after the id of its group.
+    /// Decodes a record, and returns the id of its group together with the record.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -139,16 +142,14 @@ impl ShareGroupRecord {
         let mut key = Reader::new(key);
         let number = key.i16()?;
         let group = key.plain_string()?;
-        let mut member = || key.plain_string().map(Arc::from);
+        let mut read_member = || key.plain_string().map(Arc::from);
         let record = match number {
-            MEMBER => Self::Member(member()?, read_value(number, value, subscription)?),
-            EPOCH => Self::Epoch(read_value(number, value, |it| {
-                Ok(ShareEpoch { epoch: it.i32()?, hash: it.i64()? })
-            })?),
+            MEMBER => Self::Member(read_member()?, read_value(number, value, read_subscription)?),
+            EPOCH => Self::Epoch(read_value(number, value, read_epoch)?),
             TARGET_EPOCH => Self::TargetEpoch(value.map(TargetEpoch::decode).transpose()?),
-            TARGET => Self::Target(member()?, read_value(number, value, assignment)?),
-            CURRENT => Self::Current(member()?, read_value(number, value, current)?),
-            TOPICS => Self::Topics(read_value(number, value, topics)?),
+            TARGET => Self::Target(read_member()?, read_value(number, value, read_assignment)?),
+            CURRENT => Self::Current(read_member()?, read_value(number, value, read_current)?),
+            TOPICS => Self::Topics(read_value(number, value, read_topics)?),
             other => return Err(RecordError::Type(other)),
         };
         key.end()?;
@@ -164,101 +165,126 @@ fn put_subscription(out: &mut Vec<u8>, subscription: &ShareSubscription) {
     compact::put_nullable_string(out, subscription.rack.as_deref());
     compact::put_string(out, &subscription.client_id);
     compact::put_string(out, &subscription.client_host);
-    compact::put_items(out, &subscription.topics, |out, it| compact::put_string(out, it));
+    compact::put_items(out, &subscription.topics, |out, topic| compact::put_string(out, topic));
 }
 
 fn put_assignment(out: &mut Vec<u8>, assignment: &ShareAssignment) {
     compact::put_items(out, assignment, |out, (topic, partitions)| {
         out.extend_from_slice(&topic.0);
         compact::put_items(out, partitions, put_i32);
-        no_tags(out);
+        put_no_tags(out);
     });
 }
 
+/// Writes Kafka's three lists: the initializing, the initialized and the deleting topics.
 fn put_topics(out: &mut Vec<u8>, topics: &BTreeMap<TopicId, ShareTopic>) {
-    let sets: [fn(&ShareTopic) -> &BTreeSet<i32>; 2] =
-        [|it| &it.initializing, |it| &it.initialized];
-    for set in sets {
-        let listed = Vec::from_iter(topics.iter().filter(|(_, it)| !set(it).is_empty()));
-        compact::put_items(out, &listed, |out, (id, topic)| {
-            out.extend_from_slice(&id.0);
-            compact::put_string(out, &topic.name);
-            compact::put_items(out, &Vec::from_iter(set(topic).iter().copied()), put_i32);
-            no_tags(out);
-        });
-    }
-    let deleting = Vec::from_iter(topics.iter().filter(|(_, it)| it.is_deleting));
+    put_topics_with_partitions(out, topics, |topic| &topic.initializing);
+    put_topics_with_partitions(out, topics, |topic| &topic.initialized);
+
+    let deleting: Vec<_> = topics.iter().filter(|(_, topic)| topic.is_deleting).collect();
     compact::put_items(out, &deleting, |out, (id, topic)| {
         out.extend_from_slice(&id.0);
         compact::put_string(out, &topic.name);
-        no_tags(out);
+        put_no_tags(out);
     });
 }
 
+/// Writes a list of the topics for which `partitions_of` returns any partitions.
+fn put_topics_with_partitions(
+    out: &mut Vec<u8>,
+    topics: &BTreeMap<TopicId, ShareTopic>,
+    partitions_of: fn(&ShareTopic) -> &BTreeSet<i32>,
+) {
+    let entries: Vec<_> =
+        topics.iter().filter(|(_, topic)| !partitions_of(topic).is_empty()).collect();
+    compact::put_items(out, &entries, |out, (id, topic)| {
+        let partitions: Vec<i32> = partitions_of(topic).iter().copied().collect();
+        out.extend_from_slice(&id.0);
+        compact::put_string(out, &topic.name);
+        compact::put_items(out, &partitions, put_i32);
+        put_no_tags(out);
+    });
+}
+
+/// Decodes a value whose fields `read_fields` reads. Returns `None` for a tombstone.
 fn read_value<T>(
-    key: i16,
+    key_type: i16,
     value: Option<&[u8]>,
     read_fields: fn(&mut Reader<'_>) -> Result<T, CompactError>,
 ) -> Result<Option<T>, RecordError> {
     let Some(value) = value else { return Ok(None) };
-    let mut reader = reader(key, value)?;
+    let mut reader = value_reader(key_type, value)?;
     let fields = read_fields(&mut reader)?;
     skip_tags(&mut reader)?;
     reader.end()?;
     Ok(Some(fields))
 }
 
-fn skip_tags(reader: &mut Reader<'_>) -> Result<(), CompactError> {
-    reader.tagged(|_, _| Ok(()))
+fn read_epoch(reader: &mut Reader<'_>) -> Result<ShareEpoch, CompactError> {
+    let epoch = reader.i32()?;
+    let hash = reader.i64()?;
+    Ok(ShareEpoch { epoch, hash })
 }
 
-fn subscription(reader: &mut Reader<'_>) -> Result<ShareSubscription, CompactError> {
+fn read_subscription(reader: &mut Reader<'_>) -> Result<ShareSubscription, CompactError> {
     Ok(ShareSubscription {
         rack: reader.nullable_string()?.map(str::to_owned),
         client_id: reader.string()?.to_owned(),
         client_host: reader.string()?.to_owned(),
-        topics: texts(reader)?,
+        topics: read_texts(reader)?,
     })
 }
 
-fn assignment(reader: &mut Reader<'_>) -> Result<ShareAssignment, CompactError> {
+fn read_assignment(reader: &mut Reader<'_>) -> Result<ShareAssignment, CompactError> {
     reader.items(TOPIC_BYTES_MIN, |reader| {
-        let topic = (TopicId(reader.array()?), reader.items(size_of::<i32>(), Reader::i32)?);
-        skip_tags(reader).map(|()| topic)
+        let topic = TopicId(reader.array()?);
+        let partitions = read_partitions(reader)?;
+        skip_tags(reader)?;
+        Ok((topic, partitions))
     })
 }
 
-fn current(reader: &mut Reader<'_>) -> Result<ShareCurrent, CompactError> {
+fn read_partitions(reader: &mut Reader<'_>) -> Result<Vec<i32>, CompactError> {
+    reader.items(size_of::<i32>(), Reader::i32)
+}
+
+fn read_current(reader: &mut Reader<'_>) -> Result<ShareCurrent, CompactError> {
     let epoch = reader.i32()?;
     let previous_epoch = reader.i32()?;
     let _state = reader.i8()?;
-    Ok(ShareCurrent { epoch, previous_epoch, assigned: assignment(reader)? })
+    Ok(ShareCurrent { epoch, previous_epoch, assigned: read_assignment(reader)? })
 }
 
-/// Kafka's lists overlap during a reset or a deletion. The later list then holds.
-fn topics(reader: &mut Reader<'_>) -> Result<BTreeMap<TopicId, ShareTopic>, CompactError> {
+/// Reads Kafka's three lists of topics. The lists overlap during a reset or a deletion, and the
+/// later list then takes precedence.
+fn read_topics(reader: &mut Reader<'_>) -> Result<BTreeMap<TopicId, ShareTopic>, CompactError> {
     enum List {
         Initializing,
         Initialized,
         Deleting,
     }
+
     let mut topics = BTreeMap::<TopicId, ShareTopic>::new();
     for list in [List::Initializing, List::Initialized, List::Deleting] {
         reader.items(TOPIC_BYTES_MIN, |reader| {
-            let topic = topics.entry(TopicId(reader.array()?)).or_default();
+            let topic_id = TopicId(reader.array()?);
+            let topic = topics.entry(topic_id).or_default();
             let name = reader.string()?.to_owned();
-            let mut partitions = || reader.items(size_of::<i32>(), Reader::i32);
             match list {
-                List::Initializing => topic.initializing.extend(partitions()?),
-                List::Initialized => topic.initialized.extend(partitions()?),
+                List::Initializing => topic.initializing.extend(read_partitions(reader)?),
+                List::Initialized => topic.initialized.extend(read_partitions(reader)?),
                 List::Deleting => *topic = ShareTopic { is_deleting: true, ..Default::default() },
             }
-            topic.initializing.retain(|it| !topic.initialized.contains(it));
+            topic.initializing.retain(|partition| !topic.initialized.contains(partition));
             topic.name = name;
             skip_tags(reader)
         })?;
     }
-    topics.retain(|_, it| it.is_deleting || it.initializing.len() + it.initialized.len() != 0);
+
+    topics.retain(|_, topic| {
+        let has_partitions = !topic.initializing.is_empty() || !topic.initialized.is_empty();
+        topic.is_deleting || has_partitions
+    });
     Ok(topics)
 }
 

@@ -10,8 +10,8 @@ const RECOVERY_STATE_TAG: u32 = 0;
 const ELIGIBLE_TAG: u32 = 1;
 const LAST_KNOWN_TAG: u32 = 2;
 
-/// The tags of a change.
-mod changed {
+/// The tags of a [`PartitionChange`].
+mod change_tag {
     pub const ISR: u32 = 0;
     pub const LEADER: u32 = 1;
     pub const REPLICAS: u32 = 2;
@@ -23,45 +23,47 @@ mod changed {
     pub const DIRECTORIES: u32 = 8;
 }
 
+// In a change, these values mean that the field stays as it is.
 const SAME_LEADER: BrokerId = BrokerId(-2);
 const SAME_RECOVERY_STATE: i8 = -1;
 
-/// Tags with the bytes of their fields, in order.
-type Tagged = Vec<(u32, Vec<u8>)>;
+/// Tagged fields in ascending order, each as its tag and its encoded bytes.
+type TaggedFields = Vec<(u32, Vec<u8>)>;
 
 /// A partition's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionRecord {
     /// The partition.
     pub partition: PartitionId,
-    /// Its topic.
+    /// The partition's topic.
     pub topic_id: TopicId,
-    /// Brokers that hold it.
+    /// The brokers that hold a replica.
     pub replicas: Vec<BrokerId>,
-    /// Those of them in sync.
+    /// The replicas that are in sync.
     pub isr: Vec<BrokerId>,
-    /// Replicas being removed.
+    /// The replicas that a reassignment is removing.
     pub removing: Vec<BrokerId>,
-    /// Replicas being added.
+    /// The replicas that a reassignment is adding.
     pub adding: Vec<BrokerId>,
     /// The leader, -1 for none.
     pub leader: BrokerId,
-    /// 1 while a leader that was elected uncleanly recovers.
+    /// The recovery state, which is 1 while a leader that was elected uncleanly recovers.
     pub recovery_state: i8,
-    /// Rises with each election.
+    /// The leader epoch, which rises with each election.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with each change of the record.
+    /// The partition epoch, which rises with each change of the record.
     pub partition_epoch: i32,
-    /// For each replica the log directory that holds it.
+    /// The log directory of each replica.
     pub directories: Vec<DirectoryId>,
-    /// Replicas that may lead without loss though they are not in sync.
+    /// The eligible leader replicas (ELR), which can lead without loss although they are not in
+    /// sync.
     pub eligible: Option<Vec<BrokerId>>,
-    /// Last known members of that set.
+    /// The last known eligible leader replicas.
     pub last_known_eligible: Option<Vec<BrokerId>>,
 }
 
 impl PartitionRecord {
-    /// The only state that a single broker's partition has.
+    /// The state of a partition on a standalone broker, which is its only replica and its leader.
     pub fn single(
         topic_id: TopicId,
         partition: PartitionId,
@@ -87,34 +89,42 @@ impl PartitionRecord {
 
     /// Applies a change, as Kafka's `PartitionRegistration#merge` does.
     pub fn merge(&mut self, change: &PartitionChange) {
-        fn set<T: Clone>(field: &mut T, changed: &Option<T>) {
-            changed.iter().for_each(|it| field.clone_from(it));
+        fn update<T: Clone>(field: &mut T, new_value: &Option<T>) {
+            if let Some(new_value) = new_value {
+                field.clone_from(new_value);
+            }
         }
+
         self.partition_epoch = self.partition_epoch.wrapping_add(1);
         if let Some(leader) = change.leader {
             self.leader = leader;
             self.leader_epoch.0 = self.leader_epoch.0.wrapping_add(1);
         }
-        set(&mut self.isr, &change.isr);
-        set(&mut self.replicas, &change.replicas);
-        set(&mut self.removing, &change.removing);
-        set(&mut self.adding, &change.adding);
-        set(&mut self.recovery_state, &change.recovery_state);
-        set(&mut self.directories, &change.directories);
-        // Kafka's snapshots have null for an empty set.
-        let or_null = |it: &Vec<BrokerId>| (!it.is_empty()).then(|| it.clone());
-        set(&mut self.eligible, &change.eligible.as_ref().map(or_null));
-        set(&mut self.last_known_eligible, &change.last_known_eligible.as_ref().map(or_null));
+        update(&mut self.isr, &change.isr);
+        update(&mut self.replicas, &change.replicas);
+        update(&mut self.removing, &change.removing);
+        update(&mut self.adding, &change.adding);
+        update(&mut self.recovery_state, &change.recovery_state);
+        update(&mut self.directories, &change.directories);
+
+        // Kafka's snapshots have null for an empty set, so an empty set is stored as `None`.
+        let unless_empty = |brokers: &Vec<BrokerId>| (!brokers.is_empty()).then(|| brokers.clone());
+        if let Some(eligible) = &change.eligible {
+            self.eligible = unless_empty(eligible);
+        }
+        if let Some(last_known_eligible) = &change.last_known_eligible {
+            self.last_known_eligible = unless_empty(last_known_eligible);
+        }
     }
 
-    pub(super) fn take(reader: &mut Reader<'_>, version: u32) -> Result<Self, KraftError> {
+    pub(super) fn read(reader: &mut Reader<'_>, version: u32) -> Result<Self, KraftError> {
         let mut record = PartitionRecord {
-            partition: partition_id(reader)?,
+            partition: read_partition_id(reader)?,
             topic_id: TopicId(reader.array()?),
-            replicas: brokers(reader)?,
-            isr: brokers(reader)?,
-            removing: brokers(reader)?,
-            adding: brokers(reader)?,
+            replicas: read_brokers(reader)?,
+            isr: read_brokers(reader)?,
+            removing: read_brokers(reader)?,
+            adding: read_brokers(reader)?,
             leader: BrokerId(reader.i32()?),
             recovery_state: 0,
             leader_epoch: LeaderEpoch(reader.i32()?),
@@ -124,13 +134,13 @@ impl PartitionRecord {
             last_known_eligible: None,
         };
         if version >= DIRECTORIES_SINCE {
-            record.directories = nullable_directories(reader)?.ok_or(CompactError::Null)?;
+            record.directories = read_nullable_directories(reader)?.ok_or(CompactError::Null)?;
         }
         reader.tagged(|tag, mut field| {
             match tag {
                 RECOVERY_STATE_TAG => record.recovery_state = field.i8()?,
-                ELIGIBLE_TAG => record.eligible = nullable_brokers(&mut field)?,
-                LAST_KNOWN_TAG => record.last_known_eligible = nullable_brokers(&mut field)?,
+                ELIGIBLE_TAG => record.eligible = read_nullable_brokers(&mut field)?,
+                LAST_KNOWN_TAG => record.last_known_eligible = read_nullable_brokers(&mut field)?,
                 _ => return Ok(()),
             }
             field.end()
@@ -138,9 +148,9 @@ impl PartitionRecord {
         Ok(record)
     }
 
-    /// Appends the fields; gives the tagged ones, which are left out at their defaults.
-    pub(super) fn put(&self, out: &mut Vec<u8>) -> Tagged {
-        put_name(out, self.partition, self.topic_id);
+    /// Appends the regular fields, and returns the tagged fields that differ from their defaults.
+    pub(super) fn put(&self, out: &mut Vec<u8>) -> TaggedFields {
+        put_partition_and_topic(out, self.partition, self.topic_id);
         for brokers in [&self.replicas, &self.isr, &self.removing, &self.adding] {
             put_brokers(out, brokers);
         }
@@ -148,16 +158,18 @@ impl PartitionRecord {
             out.extend(number.to_be_bytes());
         }
         put_directories(out, &self.directories);
+
         let state = (self.recovery_state != 0).then(|| self.recovery_state.to_be_bytes().to_vec());
-        present([
+        present_fields([
             (RECOVERY_STATE_TAG, state),
-            (ELIGIBLE_TAG, encoded(&self.eligible, put_brokers)),
-            (LAST_KNOWN_TAG, encoded(&self.last_known_eligible, put_brokers)),
+            (ELIGIBLE_TAG, encode_list(&self.eligible, put_brokers)),
+            (LAST_KNOWN_TAG, encode_list(&self.last_known_eligible, put_brokers)),
         ])
     }
 }
 
-/// A change of a partition's state; `None` where a field stays. Each raises the partition epoch.
+/// A change of a partition's state. A field that is `None` stays as it is. Each change raises the
+/// partition epoch.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the fields are those of a partition's state")]
 pub struct PartitionChange {
@@ -176,30 +188,36 @@ pub struct PartitionChange {
 }
 
 impl PartitionChange {
-    /// What a ClearElr record does to a partition that has eligible replicas.
+    /// The change that a ClearElr record makes to a partition that has eligible leader replicas.
     pub fn clearing_eligible() -> PartitionChange {
         let eligible = Some(Vec::new());
         let last_known_eligible = Some(Vec::new());
         PartitionChange { eligible, last_known_eligible, ..PartitionChange::default() }
     }
 
-    pub(super) fn take(reader: &mut Reader<'_>) -> Result<Self, KraftError> {
-        let partition = partition_id(reader)?;
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, KraftError> {
+        let partition = read_partition_id(reader)?;
         let topic_id = TopicId(reader.array()?);
         let mut change = PartitionChange { partition, topic_id, ..PartitionChange::default() };
         reader.tagged(|tag, mut field| {
             match tag {
-                changed::ISR => change.isr = nullable_brokers(&mut field)?,
-                changed::LEADER => change.leader = unless(SAME_LEADER, BrokerId(field.i32()?)),
-                changed::REPLICAS => change.replicas = nullable_brokers(&mut field)?,
-                changed::REMOVING => change.removing = nullable_brokers(&mut field)?,
-                changed::ADDING => change.adding = nullable_brokers(&mut field)?,
-                changed::RECOVERY_STATE => {
-                    change.recovery_state = unless(SAME_RECOVERY_STATE, field.i8()?);
+                change_tag::ISR => change.isr = read_nullable_brokers(&mut field)?,
+                change_tag::LEADER => {
+                    change.leader = unless_equal(SAME_LEADER, BrokerId(field.i32()?))
                 }
-                changed::ELIGIBLE => change.eligible = nullable_brokers(&mut field)?,
-                changed::LAST_KNOWN => change.last_known_eligible = nullable_brokers(&mut field)?,
-                changed::DIRECTORIES => change.directories = nullable_directories(&mut field)?,
+                change_tag::REPLICAS => change.replicas = read_nullable_brokers(&mut field)?,
+                change_tag::REMOVING => change.removing = read_nullable_brokers(&mut field)?,
+                change_tag::ADDING => change.adding = read_nullable_brokers(&mut field)?,
+                change_tag::RECOVERY_STATE => {
+                    change.recovery_state = unless_equal(SAME_RECOVERY_STATE, field.i8()?);
+                }
+                change_tag::ELIGIBLE => change.eligible = read_nullable_brokers(&mut field)?,
+                change_tag::LAST_KNOWN => {
+                    change.last_known_eligible = read_nullable_brokers(&mut field)?
+                }
+                change_tag::DIRECTORIES => {
+                    change.directories = read_nullable_directories(&mut field)?
+                }
                 _ => return Ok(()),
             }
             field.end()
@@ -207,56 +225,63 @@ impl PartitionChange {
         Ok(change)
     }
 
-    pub(super) fn put(&self, out: &mut Vec<u8>) -> Tagged {
-        put_name(out, self.partition, self.topic_id);
-        present([
-            (changed::ISR, encoded(&self.isr, put_brokers)),
-            (changed::LEADER, self.leader.map(|it| it.0.to_be_bytes().to_vec())),
-            (changed::REPLICAS, encoded(&self.replicas, put_brokers)),
-            (changed::REMOVING, encoded(&self.removing, put_brokers)),
-            (changed::ADDING, encoded(&self.adding, put_brokers)),
-            (changed::RECOVERY_STATE, self.recovery_state.map(|it| it.to_be_bytes().to_vec())),
-            (changed::ELIGIBLE, encoded(&self.eligible, put_brokers)),
-            (changed::LAST_KNOWN, encoded(&self.last_known_eligible, put_brokers)),
-            (changed::DIRECTORIES, encoded(&self.directories, put_directories)),
+    /// Appends the regular fields, and returns a tagged field for each value that changes.
+    pub(super) fn put(&self, out: &mut Vec<u8>) -> TaggedFields {
+        put_partition_and_topic(out, self.partition, self.topic_id);
+        present_fields([
+            (change_tag::ISR, encode_list(&self.isr, put_brokers)),
+            (change_tag::LEADER, self.leader.map(|leader| leader.0.to_be_bytes().to_vec())),
+            (change_tag::REPLICAS, encode_list(&self.replicas, put_brokers)),
+            (change_tag::REMOVING, encode_list(&self.removing, put_brokers)),
+            (change_tag::ADDING, encode_list(&self.adding, put_brokers)),
+            (
+                change_tag::RECOVERY_STATE,
+                self.recovery_state.map(|state| state.to_be_bytes().to_vec()),
+            ),
+            (change_tag::ELIGIBLE, encode_list(&self.eligible, put_brokers)),
+            (change_tag::LAST_KNOWN, encode_list(&self.last_known_eligible, put_brokers)),
+            (change_tag::DIRECTORIES, encode_list(&self.directories, put_directories)),
         ])
     }
 }
 
-pub(super) fn nullable_directories(
+pub(super) fn read_nullable_directories(
     reader: &mut Reader<'_>,
 ) -> Result<Option<Vec<DirectoryId>>, CompactError> {
     reader.nullable_items(size_of::<DirectoryId>(), |reader| reader.array().map(DirectoryId))
 }
 
-fn unless<T: PartialEq>(same: T, value: T) -> Option<T> {
-    (value != same).then_some(value)
+/// Returns `None` if `value` is the marker for a field that does not change.
+fn unless_equal<T: PartialEq>(unchanged: T, value: T) -> Option<T> {
+    (value != unchanged).then_some(value)
 }
 
-fn partition_id(reader: &mut Reader<'_>) -> Result<PartitionId, KraftError> {
+fn read_partition_id(reader: &mut Reader<'_>) -> Result<PartitionId, KraftError> {
     let number = reader.i32()?;
     u32::try_from(number).map(PartitionId).map_err(|_| KraftError::Partition(number))
 }
 
-fn nullable_brokers(reader: &mut Reader<'_>) -> Result<Option<Vec<BrokerId>>, CompactError> {
+fn read_nullable_brokers(reader: &mut Reader<'_>) -> Result<Option<Vec<BrokerId>>, CompactError> {
     reader.nullable_items(size_of::<i32>(), |reader| reader.i32().map(BrokerId))
 }
 
-fn brokers(reader: &mut Reader<'_>) -> Result<Vec<BrokerId>, CompactError> {
-    nullable_brokers(reader)?.ok_or(CompactError::Null)
+fn read_brokers(reader: &mut Reader<'_>) -> Result<Vec<BrokerId>, CompactError> {
+    read_nullable_brokers(reader)?.ok_or(CompactError::Null)
 }
 
-fn present<const N: usize>(fields: [(u32, Option<Vec<u8>>); N]) -> Tagged {
+/// Keeps the tagged fields that have a value.
+fn present_fields<const N: usize>(fields: [(u32, Option<Vec<u8>>); N]) -> TaggedFields {
     fields.into_iter().filter_map(|(tag, bytes)| Some((tag, bytes?))).collect()
 }
 
-fn encoded<T>(items: &Option<Vec<T>>, put: fn(&mut Vec<u8>, &[T])) -> Option<Vec<u8>> {
+/// Encodes a list with `put`, or returns `None` if there is no list.
+fn encode_list<T>(items: &Option<Vec<T>>, put: fn(&mut Vec<u8>, &[T])) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     put(&mut out, items.as_deref()?);
     Some(out)
 }
 
-fn put_name(out: &mut Vec<u8>, partition: PartitionId, topic_id: TopicId) {
+fn put_partition_and_topic(out: &mut Vec<u8>, partition: PartitionId, topic_id: TopicId) {
     out.extend(i32::try_from(partition.0).expect("below 2^31").to_be_bytes());
     out.extend(topic_id.0);
 }

@@ -60,20 +60,23 @@ fn partition() -> impl Strategy<Value = MetadataRecord> {
     let numbers = (0..=i32::MAX.unsigned_abs(), any::<i32>(), any::<i32>(), any::<i32>());
     (numbers, any::<[u8; 16]>(), sets, directories, tagged).prop_map(
         |(numbers, topic_id, sets, directories, tagged)| {
+            let (partition, leader, leader_epoch, partition_epoch) = numbers;
+            let (replicas, isr, removing, adding) = sets;
+            let (recovery_state, eligible, last_known_eligible) = tagged;
             MetadataRecord::Partition(PartitionRecord {
-                partition: PartitionId(numbers.0),
+                partition: PartitionId(partition),
                 topic_id: TopicId(topic_id),
-                replicas: sets.0,
-                isr: sets.1,
-                removing: sets.2,
-                adding: sets.3,
-                leader: BrokerId(numbers.1),
-                recovery_state: tagged.0,
-                leader_epoch: LeaderEpoch(numbers.2),
-                partition_epoch: numbers.3,
+                replicas,
+                isr,
+                removing,
+                adding,
+                leader: BrokerId(leader),
+                recovery_state,
+                leader_epoch: LeaderEpoch(leader_epoch),
+                partition_epoch,
                 directories,
-                eligible: tagged.1,
-                last_known_eligible: tagged.2,
+                eligible,
+                last_known_eligible,
             })
         },
     )
@@ -140,8 +143,8 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
 
 fn quota() -> impl Strategy<Value = QuotaRecord> {
     let kinds = prop_oneof![Just("user"), Just("client-id"), Just("ip")];
-    let part = (kinds.prop_map(str::to_owned), prop::option::of(".{0,20}"));
-    let entity = prop::collection::btree_map(part.0, part.1, 0..3);
+    let names = prop::option::of(".{0,20}");
+    let entity = prop::collection::btree_map(kinds.prop_map(str::to_owned), names, 0..3);
     let value = prop::option::of(any::<f64>().prop_map(kraft_users::QuotaValue));
     (entity, ".{0,20}", value).prop_map(|(entity, key, value)| QuotaRecord { entity, key, value })
 }

@@ -1,4 +1,5 @@
-//! The field lists of the internal topics' records, in the engine's notation for them.
+//! The schemas of the records in Kafka's internal topics. Each text file lists the fields in the
+//! notation of the engine's `format::schema`.
 
 #[cfg(test)]
 mod read;
@@ -7,17 +8,18 @@ use std::sync::LazyLock;
 
 pub use uringlog_engine::format::schema::*;
 
-/// `__cluster_metadata`.
+/// The records of `__cluster_metadata`.
 pub static METADATA: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("metadata.txt")));
-/// `__consumer_offsets`.
+/// The records of `__consumer_offsets`.
 pub static GROUPS: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("groups.txt")));
-/// `__share_group_state`.
+/// The records of `__share_group_state`.
 pub static SHARE_STATE: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("share_state.txt")));
-/// `__remote_log_metadata`.
+/// The records of `__remote_log_metadata`.
 pub static REMOTE_LOG: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("remote_log.txt")));
-/// Values of control records, by the type in their key.
+/// The values of control records, by the type in their key.
 pub static CONTROL: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("control.txt")));
-/// What members of classic consumer groups write into `subscription` (0) and `assignment` (1).
+/// The `subscription` (number 0) and the `assignment` (number 1) of a member of a classic consumer
+/// group.
 pub static CONSUMER: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("consumer.txt")));
 
 #[cfg(test)]

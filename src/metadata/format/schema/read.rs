@@ -1,4 +1,4 @@
-//! Tests that read records by these field lists.
+//! Tests that decode records with the schemas of this module.
 
 mod tests {
     use proptest::prelude::*;
@@ -15,7 +15,8 @@ mod tests {
         let zero = "AAAAAAAAAAAAAAAAAAAAAA";
         let expected = format!(r#"{{"partitionId":7,"topicId":"{zero}","isr":[1]}}"#);
         assert_eq!(value.to_json(), expected);
-        // The same with the tags the other way round, an unknown one between, a wrong size.
+        // The same record with its tags in reverse order, an unknown tag between them, and a wrong
+        // size.
         bytes.truncate(20);
         bytes.extend_from_slice(&[3, 1, 4, 0xff, 0xff, 0xff, 0xfe, 9, 2, 7, 7]);
         bytes.extend_from_slice(&[0, 99, 2, 0, 0, 0, 1]);

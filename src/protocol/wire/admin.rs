@@ -1,5 +1,5 @@
-//! The administrators' requests and answers: like the rest of [`super::control`], a list of its
-//! own.
+//! The administrative requests and their responses. `kafka-protocol` decodes and encodes them, as
+//! it does the messages of [`super::control`].
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -40,7 +40,8 @@ macro_rules! requests {
             $($(#[$about])* $name($request),)*
         }
 
-        /// Decodes a body that passed the guard; `None` when the API is none of these.
+        /// Decodes a body that has passed the guard. Returns `None` if the API is not an
+        /// administrative one.
         pub(super) fn decode(
             key: i16,
             version: i16,
@@ -55,29 +56,29 @@ macro_rules! requests {
 }
 
 requests! {
-    /// Starts SASL.
+    /// Starts a SASL login.
     SaslHandshake(SaslHandshakeRequest) = SASL_HANDSHAKE,
-    /// Goes on with SASL.
+    /// Carries the next message of a SASL login.
     SaslAuthenticate(SaslAuthenticateRequest) = SASL_AUTHENTICATE,
-    /// Log starts to be advanced.
+    /// Advances log start offsets.
     DeleteRecords(DeleteRecordsRequest) = DELETE_RECORDS,
-    /// Which ACLs there are.
+    /// Lists ACLs.
     DescribeAcls(DescribeAclsRequest) = DESCRIBE_ACLS,
-    /// New ACLs.
+    /// Creates ACLs.
     CreateAcls(CreateAclsRequest) = CREATE_ACLS,
-    /// ACLs to be deleted.
+    /// Deletes ACLs.
     DeleteAcls(DeleteAclsRequest) = DELETE_ACLS,
-    /// Settings to be replaced as a whole.
+    /// Replaces all settings of resources.
     AlterConfigs(AlterConfigsRequest) = ALTER_CONFIGS,
-    /// Settings to be changed.
+    /// Changes individual settings.
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest) = INCREMENTAL_ALTER_CONFIGS,
-    /// What has settings.
+    /// Lists the resources that have settings.
     ListConfigResources(ListConfigResourcesRequest) = LIST_CONFIG_RESOURCES,
-    /// Replicas to be moved to another directory.
+    /// Moves replicas to another log directory.
     AlterReplicaLogDirs(AlterReplicaLogDirsRequest) = ALTER_REPLICA_LOG_DIRS,
-    /// Sizes.
+    /// Reads the sizes of log directories and partitions.
     DescribeLogDirs(DescribeLogDirsRequest) = DESCRIBE_LOG_DIRS,
-    /// More partitions.
+    /// Adds partitions to topics.
     CreatePartitions(CreatePartitionsRequest) = CREATE_PARTITIONS,
     /// Creates delegation tokens.
     CreateDelegationToken(CreateDelegationTokenRequest) = CREATE_DELEGATION_TOKEN,
@@ -87,29 +88,29 @@ requests! {
     ExpireDelegationToken(ExpireDelegationTokenRequest) = EXPIRE_DELEGATION_TOKEN,
     /// Describes delegation tokens.
     DescribeDelegationToken(DescribeDelegationTokenRequest) = DESCRIBE_DELEGATION_TOKEN,
-    /// Leaders to be elected.
+    /// Elects leaders.
     ElectLeaders(ElectLeadersRequest) = ELECT_LEADERS,
-    /// Replicas to be moved to other brokers.
+    /// Moves replicas to other brokers.
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest)
         = ALTER_PARTITION_REASSIGNMENTS,
-    /// Replicas that are moving.
+    /// Lists the replicas that are moving.
     ListPartitionReassignments(ListPartitionReassignmentsRequest) = LIST_PARTITION_REASSIGNMENTS,
-    /// Which quotas there are.
+    /// Lists quotas.
     DescribeClientQuotas(DescribeClientQuotasRequest) = DESCRIBE_CLIENT_QUOTAS,
-    /// Quotas to be changed.
+    /// Changes quotas.
     AlterClientQuotas(AlterClientQuotasRequest) = ALTER_CLIENT_QUOTAS,
-    /// Which users have credentials.
+    /// Lists the users that have SCRAM credentials.
     DescribeUserScramCredentials(DescribeUserScramCredentialsRequest)
         = DESCRIBE_USER_SCRAM_CREDENTIALS,
-    /// Credentials to be changed.
+    /// Changes SCRAM credentials.
     AlterUserScramCredentials(AlterUserScramCredentialsRequest) = ALTER_USER_SCRAM_CREDENTIALS,
-    /// State of the metadata log.
+    /// Reads the replication state of the metadata log.
     DescribeQuorum(DescribeQuorumRequest) = DESCRIBE_QUORUM,
-    /// Feature levels to be changed.
+    /// Changes the levels of features.
     UpdateFeatures(UpdateFeaturesRequest) = UPDATE_FEATURES,
-    /// A broker to be forgotten.
+    /// Removes a broker's registration.
     UnregisterBroker(UnregisterBrokerRequest) = UNREGISTER_BROKER,
-    /// Topics, page by page.
+    /// Describes topics and their partitions, page by page.
     DescribeTopicPartitions(DescribeTopicPartitionsRequest) = DESCRIBE_TOPIC_PARTITIONS,
 }
 
@@ -121,7 +122,7 @@ macro_rules! responses {
     };
 }
 
-// What each of these may hold has a place in every version.
+// These responses need no `fit`: every version can encode all the values that they are given.
 responses! {
     SaslHandshakeResponse = SASL_HANDSHAKE,
     SaslAuthenticateResponse = SASL_AUTHENTICATE,
@@ -196,7 +197,7 @@ impl ControlResponse for DescribeQuorumResponse {
 impl ControlResponse for UpdateFeaturesResponse {
     const API: i16 = api::UPDATE_FEATURES;
 
-    /// From version 2 on there is one outcome for all.
+    /// From version 2 on, one error code covers all features.
     fn fit(&mut self, version: i16) {
         if version >= 2 {
             self.results.clear();
@@ -204,8 +205,8 @@ impl ControlResponse for UpdateFeaturesResponse {
     }
 }
 
-/// First version of DescribeLogDirs that tells whether a directory is cordoned (KIP-1066). The
-/// crate stops before it.
+/// The first version of DescribeLogDirs that says whether a directory is cordoned, that is, closed
+/// to new replicas (KIP-1066). `kafka-protocol` lacks this version.
 const CORDONED_FROM: i16 = 5;
 
 impl ControlResponse for DescribeLogDirsResponse {
@@ -224,7 +225,7 @@ impl ControlResponse for DescribeLogDirsResponse {
     }
 }
 
-/// Encodes the response to DescribeLogDirs, with whether its one directory is cordoned.
+/// Encodes the response to DescribeLogDirs. `is_cordoned` applies to the broker's only directory.
 ///
 /// # Errors
 /// As [`control::encode`].
@@ -236,9 +237,11 @@ pub fn encode_log_dirs(
     if header.version < CORDONED_FROM {
         return control::encode(header, response);
     }
+
     let range = versions::check(api::DESCRIBE_LOG_DIRS, header.version)?;
     let has_tags = range.response_header_has_tags(header.version);
     let mut writer = Writer::response(header.correlation_id, has_tags, 0);
+
     writer.i32(response.throttle_time_ms);
     writer.i16(response.error_code);
     writer.array(Some(response.results.len()));

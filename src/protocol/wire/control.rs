@@ -1,7 +1,11 @@
-//! Everything but Produce and Fetch: `kafka-protocol`'s messages behind the [`guard`].
+//! The control requests, which are all but Produce and Fetch, and their responses.
 //!
-//! A response is filled for the newest version; [`ControlResponse::fit`] clears what an older one
-//! doesn't have, since the crate refuses to encode a field that would be lost.
+//! `kafka-protocol`, called the codec here, decodes a request after the [`guard`] has checked its
+//! lengths.
+//!
+//! A handler fills in a response for the newest version. [`ControlResponse::fit`] then clears the
+//! fields that an older version lacks, because the codec refuses to encode a value that would be
+//! lost.
 
 mod share_groups;
 mod transactions;
@@ -33,71 +37,72 @@ use super::offsets;
 use super::share_state::{self, ShareStateRequest};
 use super::text::{self, InvalidIds};
 use super::versions::{self, ADVERTISED, ApiRange, api};
-use super::write::{Message, Writer};
+use super::write::{EncodeError, Message, Writer};
 use crate::units::ByteCount;
 
-/// Authorized operations of a client that didn't ask for them, and all that versions without the
-/// field may have.
+/// The authorized operations for a client that did not ask for them. In versions without the field,
+/// the codec accepts only this value.
 pub const NO_AUTHORIZED_OPERATIONS: i32 = i32::MIN;
 
 /// A decoded request of any API but Produce and Fetch.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
-    /// What the broker speaks.
+    /// Lists the APIs and versions that the broker supports.
     ApiVersions(ApiVersionsRequest),
-    /// Topics, partitions, leaders.
+    /// Describes topics, their partitions and their leaders.
     Metadata(MetadataRequest),
-    /// Offsets by time.
+    /// Looks up offsets by time.
     ListOffsets(ListOffsetsRequest),
-    /// New topics.
+    /// Creates topics.
     CreateTopics(CreateTopicsRequest),
-    /// Topics to be deleted.
+    /// Deletes topics.
     DeleteTopics(DeleteTopicsRequest),
-    /// Who coordinates.
+    /// Finds the coordinator of a key, such as a group id.
     FindCoordinator(FindCoordinatorRequest),
-    /// Ends of leader epochs.
+    /// Finds the end offsets of leader epochs.
     OffsetForLeaderEpoch(OffsetForLeaderEpochRequest),
-    /// Brokers and controller.
+    /// Describes the brokers and the controller.
     DescribeCluster(DescribeClusterRequest),
-    /// Settings.
+    /// Reads settings.
     DescribeConfigs(DescribeConfigsRequest),
-    /// A producer's id.
+    /// Gives a producer its id.
     InitProducerId(InitProducerIdRequest),
-    /// Something of an administrator.
+    /// An administrative request.
     Admin(AdminRequest),
-    /// Transactions.
+    /// A request about transactions.
     Transactions(TransactionRequest),
     /// Operations on the stored state of share-partitions.
     ShareState(ShareStateRequest),
-    /// Offsets of a group to be kept.
+    /// Commits offsets of a group.
     OffsetCommit(OffsetCommitRequest),
-    /// Offsets of groups.
+    /// Reads the committed offsets of groups.
     OffsetFetch(OffsetFetchRequest),
-    /// A member that joins.
+    /// Joins a classic group.
     JoinGroup(JoinGroupRequest),
-    /// A member that is there.
+    /// Keeps the session of a classic group's member alive.
     Heartbeat(HeartbeatRequest),
-    /// Members that leave.
+    /// Removes members from a group.
     LeaveGroup(LeaveGroupRequest),
-    /// Assignments.
+    /// Passes the leader's assignments to the members of a classic group.
     SyncGroup(SyncGroupRequest),
-    /// Members and assignments of groups.
+    /// Describes the members and assignments of groups.
     DescribeGroups(DescribeGroupsRequest),
-    /// The groups of a broker.
+    /// Lists the groups that this broker coordinates.
     ListGroups(ListGroupsRequest),
-    /// Groups to be deleted.
+    /// Deletes groups.
     DeleteGroups(DeleteGroupsRequest),
-    /// Offsets of a group to be deleted.
+    /// Deletes committed offsets of a group.
     OffsetDelete(OffsetDeleteRequest),
-    /// A member of a group whose coordinator assigns.
+    /// The heartbeat of a member of a group with the consumer protocol (KIP-848).
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// Such groups, their members.
+    /// Describes groups with the consumer protocol, and their members.
     ConsumerGroupDescribe(ConsumerGroupDescribeRequest),
     /// A request to the coordinator of a share group.
     ShareGroups(ShareGroupRequest),
 }
 
-/// Decodes a request's body; see [`super::frame::split`]. Malformed bytes in ids are replaced.
+/// Decodes a request's body, as [`super::frame::split`] returns it. Bytes in ids that are not UTF-8
+/// are replaced.
 ///
 /// # Errors
 /// [`WireError`]: unsupported API or version, a length that doesn't fit, too many array elements,
@@ -119,9 +124,11 @@ pub fn decode_counted(
     let version = header.version;
     versions::check(key, version)?;
     let elements = guard::check_request(key, version, &body)?;
-    decode_checked(header, body, ids).map(|request| (request, elements))
+    let request = decode_checked(header, body, ids)?;
+    Ok((request, elements))
 }
 
+/// Decodes a body that has passed the guard.
 fn decode_checked(
     header: &RequestHeader,
     body: BytesMut,
@@ -129,6 +136,8 @@ fn decode_checked(
 ) -> Result<Request, WireError> {
     let key = header.api_key;
     let version = header.version;
+
+    // The requests that the codec cannot read have handwritten decoders.
     if version >= offsets::IDS_FROM {
         match key {
             api::OFFSET_COMMIT => {
@@ -141,12 +150,18 @@ fn decode_checked(
     if share_state::has(key) {
         return ShareStateRequest::decode(key, version, body, ids).map(Request::ShareState);
     }
+
     let body = body.freeze();
-    // The codec's error does not say whether a string was its cause.
-    decode_strictly(key, version, body.clone()).or_else(|error| {
-        let replaced = text::replace_in_request(key, version, &body, ids)?;
-        decode_strictly(key, version, replaced.ok_or(error)?)
-    })
+    let strict_error = match decode_strictly(key, version, body.clone()) {
+        Ok(request) => return Ok(request),
+        Err(error) => error,
+    };
+
+    // The codec's error does not say whether a string that is not UTF-8 was its cause.
+    match text::replace_in_request(key, version, &body, ids)? {
+        Some(repaired_body) => decode_strictly(key, version, repaired_body),
+        None => Err(strict_error),
+    }
 }
 
 /// Decodes with `kafka-protocol`, which refuses strings that are not UTF-8.
@@ -205,20 +220,21 @@ pub(super) fn decode_body<M: Decodable>(
     // `map_err` and its closure would be compiled for each type of message.
     match M::decode(body, codec_version(key, version)) {
         Ok(message) => Ok(message),
-        Err(why) => Err(malformed(key, version, why)),
+        Err(error) => Err(malformed(key, version, error)),
     }
 }
 
 /// Converts an error of the codec.
 #[cold]
-pub(crate) fn malformed(api_key: i16, version: i16, why: impl Display) -> WireError {
-    WireError::Malformed { api_key, version, text: why.to_string() }
+pub(crate) fn malformed(api_key: i16, version: i16, error: impl Display) -> WireError {
+    WireError::Malformed { api_key, version, text: error.to_string() }
 }
 
-/// The version as `kafka-protocol` knows it. ListOffsets 11 is laid out as 10 is; it only allows
-/// one more special timestamp (-6), and the crate stops at 10. A request of DescribeLogDirs 5 is
-/// laid out as one of 4. Answers to WriteTxnMarkers are the
-/// same in both versions, and the crate has the first.
+/// Maps a version that `kafka-protocol` lacks to an older one with the same layout.
+///
+/// ListOffsets 11 differs from 10 only in allowing one more special timestamp (-6). The request of
+/// DescribeLogDirs is the same in versions 4 and 5, and the response to WriteTxnMarkers is the same
+/// in versions 1 and 2.
 fn codec_version(api_key: i16, version: i16) -> i16 {
     match api_key {
         api::LIST_OFFSETS => version.min(10),
@@ -230,10 +246,10 @@ fn codec_version(api_key: i16, version: i16) -> i16 {
 
 /// A response that [`encode`] can write in any version that is served.
 pub trait ControlResponse: Encodable + Decodable {
-    /// Its API.
+    /// The number of the response's API.
     const API: i16;
 
-    /// Clears or moves what `version` doesn't have.
+    /// Clears the fields that `version` lacks, or moves their values to the fields that it has.
     fn fit(&mut self, version: i16) {
         let _ = version;
     }
@@ -242,8 +258,8 @@ pub trait ControlResponse: Encodable + Decodable {
 /// Encodes a response as a whole frame, size prefix included.
 ///
 /// # Errors
-/// [`WireError::Unsupported`]; [`WireError::Malformed`] when a field has no place in this version,
-/// null where there may be none for example; [`WireError::ResponseTooLarge`].
+/// [`WireError::Unsupported`] and [`WireError::ResponseTooLarge`]. [`WireError::Malformed`] if this
+/// version cannot hold a field's value, such as a null in a field that is not nullable.
 pub fn encode<A: ControlResponse>(
     header: &RequestHeader,
     mut response: A,
@@ -259,12 +275,15 @@ fn encode_fitted(
     response: &dyn Message,
 ) -> Result<Bytes, WireError> {
     let range = versions::check(api_key, version)?;
-    let codec = codec_version(api_key, version);
-    let error = |text| WireError::Malformed { api_key, version, text };
-    let size = response.encoded_bytes(codec).map_err(error)?;
+    let body_version = codec_version(api_key, version);
+    let to_wire_error = |error: EncodeError| malformed(api_key, version, error);
+    let body_bytes = response.encoded_bytes(body_version).map_err(to_wire_error)?;
+
     let has_tags = range.response_header_has_tags(version);
-    let mut writer = Writer::response(correlation_id, has_tags, HEADER_BYTES_MIN + 1 + size);
-    writer.message(response, codec).map_err(error)?;
+    // The extra byte is the header's count of tagged fields.
+    let capacity = HEADER_BYTES_MIN + 1 + body_bytes;
+    let mut writer = Writer::response(correlation_id, has_tags, capacity);
+    writer.message(response, body_version).map_err(to_wire_error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
@@ -273,7 +292,8 @@ fn encode_fitted(
 /// # Errors
 /// [`WireError`]: unsupported version, a length that doesn't fit, or what the codec refuses.
 pub fn decode_response<A: ControlResponse>(version: i16, body: BytesMut) -> Result<A, WireError> {
-    decode_body(A::API, version, &mut checked_response(A::API, version, body)?)
+    let mut body = checked_response(A::API, version, body)?;
+    decode_body(A::API, version, &mut body)
 }
 
 fn checked_response(api_key: i16, version: i16, body: BytesMut) -> Result<Bytes, WireError> {
@@ -281,7 +301,7 @@ fn checked_response(api_key: i16, version: i16, body: BytesMut) -> Result<Bytes,
     Ok(body.freeze())
 }
 
-/// The response to ApiVersions: everything that is advertised. Features are the broker's to add.
+/// The response to ApiVersions, with every advertised API. The broker adds the features.
 pub fn api_versions() -> ApiVersionsResponse {
     let ranges = ADVERTISED.iter().map(api_version).collect();
     ApiVersionsResponse::default().with_api_keys(ranges)
@@ -294,8 +314,9 @@ fn api_version(range: &ApiRange) -> ApiVersion {
         .with_max_version(range.max)
 }
 
-/// The response to an ApiVersions request whose version isn't known (KIP-511): version 0, error 35,
-/// and the range of ApiVersions, from which the client takes its next try.
+/// Encodes the response to an ApiVersions request of an unknown version (KIP-511). The response has
+/// version 0, the error UNSUPPORTED_VERSION, and the range of ApiVersions, from which the client
+/// picks the version of its next attempt.
 ///
 /// # Errors
 /// Never in practice; the types allow [`WireError::ResponseTooLarge`].
@@ -307,12 +328,15 @@ pub fn api_versions_unsupported(correlation_id: i32) -> Result<Bytes, WireError>
     encode_fitted(range.key, 0, correlation_id, &response)
 }
 
-/// Whether a client may call itself, or its version, so (`ApiVersionsRequest.isValid`): letters,
-/// digits, `-` and `.`, beginning and ending with a letter or digit. Error 42 otherwise.
+/// Whether a client's software name or version is valid (`ApiVersionsRequest.isValid`). A valid one
+/// has only letters, digits, `-` and `.`, and begins and ends with a letter or digit. The broker
+/// responds to any other with INVALID_REQUEST.
 pub fn is_software_name(name: &str) -> bool {
-    let ends = [name.bytes().next(), name.bytes().last()];
-    ends.iter().all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
+    let bytes = name.as_bytes();
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-.".contains(byte);
+    bytes.first().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.iter().all(is_allowed)
 }
 
 impl ControlResponse for ApiVersionsResponse {
@@ -346,8 +370,9 @@ impl ControlResponse for ListOffsetsResponse {
 
     fn fit(&mut self, version: i16) {
         if version < 4 {
-            let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.for_each(|partition| partition.leader_epoch = -1);
+            for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.leader_epoch = -1;
+            }
         }
     }
 }
@@ -355,17 +380,17 @@ impl ControlResponse for ListOffsetsResponse {
 impl ControlResponse for FindCoordinatorResponse {
     const API: i16 = api::FIND_COORDINATOR;
 
-    /// Before version 4 there is one coordinator, whose fields are the response's own.
+    /// Before version 4, a response has one coordinator, whose fields are at the top level.
     fn fit(&mut self, version: i16) {
         if version >= 4 {
             return;
         }
-        if let Some(only) = self.coordinators.drain(..).next() {
-            self.error_code = only.error_code;
-            self.error_message = only.error_message;
-            self.node_id = only.node_id;
-            self.host = only.host;
-            self.port = only.port;
+        if let Some(coordinator) = self.coordinators.drain(..).next() {
+            self.error_code = coordinator.error_code;
+            self.error_message = coordinator.error_message;
+            self.node_id = coordinator.node_id;
+            self.host = coordinator.host;
+            self.port = coordinator.port;
         }
     }
 }
@@ -374,11 +399,14 @@ impl ControlResponse for DescribeClusterResponse {
     const API: i16 = api::DESCRIBE_CLUSTER;
 
     fn fit(&mut self, version: i16) {
+        const ENDPOINTS_OF_BROKERS: i8 = 1;
         if version < 1 {
-            self.endpoint_type = 1;
+            self.endpoint_type = ENDPOINTS_OF_BROKERS;
         }
         if version < 2 {
-            self.brokers.iter_mut().for_each(|broker| broker.is_fenced = false);
+            for broker in &mut self.brokers {
+                broker.is_fenced = false;
+            }
         }
     }
 }
@@ -457,19 +485,19 @@ fn encode_any_request(
     request_frame(header, range, codec_version(api_key, header.version), request)
 }
 
-/// Encodes a request as a whole frame, with the body in the version `codec`.
+/// Encodes a request as a whole frame, with the body in `body_version`.
 pub(crate) fn request_frame(
     header: &RequestHeader,
     range: &ApiRange,
-    codec: i16,
+    body_version: i16,
     request: &dyn Message,
 ) -> Result<Bytes, WireError> {
     let api_key = header.api_key;
     let version = header.version;
-    let error = |text| WireError::Malformed { api_key, version, text };
-    let size = request.encoded_bytes(codec).map_err(error)?;
-    let mut writer = header.start(range, size);
-    writer.message(request, codec).map_err(error)?;
+    let to_wire_error = |error: EncodeError| malformed(api_key, version, error);
+    let body_bytes = request.encoded_bytes(body_version).map_err(to_wire_error)?;
+    let mut writer = header.start(range, body_bytes);
+    writer.message(request, body_version).map_err(to_wire_error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 

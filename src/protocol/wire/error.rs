@@ -1,11 +1,11 @@
-//! Kafka's error codes, and why bytes are no request.
+//! Kafka's error codes, and the errors of decoding and encoding messages.
 
 use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[$meta:meta])* $name:ident = $code:literal $text:literal,)*) => {
-        /// An error code as answers carry it; numbers and names are those of Kafka's `Errors`.
-        /// Only codes that this broker sends or its client acts upon have a variant.
+        /// An error code in a response. The numbers and names are those of Kafka's `Errors`. Only
+        /// the codes that this broker sends or its client acts upon have a variant.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum ErrorCode {
             $($(#[$meta])* $name,)*
@@ -57,7 +57,7 @@ error_codes! {
     LeaderNotAvailable = 5 "LEADER_NOT_AVAILABLE",
     /// Another broker leads the partition.
     NotLeaderOrFollower = 6 "NOT_LEADER_OR_FOLLOWER",
-    /// The time that the request allowed is over.
+    /// The request's timeout has expired.
     RequestTimedOut = 7 "REQUEST_TIMED_OUT",
     /// The broker is not available.
     BrokerNotAvailable = 8 "BROKER_NOT_AVAILABLE",
@@ -65,9 +65,9 @@ error_codes! {
     ReplicaNotAvailable = 9 "REPLICA_NOT_AVAILABLE",
     /// The batch is above `max.message.bytes`.
     MessageTooLarge = 10 "MESSAGE_TOO_LARGE",
-    /// The text beside an offset is too long.
+    /// The metadata string of a committed offset is too long.
     OffsetMetadataTooLarge = 12 "OFFSET_METADATA_TOO_LARGE",
-    /// The connection broke before the answer came.
+    /// The connection broke before the response came.
     NetworkException = 13 "NETWORK_EXCEPTION",
     /// The coordinator is still loading.
     CoordinatorLoadInProgress = 14 "COORDINATOR_LOAD_IN_PROGRESS",
@@ -75,13 +75,13 @@ error_codes! {
     CoordinatorNotAvailable = 15 "COORDINATOR_NOT_AVAILABLE",
     /// Another broker coordinates the key.
     NotCoordinator = 16 "NOT_COORDINATOR",
-    /// The topic's name is illegal or it may not be used so.
+    /// The topic's name is illegal, or the topic does not allow this operation.
     InvalidTopicException = 17 "INVALID_TOPIC_EXCEPTION",
     /// The batch is larger than a segment may be.
     RecordListTooLarge = 18 "RECORD_LIST_TOO_LARGE",
     /// Too few replicas are in sync; nothing was appended.
     NotEnoughReplicas = 19 "NOT_ENOUGH_REPLICAS",
-    /// Appended, but to too few replicas.
+    /// The batch was appended, but too few replicas are in sync.
     NotEnoughReplicasAfterAppend = 20 "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
     /// Acks is none of -1, 0 and 1.
     InvalidRequiredAcks = 21 "INVALID_REQUIRED_ACKS",
@@ -95,7 +95,7 @@ error_codes! {
     UnknownMemberId = 25 "UNKNOWN_MEMBER_ID",
     /// The session timeout is not allowed.
     InvalidSessionTimeout = 26 "INVALID_SESSION_TIMEOUT",
-    /// The members are to join again.
+    /// The group is rebalancing, so its members must join again.
     RebalanceInProgress = 27 "REBALANCE_IN_PROGRESS",
     /// The commit is larger than it may be.
     InvalidCommitOffsetSize = 28 "INVALID_COMMIT_OFFSET_SIZE",
@@ -103,7 +103,7 @@ error_codes! {
     TopicAuthorizationFailed = 29 "TOPIC_AUTHORIZATION_FAILED",
     /// The principal may not use the group.
     GroupAuthorizationFailed = 30 "GROUP_AUTHORIZATION_FAILED",
-    /// The principal may not do this.
+    /// The principal may not perform this operation on the cluster.
     ClusterAuthorizationFailed = 31 "CLUSTER_AUTHORIZATION_FAILED",
     /// A record's timestamp is outside the allowed range.
     InvalidTimestamp = 32 "INVALID_TIMESTAMP",
@@ -127,7 +127,7 @@ error_codes! {
     NotController = 41 "NOT_CONTROLLER",
     /// The request contradicts itself or the protocol.
     InvalidRequest = 42 "INVALID_REQUEST",
-    /// The record format can't do this.
+    /// The record format does not support this operation.
     UnsupportedForMessageFormat = 43 "UNSUPPORTED_FOR_MESSAGE_FORMAT",
     /// The request violates a policy.
     PolicyViolation = 44 "POLICY_VIOLATION",
@@ -147,7 +147,7 @@ error_codes! {
     ConcurrentTransactions = 51 "CONCURRENT_TRANSACTIONS",
     /// Another coordinator has taken over.
     TransactionCoordinatorFenced = 52 "TRANSACTION_COORDINATOR_FENCED",
-    /// The principal may not use the id.
+    /// The principal may not use the transactional id.
     TransactionalIdAuthorizationFailed = 53 "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
     /// There is no authorizer.
     SecurityDisabled = 54 "SECURITY_DISABLED",
@@ -163,7 +163,7 @@ error_codes! {
     UnknownProducerId = 59 "UNKNOWN_PRODUCER_ID",
     /// The broker issues no delegation tokens.
     DelegationTokenAuthDisabled = 61 "DELEGATION_TOKEN_AUTH_DISABLED",
-    /// Delegation tokens are for clients that have proved a name.
+    /// Only authenticated clients may ask for delegation tokens.
     DelegationTokenRequestNotAllowed = 64 "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED",
     /// The group has members.
     NonEmptyGroup = 68 "NON_EMPTY_GROUP",
@@ -181,15 +181,15 @@ error_codes! {
     FencedLeaderEpoch = 74 "FENCED_LEADER_EPOCH",
     /// The request's leader epoch is newer than ours.
     UnknownLeaderEpoch = 75 "UNKNOWN_LEADER_EPOCH",
-    /// The version doesn't allow the codec.
+    /// The request's version does not allow the compression codec.
     UnsupportedCompressionType = 76 "UNSUPPORTED_COMPRESSION_TYPE",
     /// The broker epoch is not that of the broker's registration.
     StaleBrokerEpoch = 77 "STALE_BROKER_EPOCH",
     /// The leader doesn't know its high watermark yet.
     OffsetNotAvailable = 78 "OFFSET_NOT_AVAILABLE",
-    /// The partition has the leader that it should have.
+    /// The partition already has the leader that the election would choose.
     ElectionNotNeeded = 84 "ELECTION_NOT_NEEDED",
-    /// Nothing is being moved.
+    /// The partition is not being reassigned.
     NoReassignmentInProgress = 85 "NO_REASSIGNMENT_IN_PROGRESS",
     /// The member has to join with the id that it is given.
     MemberIdRequired = 79 "MEMBER_ID_REQUIRED",
@@ -235,7 +235,7 @@ error_codes! {
     TransactionalIdNotFound = 105 "TRANSACTIONAL_ID_NOT_FOUND",
     /// A fetch session mixed names and ids.
     FetchSessionTopicIdError = 106 "FETCH_SESSION_TOPIC_ID_ERROR",
-    /// A member of the wanted ISR is fenced, is stopping, or has restarted.
+    /// A member of the proposed ISR is fenced, is stopping, or has restarted.
     IneligibleReplica = 107 "INELIGIBLE_REPLICA",
     /// The change of the ISR has ended a reassignment, and another broker leads.
     NewLeaderElected = 108 "NEW_LEADER_ELECTED",
@@ -243,13 +243,13 @@ error_codes! {
     OffsetMovedToTieredStorage = 109 "OFFSET_MOVED_TO_TIERED_STORAGE",
     /// The member's epoch is not the one that it should have.
     FencedMemberEpoch = 110 "FENCED_MEMBER_EPOCH",
-    /// A member with this instance id is still there.
+    /// The group still has a member with this instance id.
     UnreleasedInstanceId = 111 "UNRELEASED_INSTANCE_ID",
     /// The coordinator has no such assignor.
     UnsupportedAssignor = 112 "UNSUPPORTED_ASSIGNOR",
     /// The member's epoch is an old one.
     StaleMemberEpoch = 113 "STALE_MEMBER_EPOCH",
-    /// Brokers were asked for what only controllers say, or the other way round.
+    /// A request for controllers went to a broker, or the other way round.
     MismatchedEndpointType = 114 "MISMATCHED_ENDPOINT_TYPE",
     /// There is no such kind of endpoint.
     UnsupportedEndpointType = 115 "UNSUPPORTED_ENDPOINT_TYPE",
@@ -267,7 +267,7 @@ error_codes! {
     FencedStateEpoch = 124 "FENCED_STATE_EPOCH",
     /// The regular expression is not valid.
     InvalidRegularExpression = 128 "INVALID_REGULAR_EXPRESSION",
-    /// The client should look for the cluster anew.
+    /// The client should connect to its bootstrap servers again.
     RebootstrapRequired = 129 "REBOOTSTRAP_REQUIRED",
     /// The broker has no room for another share session.
     ShareSessionLimitReached = 133 "SHARE_SESSION_LIMIT_REACHED",
@@ -286,8 +286,8 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// Why bytes are no request (or answer) that can be served. The connection ends, as in Kafka: there
-/// is no telling where the peer believes its next frame to start.
+/// The reason why a request or a response cannot be decoded or encoded. The connection is then
+/// closed, as in Kafka, because the start of the peer's next frame is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
     /// The body ends before a field does.
@@ -295,30 +295,30 @@ pub enum WireError {
     Truncated {
         /// The field.
         what: &'static str,
-        /// Bytes that it would take.
+        /// The size of the field.
         needed: u64,
-        /// Bytes at hand.
+        /// The number of bytes that remain in the body.
         left: u64,
     },
-    /// A length below zero that doesn't mean null there, or a varint longer than five bytes.
+    /// A length is negative and not an allowed null, or a varint is longer than five bytes.
     #[error("{what} has the length {length}, which is no length")]
     Length {
         /// The field.
         what: &'static str,
-        /// As the bytes say.
+        /// The length that the message states.
         length: i64,
     },
-    /// More elements or tagged fields than one request may have.
+    /// A request has too many array elements or tagged fields.
     #[error("{what} has {count} elements, more than the limit of {limit}")]
     TooMany {
         /// The array.
         what: &'static str,
-        /// As the bytes say.
+        /// The count that the message states.
         count: u64,
         /// The limit.
         limit: u64,
     },
-    /// A name that rights depend on isn't UTF-8.
+    /// A name that authorization depends on is not UTF-8.
     #[error("{0} is not UTF-8, and rights depend on this name")]
     Text(&'static str),
     /// Text that isn't UTF-8 is too long once its malformed bytes are replaced.
@@ -329,35 +329,35 @@ pub enum WireError {
         /// The limit.
         limit: usize,
     },
-    /// A frame size that is negative, too small for a header, or above the limit.
+    /// A frame's size is negative, too small for a header, or above the limit.
     #[error("a frame of {size} bytes; allowed are {min} to {max}")]
     FrameSize {
-        /// As the prefix says.
+        /// The size that the frame's prefix states.
         size: i32,
-        /// Size of the smallest header.
+        /// The size of the smallest header.
         min: i32,
         /// The limit.
         max: i32,
     },
-    /// An API or a version of it that this side doesn't speak.
+    /// This side does not support the API, or this version of the API.
     #[error("API {api_key} version {version} is not supported")]
     Unsupported {
         /// The API's number.
         api_key: i16,
-        /// The version asked for.
+        /// The version of the message.
         version: i16,
     },
-    /// A message that passed the length checks and still can't be read or written.
+    /// A message has passed the length checks, but the codec cannot read or write it.
     #[error("API {api_key} version {version}: {text}")]
     Malformed {
         /// The API's number.
         api_key: i16,
-        /// The version asked for.
+        /// The version of the message.
         version: i16,
-        /// What the codec said.
+        /// The error message of the codec, `kafka-protocol`.
         text: String,
     },
-    /// A response whose size doesn't fit the 31 bits of a frame's size.
+    /// A response is too large for the 31 bits of a frame's size.
     #[error("an answer of {0} bytes is too large for a frame")]
     ResponseTooLarge(u64),
 }

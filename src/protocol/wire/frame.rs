@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! request:  size i32 | API key i16 | version i16 | correlation id i32 | client id | [tags] | body
-//! answer:   size i32 | correlation id i32 | [tags] | body
+//! response: size i32 | correlation id i32 | [tags] | body
 //! ```
 //!
-//! The tagged fields are there in flexible versions only; the client id keeps its two-byte length
-//! even then.
+//! Newer versions of each API are *flexible*: their lengths are varints, and each struct ends in
+//! tagged fields. Older versions are called *classic* here. Only the headers of flexible versions
+//! have tags. The client id has a two-byte length in all versions.
 
 use bytes::BytesMut;
 
@@ -19,53 +20,57 @@ use crate::units::usize_of;
 
 pub use super::write::SIZE_BYTES;
 
-/// Default limit of a request frame: Kafka's `socket.request.max.bytes`.
+/// The default limit of a request frame's size, which is Kafka's `socket.request.max.bytes`.
 pub const FRAME_BYTES_MAX: i32 = 104_857_600;
 
-/// Bytes of API key, version and correlation id: no request is shorter.
+/// The size of the API key, the version and the correlation id. No request is shorter.
 pub const HEADER_BYTES_MIN: usize = 2 * size_of::<i16>() + size_of::<i32>();
 
-/// Requests without records whose bodies are longer are decoded one at a time, beside the shard's
-/// thread. Shorter ones have no more array elements than bytes, and are decoded at once.
+/// The largest body of a request without records that is decoded immediately. Its size also bounds
+/// the number of its array elements. Larger bodies are decoded one at a time, outside the shard's
+/// thread.
 pub const CONTROL_BYTES_AT_ONCE: usize = 128 << 10;
 
-/// What stands before every request's body.
+/// The header that precedes every request's body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestHeader {
     /// The API's number.
     pub api_key: i16,
-    /// Version of the body.
+    /// The version of the body.
     pub version: i16,
-    /// Comes back in the response.
+    /// A number that the client chooses and the response repeats.
     pub correlation_id: i32,
-    /// As the client calls itself.
+    /// The name that the client gives itself.
     pub client_id: Option<StrBytes>,
 }
 
 impl RequestHeader {
     /// Starts a request's frame, with room for a body of `body_bytes`.
     pub(crate) fn start(&self, range: &ApiRange, body_bytes: usize) -> Writer {
-        const TAGS: usize = 1;
-        let name = self.client_id.as_deref();
-        let head = SIZE_BYTES + HEADER_BYTES_MIN + size_of::<i16>() + TAGS;
-        let capacity = head + name.map_or(0, str::len) + body_bytes;
-        // The client id's length is of the classic kind in every version.
+        const TAG_COUNT_BYTES: usize = 1;
+        let client_id = self.client_id.as_deref();
+        let fixed_bytes = SIZE_BYTES + HEADER_BYTES_MIN + size_of::<i16>() + TAG_COUNT_BYTES;
+        let capacity = fixed_bytes + client_id.map_or(0, str::len) + body_bytes;
+
+        // The client id has a classic two-byte length in every version.
         let mut writer = Writer::new(false, capacity);
+        // `Writer::finish` fills in the frame's size.
         writer.i32(0);
         writer.i16(self.api_key);
         writer.i16(self.version);
         writer.i32(self.correlation_id);
-        writer.text(name);
-        let mut writer = writer.switch(range.request_header_has_tags(self.version));
+        writer.text(client_id);
+
+        let mut writer = writer.with_flexible(range.request_header_has_tags(self.version));
         writer.no_tags();
         writer
     }
 }
 
-/// The frame's length without the prefix, from the four bytes of the prefix.
+/// Reads a frame's size prefix. The size does not include the prefix itself.
 ///
 /// # Errors
-/// [`WireError::FrameSize`] when it is negative, too small for a header, or above `max`.
+/// [`WireError::FrameSize`] if the size is negative, too small for a header, or above `max`.
 pub fn frame_size(prefix: [u8; SIZE_BYTES], max: i32) -> Result<usize, WireError> {
     let size = i32::from_be_bytes(prefix);
     let min = i32::try_from(HEADER_BYTES_MIN).expect("eight");
@@ -76,32 +81,37 @@ pub fn frame_size(prefix: [u8; SIZE_BYTES], max: i32) -> Result<usize, WireError
     Ok(usize_of(size))
 }
 
-/// API key and version at the start of a frame whose size has been cut off; `None` when it is
-/// shorter than that.
+/// Returns the API key and the version of a frame without its size prefix, or `None` if `head` is
+/// too short for them.
 pub fn peek(head: &[u8]) -> Option<(i16, i16)> {
     let [key_high, key_low, version_high, version_low] = *head.first_chunk::<4>()?;
-    Some((i16::from_be_bytes([key_high, key_low]), i16::from_be_bytes([version_high, version_low])))
+    let api_key = i16::from_be_bytes([key_high, key_low]);
+    let version = i16::from_be_bytes([version_high, version_low]);
+    Some((api_key, version))
 }
 
-/// Splits a frame whose size has been cut off into header and body, without a copy.
+/// Splits a frame without its size prefix into header and body, without a copy.
 ///
-/// For an API or version that isn't served the client id is not read and the body is empty, since
-/// nothing can be said about what follows the correlation id; the caller has to look.
+/// If the API or version is not served, the layout after the correlation id is unknown. The header
+/// then has no client id, and the body is empty. This is not an error, so the caller must check the
+/// version.
 ///
 /// # Errors
 /// [`WireError::Truncated`], [`WireError::Length`], [`WireError::ReplacedText`].
 pub fn split(frame: BytesMut) -> Result<(RequestHeader, BytesMut), WireError> {
-    // The client id's length is of the classic kind in every version.
+    // The client id has a classic two-byte length in every version.
     let mut reader = Reader::new(frame, false);
     let api_key = reader.i16("API key")?;
     let version = reader.i16("API version")?;
     let correlation_id = reader.i32("correlation id")?;
+
     let Ok(range) = versions::check(api_key, version) else {
         let header = RequestHeader { api_key, version, correlation_id, client_id: None };
         return Ok((header, BytesMut::new()));
     };
     let client_id = reader.nullable_text("client id")?;
     let header = RequestHeader { api_key, version, correlation_id, client_id };
+
     let mut reader = Reader::new(reader.into_rest(), range.request_header_has_tags(version));
     reader.skip_tags("header tags")?;
     Ok((header, reader.into_rest()))

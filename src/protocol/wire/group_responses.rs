@@ -1,4 +1,4 @@
-//! Answers about groups, fitted to every version that is served.
+//! Adapts the responses of the group APIs to every version that is served.
 
 use kafka_protocol::messages::{
     ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse, DeleteGroupsResponse,
@@ -33,8 +33,9 @@ impl ControlResponse for OffsetFetchResponse {
             self.error_code = 0;
         }
         if version < 5 {
-            let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.for_each(|partition| partition.committed_leader_epoch = -1);
+            for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.committed_leader_epoch = -1;
+            }
         }
         for topic in self.groups.iter_mut().flat_map(|group| &mut group.topics) {
             if version < 10 {
@@ -49,7 +50,7 @@ impl ControlResponse for OffsetFetchResponse {
 impl ControlResponse for JoinGroupResponse {
     const API: i16 = api::JOIN_GROUP;
 
-    /// Before version 7 there is always a protocol, be it without a name.
+    /// Before version 7, the protocol's name cannot be null, so an empty name takes its place.
     fn fit(&mut self, version: i16) {
         if version < 7 {
             self.protocol_type = None;
@@ -59,7 +60,9 @@ impl ControlResponse for JoinGroupResponse {
             self.skip_assignment = false;
         }
         if version < 5 {
-            self.members.iter_mut().for_each(|member| member.group_instance_id = None);
+            for member in &mut self.members {
+                member.group_instance_id = None;
+            }
         }
     }
 }
@@ -71,15 +74,15 @@ impl ControlResponse for HeartbeatResponse {
 impl ControlResponse for LeaveGroupResponse {
     const API: i16 = api::LEAVE_GROUP;
 
-    /// Before version 3 one member leaves, and its error is the response's.
+    /// Before version 3, only one member leaves, and its error becomes the error of the response.
     fn fit(&mut self, version: i16) {
         if version >= 3 {
             return;
         }
-        if let Some(only) = self.members.drain(..).next()
+        if let Some(member) = self.members.drain(..).next()
             && self.error_code == 0
         {
-            self.error_code = only.error_code;
+            self.error_code = member.error_code;
         }
     }
 }
@@ -104,7 +107,9 @@ impl ControlResponse for DescribeGroupsResponse {
                 group.error_message = None;
             }
             if version < 4 {
-                group.members.iter_mut().for_each(|member| member.group_instance_id = None);
+                for member in &mut group.members {
+                    member.group_instance_id = None;
+                }
             }
             if version < 3 {
                 group.authorized_operations = super::control::NO_AUTHORIZED_OPERATIONS;
@@ -145,9 +150,10 @@ impl ControlResponse for ConsumerGroupDescribeResponse {
 
     fn fit(&mut self, version: i16) {
         if version < 1 {
-            // What the field is when nobody says.
-            let members = self.groups.iter_mut().flat_map(|group| &mut group.members);
-            members.for_each(|member| member.member_type = -1);
+            for member in self.groups.iter_mut().flat_map(|group| &mut group.members) {
+                // This is the field's default, which means that the type is unknown.
+                member.member_type = -1;
+            }
         }
     }
 }

@@ -1,12 +1,14 @@
-//! Walks a message by its schema before `kafka-protocol` decodes it.
+//! Checks the lengths in a message against its schema before `kafka-protocol` decodes it.
 //!
-//! The crate allocates each array for as many elements as the bytes claim: a Metadata request of
-//! five bytes that claims two billion topics would abort the process. After a walk every element is
-//! known to be there, and their number to be within a limit.
+//! That crate allocates each array for as many elements as the message claims, so a Metadata
+//! request of five bytes that claims two billion topics would abort the process. The guard first
+//! *walks* the message: it steps over every field without decoding it. This proves that every
+//! element is present, and that their number is within a limit.
 //!
-//! The schemas are `requests.txt` and `answers.txt`. They say only what a walk has to know: types,
-//! order and versions. They leave out tagged fields, none of which has an array in these messages,
-//! and whether a string or an array may be null, which the decoder checks.
+//! The schemas are in `requests.txt` and `answers.txt`. They give only the types, the order and the
+//! versions of the fields. They leave out tagged fields, none of which has an array in these
+//! messages. They also do not say whether a string or an array may be null, because the decoder
+//! checks that.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -17,18 +19,19 @@ use super::versions::api;
 use crate::format::schema::{self, Field, Kind, Schemas};
 use crate::units::u64_of;
 
-/// Array elements that one request may have in all. The crate's largest element takes some 130
-/// bytes, so that a request costs at most 13 MB for as long as it is served.
+/// The most array elements in one request, over all its arrays. The largest element of
+/// `kafka-protocol` takes about 130 bytes, so a request costs at most 13 MB while it is served.
 pub const REQUEST_ELEMENTS_MAX: u64 = 100_000;
 
 /// The limit of array elements for requests that list partitions, or topics to be deleted or found.
-/// Each such element is answered in a few bytes, or once however often it is named.
+/// The response to such an element takes a few bytes, or appears only once however often the
+/// request repeats the element.
 ///
 /// A shard serves requests with more than [`REQUEST_ELEMENTS_MAX`] elements one at a time. One
 /// costs 130 MB at most, or up to 700 MB where the response is a Metadata with as many names.
 pub const LIST_ELEMENTS_MAX: u64 = 1_000_000;
 
-/// Array elements that one response may have in all, on the client's side.
+/// The most array elements that the client accepts in one response, over all its arrays.
 pub const RESPONSE_ELEMENTS_MAX: u64 = 10_000_000;
 
 static REQUESTS: LazyLock<Schemas> =
@@ -36,28 +39,28 @@ static REQUESTS: LazyLock<Schemas> =
 static RESPONSES: LazyLock<Schemas> =
     LazyLock::new(|| schema::messages(include_str!("answers.txt")));
 
-/// A field that is neither a struct nor an array, or an element of an array of such.
+/// A value that is neither a struct nor an array. It is a field or an element of an array.
 pub(super) struct Leaf {
     /// The name in the schema.
     pub name: &'static str,
     pub is_text: bool,
-    /// The position in the body at which the field begins, with its length if it has one.
+    /// The position in the body at which the field begins, including any length prefix.
     pub at: usize,
-    /// The positions of the value. Null is empty.
+    /// The position of the value in the body. The range is empty for a null.
     pub value: Range<usize>,
 }
 
 /// The schema of a request; Produce and Fetch have none.
 pub fn request_fields(api_key: i16) -> Option<&'static [Field]> {
-    REQUESTS.get(&api_key).map(|it| &it.fields[..])
+    REQUESTS.get(&api_key).map(|schema| &schema.fields[..])
 }
 
 /// The schema of a response that the client reads; Produce and Fetch have none.
 pub fn response_fields(api_key: i16) -> Option<&'static [Field]> {
-    RESPONSES.get(&api_key).map(|it| &it.fields[..])
+    RESPONSES.get(&api_key).map(|schema| &schema.fields[..])
 }
 
-/// Walks a request's body, and says how many array elements it has.
+/// Checks the lengths in a request's body, and returns the number of its array elements.
 ///
 /// # Errors
 /// [`WireError`]: a length that doesn't fit, more than [`REQUEST_ELEMENTS_MAX`] elements
@@ -80,9 +83,11 @@ pub(super) fn visit_request(
     Ok(elements_max - walk.elements_left)
 }
 
-/// Only where an element costs no more than itself: one of DescribeConfigs is answered with all
-/// configs of a topic. And never where a response waits for other clients (JoinGroup, SyncGroup),
-/// whose requests would wait for this one.
+/// The limit of array elements for a request of this API.
+///
+/// Only APIs whose elements are cheap to respond to get the higher limit. DescribeConfigs does not,
+/// because one element yields all configs of a topic. Nor do JoinGroup and SyncGroup: their
+/// responses wait for other clients, whose large requests would in turn wait for this one.
 fn elements_max(api_key: i16) -> u64 {
     match api_key {
         api::OFFSET_COMMIT
@@ -97,22 +102,25 @@ fn elements_max(api_key: i16) -> u64 {
     }
 }
 
-/// Walks a response's body, on the client's side.
+/// Checks the lengths in a response's body, on the client's side.
 ///
 /// # Errors
 /// [`WireError`]: a length that doesn't fit, more than [`RESPONSE_ELEMENTS_MAX`] elements, or an
 /// API without a schema here.
 pub fn check_response(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
     let fields = response_fields(api_key).ok_or(WireError::Unsupported { api_key, version })?;
-    Walk::start(api_key, version, RESPONSE_ELEMENTS_MAX, |_| Ok(()))?.run(fields, body)
+    let mut walk = Walk::start(api_key, version, RESPONSE_ELEMENTS_MAX, |_| Ok(()))?;
+    walk.run(fields, body)
 }
 
+/// The state of one pass over a message's body.
 struct Walk<V> {
     version: i16,
     flexible: bool,
     elements_max: u64,
     elements_left: u64,
     body_bytes: usize,
+    /// The callback for each [`Leaf`].
     visit: V,
 }
 
@@ -134,18 +142,19 @@ impl<V: FnMut(Leaf) -> Result<(), WireError>> Walk<V> {
         fields: &[Field],
     ) -> Result<(), WireError> {
         let version = self.version;
-        for field in fields.iter().filter(|it| it.is_inline(version)) {
-            // A struct that may be null begins with a byte that says whether it is.
+        for field in fields.iter().filter(|field| field.is_inline(version)) {
+            // A nullable struct begins with a marker byte, which is negative for null.
             let has_marker =
                 matches!(field.kind, Kind::Struct(_)) && field.nullable.contains(version);
-            if !has_marker || 0 <= reader.i8(field.name)? {
-                self.walk(reader, &field.kind, field.name)?;
+            let is_null = has_marker && reader.i8(field.name)? < 0;
+            if !is_null {
+                self.walk_value(reader, &field.kind, field.name)?;
             }
         }
         reader.skip_tags("tagged fields")
     }
 
-    fn walk(
+    fn walk_value(
         &mut self,
         reader: &mut Reader<&[u8]>,
         kind: &Kind,
@@ -156,25 +165,32 @@ impl<V: FnMut(Leaf) -> Result<(), WireError>> Walk<V> {
             Kind::Struct(fields) => return self.walk_struct(reader, fields),
             Kind::Array(element) => {
                 let count = reader.array_length(1, name)?.unwrap_or(0);
-                self.count(u64_of(count), name)?;
-                return (0..count).try_for_each(|_| self.walk(reader, element, name));
+                self.count_elements(u64_of(count), name)?;
+                for _ in 0..count {
+                    self.walk_value(reader, element, name)?;
+                }
+                return Ok(());
             }
             Kind::String => reader.text_length(name)?.unwrap_or(0),
             Kind::Bytes => reader.bytes_length(name)?.unwrap_or(0),
             fixed => fixed.width().expect("the other types have one"),
         };
-        // Its record has two bytes for the length, whatever the request's encoding allows.
+
+        // A flexible request could carry a longer transactional id, but the record in the
+        // transaction log has only two bytes for the length.
         if i16::try_from(length).is_err() && name == "transactionalId" {
             let length = i64::try_from(length).expect("no frame is that long");
             return Err(WireError::Length { what: name, length });
         }
+
         reader.skip(length, name)?;
         let end = self.body_bytes - reader.left();
         let is_text = matches!(kind, Kind::String);
         (self.visit)(Leaf { name, is_text, at, value: end - length..end })
     }
 
-    fn count(&mut self, count: u64, what: &'static str) -> Result<(), WireError> {
+    /// Counts the elements of an array against the limit of the whole message.
+    fn count_elements(&mut self, count: u64, what: &'static str) -> Result<(), WireError> {
         let limit = self.elements_max;
         let left = self.elements_left.checked_sub(count);
         self.elements_left = left.ok_or(WireError::TooMany { what, count, limit })?;
@@ -219,7 +235,10 @@ mod tests {
     #[test]
     fn every_schema_stands_under_the_number_of_its_api() {
         for (key, schema) in REQUESTS.iter().chain(RESPONSES.iter()) {
-            assert_eq!(super::super::versions::find(*key).map(|it| it.name), Some(schema.name));
+            assert_eq!(
+                super::super::versions::find(*key).map(|range| range.name),
+                Some(schema.name)
+            );
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Kafka's wire protocol: decodes requests and encodes answers, without I/O and without a clock.
+//! Kafka's wire protocol: decodes requests and encodes responses, without I/O and without a clock.
 //!
-//! A frame is a 4-byte size, a request header and a body ([`frame`]). Produce and Fetch, which
-//! carry the records, are taken apart and put together here by hand: a batch stays where it
-//! arrived, and a response has holes where record bytes go straight from file to socket. Everything
-//! else is `kafka-protocol`'s, behind a [`guard`] that checks lengths before anything is allocated.
+//! A frame is a 4-byte size, a request header and a body ([`frame`]). Produce and Fetch carry the
+//! records, so they have handwritten codecs that avoid copies: a batch stays in the buffer in which
+//! it arrived, and a response has holes where record bytes go straight from file to socket. Most
+//! other messages are left to `kafka-protocol`, after a [`guard`] has checked their lengths and
+//! before anything is allocated.
 //!
 //! This module is not a stable interface.
 
@@ -48,5 +49,5 @@ mod group_responses;
 
 pub use kafka_protocol::protocol::StrBytes;
 
-/// What this program calls itself in requests to other nodes.
+/// The name that this program gives itself in requests to other nodes.
 pub const SOFTWARE_NAME: &str = "uringlog";

@@ -1,7 +1,7 @@
-//! OffsetCommit 10 and OffsetFetch 10, which name topics by id: the requests, which
-//! `kafka-protocol` reads up to version 9. Their responses it can write.
+//! Decodes the requests OffsetCommit 10 and OffsetFetch 10, which name topics by id.
 //!
-//! Bytes have been walked by the guard before, so that every length is right.
+//! `kafka-protocol` can write their responses, but reads the requests only up to version 9. The
+//! guard has already checked every length in the bodies that arrive here.
 
 use bytes::BytesMut;
 use kafka_protocol::messages::offset_commit_request::{
@@ -17,10 +17,10 @@ use super::error::WireError;
 use super::read::Reader;
 use super::text::InvalidIds;
 
-/// The first version with topic ids, of both.
+/// The first version of both APIs that has topic ids.
 pub const IDS_FROM: i16 = 10;
 
-/// Least bytes of an element of the arrays here.
+/// A lower bound on the size of any array element in these requests.
 const ELEMENT_BYTES_MIN: usize = 1;
 
 type Body = Reader<BytesMut>;
@@ -36,20 +36,20 @@ pub fn decode_commit(body: BytesMut, ids: InvalidIds) -> Result<OffsetCommitRequ
         .with_generation_id_or_member_epoch(reader.i32("generation")?)
         .with_member_id(reader.text("member")?)
         .with_group_instance_id(reader.nullable_text("instance")?)
-        .with_topics(list(&mut reader, "topics", commit_topic)?);
-    end(reader)?;
+        .with_topics(read_array(&mut reader, "topics", read_commit_topic)?);
+    reader.skip_tags("request")?;
     Ok(request)
 }
 
-fn commit_topic(reader: &mut Body) -> Result<OffsetCommitRequestTopic, WireError> {
+fn read_commit_topic(reader: &mut Body) -> Result<OffsetCommitRequestTopic, WireError> {
     let topic = OffsetCommitRequestTopic::default()
-        .with_topic_id(topic_id(reader)?)
-        .with_partitions(list(reader, "partitions", commit_partition)?);
+        .with_topic_id(read_topic_id(reader)?)
+        .with_partitions(read_array(reader, "partitions", read_commit_partition)?);
     reader.skip_tags("topic")?;
     Ok(topic)
 }
 
-fn commit_partition(reader: &mut Body) -> Result<OffsetCommitRequestPartition, WireError> {
+fn read_commit_partition(reader: &mut Body) -> Result<OffsetCommitRequestPartition, WireError> {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(reader.i32("partition index")?)
         .with_committed_offset(reader.i64("committed offset")?)
@@ -66,62 +66,65 @@ fn commit_partition(reader: &mut Body) -> Result<OffsetCommitRequestPartition, W
 pub fn decode_fetch(body: BytesMut, ids: InvalidIds) -> Result<OffsetFetchRequest, WireError> {
     let mut reader = Reader::new(body, true);
     let request = OffsetFetchRequest::default()
-        .with_groups(list(&mut reader, "groups", |reader| fetch_group(reader, ids))?)
+        .with_groups(read_array(&mut reader, "groups", |reader| read_fetch_group(reader, ids))?)
         .with_require_stable(reader.i8("require stable")? != 0);
-    end(reader)?;
+    reader.skip_tags("request")?;
     Ok(request)
 }
 
-fn fetch_group(reader: &mut Body, ids: InvalidIds) -> Result<OffsetFetchRequestGroup, WireError> {
+fn read_fetch_group(
+    reader: &mut Body,
+    ids: InvalidIds,
+) -> Result<OffsetFetchRequestGroup, WireError> {
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(reader.id("group", ids)?))
         .with_member_id(reader.nullable_text("member")?)
         .with_member_epoch(reader.i32("member epoch")?)
-        .with_topics(nullable_list(reader, "topics", fetch_topic)?);
+        .with_topics(read_nullable_array(reader, "topics", read_fetch_topic)?);
     reader.skip_tags("group")?;
     Ok(group)
 }
 
-fn fetch_topic(reader: &mut Body) -> Result<OffsetFetchRequestTopics, WireError> {
-    let partition = |reader: &mut Body| reader.i32("partition index");
+fn read_fetch_topic(reader: &mut Body) -> Result<OffsetFetchRequestTopics, WireError> {
+    let read_index = |reader: &mut Body| reader.i32("partition index");
     let topic = OffsetFetchRequestTopics::default()
-        .with_topic_id(topic_id(reader)?)
-        .with_partition_indexes(list(reader, "partition indexes", partition)?);
+        .with_topic_id(read_topic_id(reader)?)
+        .with_partition_indexes(read_array(reader, "partition indexes", read_index)?);
     reader.skip_tags("topic")?;
     Ok(topic)
 }
 
-fn topic_id(reader: &mut Body) -> Result<Uuid, WireError> {
+fn read_topic_id(reader: &mut Body) -> Result<Uuid, WireError> {
     Ok(Uuid::from_bytes(reader.topic_id("topic id")?.0))
 }
 
-fn list<T>(
+fn read_array<T>(
     reader: &mut Body,
     what: &'static str,
-    element: impl FnMut(&mut Body) -> Result<T, WireError>,
+    read_element: impl FnMut(&mut Body) -> Result<T, WireError>,
 ) -> Result<Vec<T>, WireError> {
     let null = WireError::Length { what, length: -1 };
-    nullable_list(reader, what, element)?.ok_or(null)
+    read_nullable_array(reader, what, read_element)?.ok_or(null)
 }
 
-fn nullable_list<T>(
+fn read_nullable_array<T>(
     reader: &mut Body,
     what: &'static str,
-    mut element: impl FnMut(&mut Body) -> Result<T, WireError>,
+    mut read_element: impl FnMut(&mut Body) -> Result<T, WireError>,
 ) -> Result<Option<Vec<T>>, WireError> {
     let Some(count) = reader.array_length(ELEMENT_BYTES_MIN, what)? else { return Ok(None) };
-    (0..count).map(|_| element(reader)).collect::<Result<_, _>>().map(Some)
-}
-
-fn end(mut reader: Body) -> Result<(), WireError> {
-    reader.skip_tags("request")
+    let mut elements = Vec::new();
+    for _ in 0..count {
+        elements.push(read_element(reader)?);
+    }
+    Ok(Some(elements))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What Kafka's own client sends.
+    /// The body is the one that Kafka's own client sends.
     #[test]
     fn a_commit_by_topic_id_is_read() {
         let mut body = vec![2, b'g', 0, 0, 0, 3, 2, b'm', 0, 2];

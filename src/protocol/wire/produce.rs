@@ -5,14 +5,14 @@
 //!              name (3-12) or id (13)
 //!              | partitions { index i32 | records length | batch | [tags] } | [tags] }
 //!          | [tags]
-//! answer:  topics { name or id | partitions { index i32 | error i16 | base offset i64
+//! response: topics { name or id | partitions { index i32 | error i16 | base offset i64
 //!              | log append time i64 | log start i64 (5+)
 //!              | record errors { batch index i32 | message } (8+) | message (8+)
 //!              | [tags, 0: current leader (10+)] } | [tags] }
 //!          | throttle i32 | [tags, 0: node endpoints (10+)]
 //! ```
 //!
-//! Tags and compact lengths from version 9 on.
+//! Tagged fields and compact lengths exist from version 9 on.
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
@@ -21,22 +21,26 @@ use super::StrBytes;
 use super::error::{ErrorCode, WireError};
 use super::read::Reader;
 use super::text::InvalidIds;
-use super::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicGroups, TopicKey, check_count};
+use super::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicGroups, check_count};
 use super::versions::{self, api};
 use super::write::Writer;
 use crate::units::ByteCount;
 
+// The first version that has each field.
 const TOPIC_ID_FROM: i16 = 13;
 const LOG_START_FROM: i16 = 5;
 const RECORD_ERRORS_FROM: i16 = 8;
 const CURRENT_LEADER_FROM: i16 = 10;
 
-/// Fewest bytes of a topic: length of a name, number of partitions, tagged fields.
+const CURRENT_LEADER_TAG: u64 = 0;
+
+/// The smallest size of a topic: its name's length, its partition count and its tag count.
 const TOPIC_BYTES_MIN: usize = 3;
-/// Fewest bytes of a partition: index, length of records, tagged fields.
+/// The smallest size of a partition: its index, its records' length and its tag count.
 const PARTITION_BYTES_MIN: usize = 6;
 
-/// What small answers share. One that waits for a slow reader keeps all of it.
+/// The size of the buffer that small responses share. A response that waits for a slow reader keeps
+/// the whole buffer allocated.
 const SPARE_BYTES: usize = 4 << 10;
 
 /// A Produce request. Its batches are slices of the frame that it arrived in.
@@ -44,9 +48,9 @@ const SPARE_BYTES: usize = 4 << 10;
 pub struct ProduceFrame {
     /// The transactional producer's id.
     pub transactional_id: Option<StrBytes>,
-    /// -1, 0 or 1; anything else is error 21.
+    /// The required acknowledgements: -1, 0 or 1. Any other value is INVALID_REQUIRED_ACKS.
     pub acks: i16,
-    /// How long the client waits for the acks, in milliseconds.
+    /// The time for which the client waits for the acknowledgements.
     pub timeout_ms: i32,
     /// The topics, and how many of `partitions` each has.
     pub topics: TopicGroups,
@@ -59,16 +63,17 @@ pub struct ProduceFrame {
 pub struct ProducePartition {
     /// The partition's number; it may be negative or unknown.
     pub index: i32,
-    /// What the client wants appended: should be exactly one batch. Empty when it sent null.
+    /// The bytes to append, which should be exactly one batch. They are empty if the client sent
+    /// null.
     pub batch: BytesMut,
 }
 
 impl ProduceFrame {
-    /// Takes apart the body of a request; see [`super::frame::split`].
+    /// Decodes a request's body, as [`super::frame::split`] returns it.
     ///
     /// # Errors
-    /// [`WireError`]: unsupported version, or a length that doesn't fit. The batches' content is
-    /// not looked at.
+    /// [`WireError`] for an unsupported version or a length that doesn't fit. The content of the
+    /// batches is not checked.
     pub fn walk(body: BytesMut, version: i16, ids: InvalidIds) -> Result<ProduceFrame, WireError> {
         let range = versions::check(api::PRODUCE, version)?;
         let mut reader = Reader::new(body, range.is_flexible(version));
@@ -88,11 +93,12 @@ impl ProduceFrame {
 
     fn walk_topic(&mut self, reader: &mut Reader<BytesMut>, by_id: bool) -> Result<(), WireError> {
         let key = reader.topic_key(by_id)?;
-        let partitions = reader.array(PARTITION_BYTES_MIN, "partitions")?;
-        self.topics.push(TopicGroup { key, partitions });
-        check_count(self.topics.len() + self.partitions.len() + partitions)?;
-        self.partitions.reserve(partitions);
-        for _ in 0..partitions {
+        let partition_count = reader.array(PARTITION_BYTES_MIN, "partitions")?;
+        self.topics.push(TopicGroup { key, partitions: partition_count });
+        check_count(self.topics.len() + self.partitions.len() + partition_count)?;
+
+        self.partitions.reserve(partition_count);
+        for _ in 0..partition_count {
             let index = reader.i32("partition index")?;
             let batch = reader.records("records")?;
             reader.skip_tags("partition tags")?;
@@ -102,50 +108,50 @@ impl ProduceFrame {
     }
 }
 
-/// A response to be encoded. Partitions stand in the order of the topics, as in the request.
+/// A response to be encoded. Its partitions are in the order of the topics, as in the request.
 #[derive(Clone, Copy, Debug)]
 pub struct ProduceResponse<'a> {
-    /// Version of the request.
+    /// The version of the request.
     pub version: i16,
-    /// Correlation id of the request.
+    /// The correlation id of the request.
     pub correlation_id: i32,
     /// The request's topics.
     pub topics: &'a [TopicGroup],
-    /// One for each of the request's partitions.
+    /// The outcome for each of the request's partitions.
     pub partitions: &'a [PartitionResponse],
-    /// Where the leaders are that partitions name, from version 10 on.
+    /// The addresses of the leaders that `partitions` name. They are sent from version 10 on.
     pub nodes: &'a [NodeEndpoint],
-    /// How long the client should hold back, in milliseconds.
+    /// The time for which the client should pause because of a quota.
     pub throttle_ms: i32,
 }
 
-/// What became of one partition's batch.
+/// The outcome for one partition's batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionResponse {
     /// The partition's number, as sent.
     pub index: i32,
-    /// [`ErrorCode::None`] when it was appended.
+    /// The error, which is [`ErrorCode::None`] if the batch was appended.
     pub error: ErrorCode,
-    /// Offset of the batch's first record, -1 on an error.
+    /// The offset of the batch's first record, or -1 on an error.
     pub base_offset: i64,
-    /// The time that a log with LogAppendTime gave it, else -1.
+    /// The timestamp that a log with LogAppendTime gave the batch, or -1 for other logs.
     pub log_append_time: i64,
     /// The log start offset, -1 when not known.
     pub log_start: i64,
-    /// Records because of which the batch was refused.
+    /// The records that caused the batch to be refused.
     pub record_errors: Vec<RecordError>,
     /// Why the batch was refused.
     pub message: Option<String>,
-    /// The leader, with errors 6 and 74.
+    /// The current leader, which accompanies NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH.
     pub leader: Option<CurrentLeader>,
 }
 
-/// One record because of which a batch was refused.
+/// A record that caused its batch to be refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordError {
-    /// The record's place in the batch.
+    /// The record's index in the batch.
     pub batch_index: i32,
-    /// What is wrong with it.
+    /// The reason why the record is invalid.
     pub message: Option<String>,
 }
 
@@ -164,18 +170,21 @@ impl PartitionResponse {
         }
     }
 
-    /// Bytes that suffice for it in any version.
+    /// An upper bound on the encoded size in any version.
     fn bytes_max(&self) -> usize {
-        const FIXED: usize = 64;
-        const MESSAGE: usize = 8;
-        let text = |text: &Option<String>| MESSAGE + text.as_ref().map_or(0, String::len);
-        let errors = self.record_errors.iter().map(|error| text(&error.message)).sum::<usize>();
-        FIXED + errors + text(&self.message)
+        const FIXED_BYTES: usize = 64;
+        const MESSAGE_OVERHEAD_BYTES: usize = 8;
+        let message_bytes = |message: &Option<String>| {
+            MESSAGE_OVERHEAD_BYTES + message.as_ref().map_or(0, String::len)
+        };
+        let error_bytes: usize =
+            self.record_errors.iter().map(|error| message_bytes(&error.message)).sum();
+        FIXED_BYTES + error_bytes + message_bytes(&self.message)
     }
 }
 
 impl ProduceResponse<'_> {
-    /// The whole frame, size prefix included, in one buffer allocated once.
+    /// Encodes the whole frame, size prefix included, with a single allocation.
     ///
     /// # Errors
     /// [`WireError::ResponseTooLarge`], [`WireError::Unsupported`].
@@ -186,40 +195,47 @@ impl ProduceResponse<'_> {
         self.encode_in(BytesMut::with_capacity(self.bytes_max()))
     }
 
-    /// Encodes the frame into a piece of `spare`, which is renewed when it is used up, so that many
-    /// small answers share one allocation.
+    /// Encodes the frame into a piece of `spare`, so that many small responses share one
+    /// allocation. A new buffer replaces `spare` when it is used up.
     ///
     /// # Errors
     /// As [`ProduceResponse::encode`].
     pub fn encode_sharing(&self, spare: &mut BytesMut) -> Result<BytesMut, WireError> {
-        let bytes = self.bytes_max();
-        if SPARE_BYTES < bytes {
+        let bytes_max = self.bytes_max();
+        if bytes_max > SPARE_BYTES {
             return self.encode();
         }
-        if spare.capacity() < bytes && !spare.try_reclaim(bytes) {
+
+        let has_room = spare.capacity() >= bytes_max || spare.try_reclaim(bytes_max);
+        if !has_room {
             *spare = BytesMut::with_capacity(SPARE_BYTES);
         }
-        let rest = spare.split_off(bytes);
-        self.encode_in(std::mem::replace(spare, rest))
+
+        // The response takes the front of the buffer, and `spare` keeps the rest.
+        let rest = spare.split_off(bytes_max);
+        let front = std::mem::replace(spare, rest);
+        self.encode_in(front)
     }
 
     fn encode_in(&self, buffer: BytesMut) -> Result<BytesMut, WireError> {
         let range = versions::check(api::PRODUCE, self.version)?;
         let flexible = range.is_flexible(self.version);
         let mut writer = Writer::response_in(buffer, self.correlation_id, flexible);
+
         writer.array(Some(self.topics.len()));
-        let mut rest = self.partitions;
+        let mut remaining = self.partitions;
         for topic in self.topics {
-            let (own, others) = rest.split_at(topic.partitions);
-            rest = others;
+            let (partitions, later_partitions) = remaining.split_at(topic.partitions);
+            remaining = later_partitions;
             writer.topic_key(&topic.key);
-            writer.array(Some(own.len()));
-            for partition in own {
+            writer.array(Some(partitions.len()));
+            for partition in partitions {
                 self.encode_partition(&mut writer, partition);
             }
             writer.no_tags();
         }
-        assert!(rest.is_empty(), "every partition belongs to a topic");
+        assert!(remaining.is_empty(), "every partition belongs to a topic");
+
         writer.i32(self.throttle_ms);
         let nodes = if self.version >= CURRENT_LEADER_FROM { self.nodes } else { &[] };
         writer.node_endpoints(nodes);
@@ -245,30 +261,26 @@ impl ProduceResponse<'_> {
         }
         match response.leader {
             Some(leader) if self.version >= CURRENT_LEADER_FROM => {
-                writer.uvarint(1);
-                writer.current_leader(0, leader);
+                writer.tag_count(1);
+                writer.current_leader(CURRENT_LEADER_TAG, leader);
             }
             _ => writer.no_tags(),
         }
     }
 
+    /// An upper bound on the size of the frame in any version.
     fn bytes_max(&self) -> usize {
-        const FRAME: usize = 32;
-        const TOPIC: usize = 32;
-        const NODE: usize = 16;
-        let topic = |topic: &TopicGroup| match &topic.key {
-            TopicKey::Name(name) => TOPIC + name.len(),
-            TopicKey::Id(_) => TOPIC,
-        };
-        FRAME
-            + self.topics.iter().map(topic).sum::<usize>()
-            + self.partitions.iter().map(PartitionResponse::bytes_max).sum::<usize>()
-            + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
+        const FRAME_BYTES: usize = 32;
+        let partition_bytes: usize = self.partitions.iter().map(PartitionResponse::bytes_max).sum();
+        let topic_bytes: usize = self.topics.iter().map(TopicGroup::bytes_max).sum();
+        let node_bytes: usize = self.nodes.iter().map(NodeEndpoint::bytes_max).sum();
+        FRAME_BYTES + topic_bytes + partition_bytes + node_bytes
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::topics::TopicKey;
     use super::*;
 
     /// Version 3: no transactional id, acks -1, 1,000 ms, topic "t", partition 5, three bytes.

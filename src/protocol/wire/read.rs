@@ -10,11 +10,12 @@ use crate::format::compact::{self, CompactError, Prefix};
 use crate::format::varint::{VARINT_BYTES_MAX, VarintError};
 use crate::units::{TopicId, u64_of, usize_of};
 
-/// Tagged fields that one message may carry in all; nobody sends more than a handful, and Kafka
-/// 4.4 draws the line at 10,000.
+/// The most tagged fields in one message. No client sends more than a handful, and the limit of
+/// Kafka 4.4 is 10,000.
 pub const TAGS_MAX: u64 = 1_000;
 
-/// A message being read, front to back.
+/// Reads a message from front to back. The parameter `what` of its methods is the name of the
+/// field, for error messages.
 #[derive(Debug)]
 pub struct Reader<B> {
     bytes: B,
@@ -24,17 +25,17 @@ pub struct Reader<B> {
 }
 
 impl<B: Buf + AsRef<[u8]>> Reader<B> {
-    /// Reads `bytes` as a message whose version is `flexible` or not.
+    /// Starts to read `bytes`. A `flexible` version has varint lengths and tagged fields.
     pub fn new(bytes: B, flexible: bool) -> Reader<B> {
         Reader { bytes, flexible, tags_left: TAGS_MAX, replacer: Replacer::default() }
     }
 
-    /// Allows another number of tagged fields than [`TAGS_MAX`].
+    /// Sets a limit of tagged fields in place of [`TAGS_MAX`].
     pub fn with_tags_max(self, tags_left: u64) -> Reader<B> {
         Reader { tags_left, ..self }
     }
 
-    /// Bytes not read yet.
+    /// The number of bytes that have not been read yet.
     pub fn left(&self) -> usize {
         self.bytes.remaining()
     }
@@ -50,7 +51,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Err(WireError::Truncated { what, needed: u64_of(count), left: u64_of(self.left()) })
     }
 
-    /// Passes over `count` bytes.
+    /// Skips `count` bytes.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -60,16 +61,16 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(())
     }
 
-    /// One signed byte.
+    /// Reads a signed byte.
     ///
     /// # Errors
-    /// [`WireError::Truncated`], as for all the numbers below.
+    /// [`WireError::Truncated`].
     pub fn i8(&mut self, what: &'static str) -> Result<i8, WireError> {
         self.need(size_of::<i8>(), what)?;
         Ok(self.bytes.get_i8())
     }
 
-    /// Two bytes.
+    /// Reads a big-endian `i16`.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -78,7 +79,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(self.bytes.get_i16())
     }
 
-    /// Four bytes.
+    /// Reads a big-endian `i32`.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -87,7 +88,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(self.bytes.get_i32())
     }
 
-    /// Eight bytes.
+    /// Reads a big-endian `i64`.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -96,7 +97,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(self.bytes.get_i64())
     }
 
-    /// A topic's id: sixteen bytes.
+    /// Reads the sixteen bytes of a topic id.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -107,54 +108,64 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(id)
     }
 
-    /// An unsigned varint of at most 32 bits.
+    /// Reads an unsigned varint of at most 32 bits.
     ///
     /// # Errors
     /// [`WireError::Truncated`]; [`WireError::Length`] beyond five bytes or 32 bits.
     pub fn uvarint(&mut self, what: &'static str) -> Result<u32, WireError> {
-        let value = self.announced(Prefix::Varint, what)? + 1;
+        // A varint prefix stores a length plus one. Adding one restores the stored number.
+        let value = self.raw_length(Prefix::Varint, what)? + 1;
         Ok(u32::try_from(value).expect("a varint has 32 bits"))
     }
 
-    /// A length as the peer announces it.
+    /// Reads a length prefix without checking it against the remaining bytes. Null is -1.
     #[inline]
-    fn announced(&mut self, prefix: Prefix, what: &'static str) -> Result<i64, WireError> {
+    fn raw_length(&mut self, prefix: Prefix, what: &'static str) -> Result<i64, WireError> {
         let bytes = self.bytes.as_ref();
         let mut reader = compact::Reader::new(bytes);
         let length = reader.prefix(prefix);
-        let used = bytes.len() - reader.left();
-        // The codec drops the bits beyond 32, as Kafka does in files.
-        let overflows = used == VARINT_BYTES_MAX && 0x0f < bytes[used - 1];
-        let (needed, left) = match length {
+        let prefix_bytes = bytes.len() - reader.left();
+
+        // `compact` drops the bits beyond 32, as Kafka does in files. Here they are an error.
+        // The fifth byte of a varint holds the last four of the 32 bits.
+        let overflows = prefix_bytes == VARINT_BYTES_MAX && bytes[prefix_bytes - 1] > 0x0f;
+        match length {
             Ok(length) if !overflows => {
-                self.bytes.advance(used);
-                return Ok(length);
+                self.bytes.advance(prefix_bytes);
+                Ok(length)
             }
-            Err(CompactError::Varint(VarintError::Truncated)) => (1, 0),
-            Err(CompactError::Truncated) if prefix == Prefix::Int16 => (2, bytes.len()),
-            Err(CompactError::Truncated) => (4, bytes.len()),
-            Ok(_) | Err(_) => return Err(WireError::Length { what, length: -1 }),
-        };
-        Err(WireError::Truncated { what, needed, left: u64_of(left) })
+            Err(CompactError::Varint(VarintError::Truncated)) => {
+                Err(WireError::Truncated { what, needed: 1, left: 0 })
+            }
+            Err(CompactError::Truncated) => {
+                let needed = if prefix == Prefix::Int16 { 2 } else { 4 };
+                Err(WireError::Truncated { what, needed, left: u64_of(bytes.len()) })
+            }
+            Ok(_) | Err(_) => Err(WireError::Length { what, length: -1 }),
+        }
     }
 
-    /// A count of items, `None` for null; so many of at least `item_bytes` bytes can follow.
+    /// Reads a count of items, or `None` for null. Checks that the remaining bytes can hold that
+    /// many items of `item_bytes` each.
     fn length(
         &mut self,
         prefix: Prefix,
         item_bytes: usize,
         what: &'static str,
     ) -> Result<Option<usize>, WireError> {
-        let length = self.announced(prefix, what)?;
+        let length = self.raw_length(prefix, what)?;
+        if length == -1 {
+            return Ok(None);
+        }
         let Ok(count) = u64::try_from(length) else {
-            return if length == -1 { Ok(None) } else { Err(WireError::Length { what, length }) };
+            return Err(WireError::Length { what, length });
         };
         // Both factors are below 2^32, so the product fits 64 bits.
         self.need(usize_of(count) * item_bytes, what)?;
         Ok(Some(usize_of(count)))
     }
 
-    /// Length of a text, `None` for null; that many bytes are left.
+    /// Reads the length of a string, or `None` for null. Checks that so many bytes remain.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
@@ -162,7 +173,8 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         self.length(Prefix::of_text(self.flexible), 1, what)
     }
 
-    /// Length of a byte string or of records, `None` for null; that many bytes are left.
+    /// Reads the length of a byte string or of records, or `None` for null. Checks that so many
+    /// bytes remain.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
@@ -170,8 +182,8 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         self.length(Prefix::of_items(self.flexible), 1, what)
     }
 
-    /// Elements of an array, `None` for null, after the check that elements of at least
-    /// `element_bytes_min` bytes can follow.
+    /// Reads the length of an array, or `None` for null. Checks that the remaining bytes can hold
+    /// that many elements of `element_bytes_min` each.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
@@ -192,7 +204,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         length.ok_or(WireError::Length { what, length: -1 })
     }
 
-    /// How many tagged fields follow; none in a classic version.
+    /// Reads the number of tagged fields that follow. A classic version has none.
     ///
     /// # Errors
     /// [`WireError::TooMany`] beyond [`TAGS_MAX`] in the whole message.
@@ -208,7 +220,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok(count)
     }
 
-    /// Number and size of the next tagged field; its bytes are left.
+    /// Reads the tag and the size of the next tagged field. Checks that so many bytes remain.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
@@ -219,7 +231,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Ok((number, size))
     }
 
-    /// Passes over the tagged fields at the end of a struct.
+    /// Skips the tagged fields at the end of a struct.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`], [`WireError::TooMany`].
@@ -233,7 +245,7 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
 }
 
 impl Reader<BytesMut> {
-    /// The next `count` bytes, split off without a copy.
+    /// Splits off the next `count` bytes without a copy.
     ///
     /// # Errors
     /// [`WireError::Truncated`].
@@ -242,7 +254,7 @@ impl Reader<BytesMut> {
         Ok(self.bytes.split_to(count))
     }
 
-    /// A text that may be null. Valid UTF-8 is split off without a copy; malformed bytes are
+    /// Reads a nullable string. Valid UTF-8 is split off without a copy, and malformed bytes are
     /// replaced.
     ///
     /// # Errors
@@ -251,7 +263,7 @@ impl Reader<BytesMut> {
         self.nullable_id(what, InvalidIds::Replace)
     }
 
-    /// A group id or transactional id that may be null.
+    /// Reads a nullable group id or transactional id. `ids` says how to treat malformed bytes.
     ///
     /// # Errors
     /// As [`Reader::nullable_text`], and [`WireError::Text`].
@@ -262,7 +274,7 @@ impl Reader<BytesMut> {
     ) -> Result<Option<StrBytes>, WireError> {
         let Some(length) = self.text_length(what)? else { return Ok(None) };
         let bytes = self.take(length, what)?.freeze();
-        // `from_utf8` consumes the bytes even if it fails, so malformed ones are found before.
+        // `StrBytes::from_utf8` consumes the bytes even if it fails, so they are checked first.
         if !bytes.is_ascii() && str::from_utf8(&bytes).is_err() {
             return match ids {
                 InvalidIds::Replace => Ok(Some(self.replacer.replace(&bytes, what)?.into())),
@@ -272,7 +284,7 @@ impl Reader<BytesMut> {
         Ok(Some(StrBytes::from_utf8(bytes).expect("the bytes were checked")))
     }
 
-    /// A group id or transactional id that may not be null.
+    /// Reads a group id or transactional id that may not be null.
     ///
     /// # Errors
     /// As [`Reader::nullable_id`], and [`WireError::Length`] for null.
@@ -280,7 +292,7 @@ impl Reader<BytesMut> {
         self.nullable_id(what, ids)?.ok_or(WireError::Length { what, length: -1 })
     }
 
-    /// A text that may not be null.
+    /// Reads a string that may not be null.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`] for null too, [`WireError::ReplacedText`].
@@ -288,7 +300,7 @@ impl Reader<BytesMut> {
         self.nullable_text(what)?.ok_or(WireError::Length { what, length: -1 })
     }
 
-    /// Records, split off without a copy; null counts as none.
+    /// Splits off a field of records without a copy. Null is read as empty.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
@@ -299,7 +311,7 @@ impl Reader<BytesMut> {
         }
     }
 
-    /// What hasn't been read.
+    /// Returns the bytes that have not been read.
     pub fn into_rest(self) -> BytesMut {
         self.bytes
     }

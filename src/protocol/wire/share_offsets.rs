@@ -47,7 +47,8 @@ pub struct PartitionOffsets {
     pub lag: i64,
     /// The partition's error.
     pub error: ErrorCode,
-    /// Whether the group has initialized the partition, and the share coordinator has no state.
+    /// Whether the share coordinator has no state, although the group has initialized the
+    /// partition.
     pub is_lost: bool,
 }
 
@@ -65,8 +66,11 @@ pub fn encode(header: &RequestHeader, groups: &[GroupOffsets]) -> Result<Bytes, 
         writer.text(Some(&group.group));
         let topics = group.topics.as_deref().unwrap_or_default();
         writer.array(Some(topics.len()));
-        topics.iter().for_each(|it| put_topic(&mut writer, it, header.version));
-        end_with_error(&mut writer, *group.topics.as_ref().err().unwrap_or(&ErrorCode::None));
+        for topic in topics {
+            put_topic(&mut writer, topic, header.version);
+        }
+        let error = group.topics.as_ref().err().copied();
+        end_with_error(&mut writer, error.unwrap_or(ErrorCode::None));
     }
     writer.no_tags();
     Ok(writer.finish(ByteCount(0))?.freeze())
@@ -80,7 +84,7 @@ fn put_topic(writer: &mut Writer, topic: &TopicOffsets, version: i16) {
         writer.i32(partition.index);
         writer.i64(partition.start.map_or(-1, Offset::to_wire));
         writer.i32(partition.leader_epoch.0);
-        if LAG_FROM <= version {
+        if version >= LAG_FROM {
             writer.i64(partition.lag);
         }
         writer.i16(partition.error.to_wire());
@@ -90,7 +94,8 @@ fn put_topic(writer: &mut Writer, topic: &TopicOffsets, version: i16) {
     writer.no_tags();
 }
 
-/// Without a message, clients show their own text for the code.
+/// Ends a group with its error code and a null message. Clients then show their own text for the
+/// code.
 fn end_with_error(writer: &mut Writer, error: ErrorCode) {
     writer.i16(error.to_wire());
     writer.text(None);

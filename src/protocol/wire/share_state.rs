@@ -1,9 +1,10 @@
-//! The five APIs of the share coordinator, in both directions. They differ only in the fields of a
-//! partition, and all their versions are flexible.
+//! The requests and responses of the share coordinator's five APIs. The APIs differ only in the
+//! fields of a partition, and all their versions are flexible. A field that is marked with (1)
+//! exists from version 1 on.
 //!
 //! ```text
 //! request  group | topics { id | partitions { number i32 | FIELDS } }
-//! answer   topics { id | partitions { number i32 | error i16 | message | FIELDS } }
+//! response topics { id | partitions { number i32 | error i16 | message | FIELDS } }
 //!
 //!             FIELDS of the request                      FIELDS of the response
 //! Initialize  state epoch, start
@@ -30,10 +31,10 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId, u64_of};
 
 const DONE_COUNT_FROM: i16 = 1;
 
-/// The fewest bytes of a partition, which a topic exceeds: its number and its tags.
+/// The smallest size of a partition: its number and its tag count. A topic is always larger.
 const ELEMENT_BYTES_MIN: usize = 5;
 
-/// The fields beside an error, as Kafka leaves them.
+/// The values that Kafka leaves in the other fields of a partition that has an error.
 const REFUSED: &StoredState = &StoredState {
     state_epoch: 0,
     leader_epoch: LeaderEpoch(0),
@@ -67,6 +68,13 @@ pub struct ShareStateRequest {
     pub has_empty_topic: bool,
 }
 
+/// The partitions of all topics in a request or a response.
+struct ItemList<T> {
+    items: Vec<Item<T>>,
+    /// Whether the message lists a topic without partitions.
+    has_empty_topic: bool,
+}
+
 type Body = Reader<BytesMut>;
 
 /// The API that carries an operation.
@@ -80,7 +88,7 @@ pub fn api_of(operation: &StateOperation) -> i16 {
     }
 }
 
-/// Whether an API is one of the five.
+/// Whether `key` is one of the share coordinator's five APIs.
 pub fn has(key: i16) -> bool {
     (api::INITIALIZE_SHARE_GROUP_STATE..=api::READ_SHARE_GROUP_STATE_SUMMARY).contains(&key)
 }
@@ -94,12 +102,13 @@ impl ShareStateRequest {
     ) -> Result<Self, WireError> {
         let body = &mut Reader::new(body, true);
         let group = body.id("group", ids)?;
-        if TEXT_BYTES_MAX < group.len() {
+        if group.len() > TEXT_BYTES_MAX {
             let count = u64_of(group.len());
             let limit = u64_of(TEXT_BYTES_MAX);
             return Err(WireError::TooMany { what: "bytes of a group id", count, limit });
         }
-        let (items, has_empty_topic) = read_items(body, |it| read_operation(it, key, version))?;
+        let ItemList { items, has_empty_topic } =
+            read_items(body, |body| read_operation(body, key, version))?;
         Ok(ShareStateRequest { group: group.as_str().into(), items, has_empty_topic })
     }
 
@@ -107,9 +116,9 @@ impl ShareStateRequest {
     pub fn encode(&self, writer: &mut Writer, version: i16) {
         writer.text(Some(&self.group));
         write_items(writer, &self.items, |writer, operation| match operation {
-            StateOperation::Initialize(it) => {
-                writer.i32(it.state_epoch);
-                write_start(writer, it.start);
+            StateOperation::Initialize(initialization) => {
+                writer.i32(initialization.state_epoch);
+                write_start(writer, initialization.start);
             }
             StateOperation::Read(epoch) => writer.i32(epoch.0),
             StateOperation::Write(change) => {
@@ -154,27 +163,28 @@ pub(super) fn decode_response(
     key: i16,
     version: i16,
 ) -> Result<Vec<Item<StateOutcome>>, WireError> {
-    let read = read_items(body, |body| {
+    let list = read_items(body, |body| {
         let error = ErrorCode::from_wire(body.i16("error code")?);
         let error = error.unwrap_or(ErrorCode::UnknownServerError);
         body.nullable_text("error message")?;
         let mut state = StoredState::UNKNOWN;
         if key == api::READ_SHARE_GROUP_STATE {
-            (state.state_epoch, state.start) = (body.i32("state epoch")?, read_start(body)?);
+            state.state_epoch = body.i32("state epoch")?;
+            state.start = read_start(body)?;
             state.batches = read_batches(body)?;
         } else if key == api::READ_SHARE_GROUP_STATE_SUMMARY {
             state = read_summary(body, version)?;
         }
         Ok(if error.is_none() { Ok(state) } else { Err(error) })
-    });
-    read.map(|(items, _)| items)
+    })?;
+    Ok(list.items)
 }
 
-/// Also returns whether a topic has no partitions.
+/// Reads the topics and the rest of the body. `read_value` reads a partition's own fields.
 fn read_items<T>(
     body: &mut Body,
-    read: impl Fn(&mut Body) -> Result<T, WireError>,
-) -> Result<(Vec<Item<T>>, bool), WireError> {
+    read_value: impl Fn(&mut Body) -> Result<T, WireError>,
+) -> Result<ItemList<T>, WireError> {
     let mut items = Vec::new();
     let mut has_empty_topic = false;
     for _ in 0..body.array(ELEMENT_BYTES_MIN, "topics")? {
@@ -182,29 +192,32 @@ fn read_items<T>(
         let partitions = body.array(ELEMENT_BYTES_MIN, "partitions")?;
         let count = u64_of(items.len() + partitions);
         let limit = REQUEST_ELEMENTS_MAX;
-        if limit < count {
+        if count > limit {
             return Err(WireError::TooMany { what: "partitions", count, limit });
         }
         has_empty_topic |= partitions == 0;
         for _ in 0..partitions {
-            items.push(Item { topic, number: body.i32("partition")?, value: read(body)? });
+            let number = body.i32("partition")?;
+            let value = read_value(body)?;
+            items.push(Item { topic, number, value });
             body.skip_tags("partition tags")?;
         }
         body.skip_tags("topic tags")?;
     }
     body.skip_tags("body tags")?;
-    Ok((items, has_empty_topic))
+    Ok(ItemList { items, has_empty_topic })
 }
 
-fn write_items<T>(writer: &mut Writer, items: &[Item<T>], write: impl Fn(&mut Writer, &T)) {
-    let topics = || items.chunk_by(|a, b| a.topic == b.topic);
+/// Writes the topics and the end of the body. Adjacent items of one topic share an entry.
+fn write_items<T>(writer: &mut Writer, items: &[Item<T>], write_value: impl Fn(&mut Writer, &T)) {
+    let topics = || items.chunk_by(|left, right| left.topic == right.topic);
     writer.array(Some(topics().count()));
     for partitions in topics() {
         writer.raw(&partitions[0].topic.0);
         writer.array(Some(partitions.len()));
         for item in partitions {
             writer.i32(item.number);
-            write(writer, &item.value);
+            write_value(writer, &item.value);
             writer.no_tags();
         }
         writer.no_tags();
@@ -221,8 +234,8 @@ fn read_operation(body: &mut Body, key: i16, version: i16) -> Result<StateOperat
         }
         api::READ_SHARE_GROUP_STATE => StateOperation::Read(LeaderEpoch(body.i32("leader epoch")?)),
         api::WRITE_SHARE_GROUP_STATE => {
-            let fields = read_summary(body, version)?;
-            StateOperation::Write(StoredState { batches: read_batches(body)?, ..fields })
+            let summary = read_summary(body, version)?;
+            StateOperation::Write(StoredState { batches: read_batches(body)?, ..summary })
         }
         api::DELETE_SHARE_GROUP_STATE => StateOperation::Delete,
         api::READ_SHARE_GROUP_STATE_SUMMARY => {
@@ -238,7 +251,7 @@ fn read_summary(body: &mut Body, version: i16) -> Result<StoredState, WireError>
         state_epoch: body.i32("state epoch")?,
         leader_epoch: LeaderEpoch(body.i32("leader epoch")?),
         start: read_start(body)?,
-        done_count: if DONE_COUNT_FROM <= version { body.i32("done count")? } else { -1 },
+        done_count: if version >= DONE_COUNT_FROM { body.i32("done count")? } else { -1 },
         batches: Vec::new(),
     })
 }
@@ -247,7 +260,7 @@ fn write_summary(writer: &mut Writer, state: &StoredState, version: i16) {
     writer.i32(state.state_epoch);
     writer.i32(state.leader_epoch.0);
     write_start(writer, state.start);
-    if DONE_COUNT_FROM <= version {
+    if version >= DONE_COUNT_FROM {
         writer.i32(state.done_count);
     }
 }
@@ -263,10 +276,13 @@ fn write_start(writer: &mut Writer, start: Option<Offset>) {
 fn read_batches(body: &mut Body) -> Result<Vec<StateBatch>, WireError> {
     let mut batches = Vec::new();
     for _ in 0..body.array(StateBatch::BYTES, "state batches")? {
-        let offsets = body.i64("first offset")?..=body.i64("last offset")?;
+        let first = body.i64("first offset")?;
+        let last = body.i64("last offset")?;
         let state = body.i8("delivery state")?;
         let count = body.i16("delivery count")?;
-        batches.extend(StateBatch::from_wire(offsets, state, count));
+        if let Some(batch) = StateBatch::from_wire(first..=last, state, count) {
+            batches.push(batch);
+        }
         body.skip_tags("batch tags")?;
     }
     Ok(batches)
@@ -274,5 +290,7 @@ fn read_batches(body: &mut Body) -> Result<Vec<StateBatch>, WireError> {
 
 fn write_batches(writer: &mut Writer, batches: &[StateBatch]) {
     writer.array(Some(batches.len()));
-    batches.iter().for_each(|batch| writer.raw(&batch.encode()));
+    for batch in batches {
+        writer.raw(&batch.encode());
+    }
 }

@@ -1,8 +1,8 @@
-//! Strings that are not UTF-8. C clients send their strings as they get them, and Kafka reads each
+//! Handles strings that are not UTF-8. C clients send their strings unchecked, and Kafka reads each
 //! malformed sequence as U+FFFD.
 //!
-//! The replacement makes one name out of many, so it is refused for the names that rights depend
-//! on. A decoder comes here only after its strict reading has failed.
+//! The replacement maps different names to the same string, so it is refused for the names that
+//! authorization depends on. A decoder uses this module only after strict decoding has failed.
 
 use bytes::Bytes;
 
@@ -13,16 +13,17 @@ use crate::format::compact::Prefix;
 use crate::format::group_records::TEXT_BYTES_MAX;
 use crate::format::java_text;
 
-/// The size of all strings with replacements in one request. Replacing can triple a string's size.
+/// The limit on the total size of the strings with replacements in one request. Replacing can
+/// triple a string's size.
 pub const REPLACED_BYTES_MAX: usize = 8 << 20;
 
 /// The resource type of a group's configs.
 const GROUP_RESOURCE: u8 = 32;
 
-/// What becomes of malformed bytes in a group id or a transactional id.
+/// The treatment of malformed bytes in a group id or a transactional id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InvalidIds {
-    /// They are replaced, as in other strings.
+    /// The bytes are replaced, as in other strings.
     Replace,
     /// The request is refused, because an authorizer decides by these ids.
     Refuse,
@@ -61,7 +62,7 @@ impl Replacer {
 }
 
 /// Copies a request's body with all its strings in UTF-8, for the strict decoders of
-/// `kafka-protocol`. The result is `None` if they all were.
+/// `kafka-protocol`. Returns `None` if all strings were already UTF-8.
 ///
 /// # Errors
 /// [`WireError::Text`], [`WireError::ReplacedText`], and those of [`guard::check_request`].
@@ -71,11 +72,14 @@ pub fn replace_in_request(
     body: &[u8],
     ids: InvalidIds,
 ) -> Result<Option<Bytes>, WireError> {
-    let prefix = Prefix::of_text(versions::check(api_key, version)?.is_flexible(version));
+    let is_flexible = versions::check(api_key, version)?.is_flexible(version);
+    let prefix = Prefix::of_text(is_flexible);
     let mut replacer = Replacer::default();
     let mut copy = Vec::new();
+    // `copy` holds the repaired form of the body up to this position.
     let mut copied_to = 0;
     let mut previous_value: &[u8] = &[];
+
     guard::visit_request(api_key, version, body, |leaf: Leaf| {
         let value = &body[leaf.value.clone()];
         if leaf.is_text && str::from_utf8(value).is_err() {
@@ -84,18 +88,21 @@ pub fn replace_in_request(
             if is_refused {
                 return Err(WireError::Text(leaf.name));
             }
+
             let text = replacer.replace(value, leaf.name)?;
             copy.extend_from_slice(&body[copied_to..leaf.at]);
             prefix.put(&mut copy, Some(text.len()));
             copy.extend_from_slice(text.as_bytes());
             copied_to = leaf.value.end;
         }
-        // A quota filter has its match type between the entity's type and name.
+        // A quota filter has its match type between the entity's type and its name. The check of
+        // the name needs the entity's type as the previous value.
         if leaf.name != "matchType" {
             previous_value = value;
         }
         Ok(())
     })?;
+
     if copy.is_empty() {
         return Ok(None);
     }

@@ -1,4 +1,5 @@
-//! What Produce and Fetch have in common: topics by name or id, and where leaders are.
+//! The parts that Produce and Fetch have in common: topic names and ids, and leaders with their
+//! addresses.
 
 use smallvec::SmallVec;
 
@@ -9,10 +10,10 @@ use super::write::Writer;
 use crate::format::varint;
 use crate::units::{BrokerId, LeaderEpoch, TopicId, u64_of};
 
-/// Topics plus partitions that one Produce or Fetch may name.
+/// The most topics plus partitions that one Produce or Fetch may name.
 pub const PARTITIONS_MAX: usize = 100_000;
 
-/// How a request names a topic: by name in older versions, by id in newer ones.
+/// A topic as a request names it: by name in older versions, and by id in newer ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum TopicKey {
     /// The name, as sent; it may be illegal.
@@ -21,49 +22,72 @@ pub enum TopicKey {
     Id(TopicId),
 }
 
-/// A topic and how many of a request's (or a response's) partitions are its own. Partitions stand
-/// in one list, those of the first topic first.
+/// A topic with the number of its partitions in a request or a response. The message keeps the
+/// partitions of all topics in one list, in the order of the topics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicGroup {
     /// The topic.
     pub key: TopicKey,
-    /// Length of its run in the list of partitions.
+    /// The number of consecutive entries in the list of partitions that belong to this topic.
     pub partitions: usize,
 }
 
-/// The topics of a request; nearly always one.
+impl TopicGroup {
+    /// An upper bound on the topic's size in a response, without its partitions.
+    pub(super) fn bytes_max(&self) -> usize {
+        const FIXED_BYTES: usize = 32;
+        match &self.key {
+            TopicKey::Name(name) => FIXED_BYTES + name.len(),
+            TopicKey::Id(_) => FIXED_BYTES,
+        }
+    }
+}
+
+/// The topics of a request. Nearly all requests have only one.
 pub type TopicGroups = SmallVec<[TopicGroup; 1]>;
 
-/// Who leads a partition.
+/// The leader of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CurrentLeader {
     /// The broker.
     pub id: BrokerId,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
 }
 
-/// Where a leader that a response names can be reached.
+/// The address of a leader that a response names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeEndpoint {
     /// The broker.
     pub id: BrokerId,
-    /// Host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// TCP port.
+    /// The TCP port.
     pub port: u16,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
 }
 
 impl NodeEndpoint {
-    pub(super) fn text_bytes(&self) -> usize {
-        self.host.len() + self.rack.as_ref().map_or(0, String::len)
+    /// An upper bound on the endpoint's size in a response.
+    pub(super) fn bytes_max(&self) -> usize {
+        const FIXED_BYTES: usize = 16;
+        FIXED_BYTES + self.host.len() + self.rack.as_ref().map_or(0, String::len)
+    }
+
+    /// The endpoint's exact size in a flexible version.
+    fn flexible_bytes(&self) -> usize {
+        const NULL_BYTES: usize = 1;
+        const TAG_COUNT_BYTES: usize = 1;
+        let text_bytes = |text: &str| varint::length(u64_of(text.len()) + 1) + text.len();
+        let id_and_port_bytes = 2 * size_of::<i32>();
+        let rack_bytes = self.rack.as_deref().map_or(NULL_BYTES, text_bytes);
+        id_and_port_bytes + text_bytes(&self.host) + rack_bytes + TAG_COUNT_BYTES
     }
 }
 
 impl Reader<bytes::BytesMut> {
-    /// A topic's name or id.
+    /// Reads a topic's id if `by_id` is set, and its name otherwise.
     pub(super) fn topic_key(&mut self, by_id: bool) -> Result<TopicKey, WireError> {
         if by_id {
             Ok(TopicKey::Id(self.topic_id("topic id")?))
@@ -74,7 +98,7 @@ impl Reader<bytes::BytesMut> {
 }
 
 impl Writer {
-    /// A topic's name or id.
+    /// Writes a topic's name or id.
     pub(super) fn topic_key(&mut self, key: &TopicKey) {
         match key {
             TopicKey::Name(name) => self.text(Some(name)),
@@ -82,28 +106,27 @@ impl Writer {
         }
     }
 
-    /// A tagged field with a partition's leader.
-    pub(super) fn current_leader(&mut self, number: u64, leader: CurrentLeader) {
-        self.tag(number, 2 * size_of::<i32>() + 1);
+    /// Writes a partition's leader as a tagged field.
+    pub(super) fn current_leader(&mut self, tag: u64, leader: CurrentLeader) {
+        // The field has the id, the epoch, and one byte for its own tag count.
+        self.tag(tag, 2 * size_of::<i32>() + 1);
         self.i32(leader.id.0);
         self.i32(leader.epoch.0);
         self.no_tags();
     }
 
-    /// The end of a response's body: tagged field 0 with the leaders' endpoints, if there are any.
+    /// Ends a response's body. The leaders' endpoints, if there are any, go into a tagged field.
     pub(super) fn node_endpoints(&mut self, nodes: &[NodeEndpoint]) {
+        const NODE_ENDPOINTS_TAG: u64 = 0;
         if nodes.is_empty() {
-            return self.no_tags();
+            self.no_tags();
+            return;
         }
-        let text = |text: &str| varint::length(u64_of(text.len()) + 1) + text.len();
-        let each = |node: &NodeEndpoint| {
-            // Id, host, port, rack, no tagged fields.
-            let rack = node.rack.as_deref().map_or(1, text);
-            size_of::<i32>() + text(&node.host) + size_of::<i32>() + rack + 1
-        };
-        let size = varint::length(u64_of(nodes.len()) + 1) + nodes.iter().map(each).sum::<usize>();
-        self.uvarint(1);
-        self.tag(0, size);
+
+        let length_bytes = varint::length(u64_of(nodes.len()) + 1);
+        let node_bytes: usize = nodes.iter().map(NodeEndpoint::flexible_bytes).sum();
+        self.tag_count(1);
+        self.tag(NODE_ENDPOINTS_TAG, length_bytes + node_bytes);
         self.node_list(nodes);
     }
 
@@ -119,7 +142,7 @@ impl Writer {
     }
 }
 
-/// Fails when a request names more than [`PARTITIONS_MAX`].
+/// Fails if a request's `count` of topics and partitions exceeds [`PARTITIONS_MAX`].
 pub(super) fn check_count(count: usize) -> Result<(), WireError> {
     if count <= PARTITIONS_MAX {
         return Ok(());

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers: requests in versions 1 and 2, where the codec stops at 1.
+//! Decodes WriteTxnMarkers requests in versions 1 and 2, because `kafka-protocol` lacks version 2.
 //!
 //! ```text
 //! markers { producer id i64 | producer epoch i16 | committed i8
@@ -17,32 +17,33 @@ use crate::units::{LeaderEpoch, ProducerEpoch, ProducerId};
 
 const TRANSACTION_VERSION_FROM: i16 = 2;
 
-/// Fewest bytes of a marker: id, epoch, result, number of topics, coordinator epoch, tags.
+/// The smallest size of a marker: producer id and epoch, result, topic count, coordinator epoch and
+/// tag count.
 const MARKER_BYTES_MIN: usize = 17;
-/// Fewest bytes of a topic: length of its name, number of partitions, tags.
+/// The smallest size of a topic: its name's length, its partition count and its tag count.
 const TOPIC_BYTES_MIN: usize = 3;
 
-/// Ends of transactions for partitions that this broker leads.
+/// A request to end transactions in partitions that this broker leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriteTxnMarkersRequest {
-    /// One for each transaction.
+    /// One marker for each transaction.
     pub markers: Vec<TxnMarker>,
 }
 
 /// The end of one transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnMarker {
-    /// Whose it is.
+    /// The transaction's producer.
     pub producer_id: ProducerId,
     /// The epoch that the marker carries.
     pub producer_epoch: ProducerEpoch,
-    /// Whether the records count.
+    /// Whether the transaction is committed rather than aborted.
     pub commits: bool,
-    /// Topics with their partitions.
+    /// The name of each topic, with its partition numbers.
     pub topics: Vec<(StrBytes, Vec<i32>)>,
-    /// Epoch of the coordinator that writes it.
+    /// The epoch of the coordinator that sends the marker.
     pub coordinator_epoch: LeaderEpoch,
-    /// Level of `transaction.version` that the transaction had; 0 before version 2.
+    /// The transaction's level of `transaction.version`. It is 0 in requests before version 2.
     pub transaction_version: i8,
 }
 
@@ -70,12 +71,14 @@ impl TxnMarker {
         let producer_id = ProducerId(reader.i64("producer id")?);
         let producer_epoch = ProducerEpoch(reader.i16("producer epoch")?);
         let commits = reader.i8("transaction result")? != 0;
+
         let count = reader.array(TOPIC_BYTES_MIN, "topics")?;
         check_count(count)?;
         let mut topics = Vec::new();
         for _ in 0..count {
             topics.push(decode_topic(reader)?);
         }
+
         let coordinator_epoch = LeaderEpoch(reader.i32("coordinator epoch")?);
         let has_version = version >= TRANSACTION_VERSION_FROM;
         let transaction_version = if has_version { reader.i8("transaction version")? } else { 0 };

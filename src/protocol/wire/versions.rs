@@ -1,14 +1,14 @@
-//! Which APIs and versions this broker speaks: exactly what it advertises.
+//! The APIs and versions that this broker advertises and serves.
 //!
-//! The ranges are those of Kafka 4.3.1, so a client meets what it was tested with. Two floors look
-//! too low and are meant:
-//! - Produce is advertised from 0 although only 3 and up are served. librdkafka up to 2.10 sends
-//!   compressed batches only where version 0 is in range (KAFKA-18659); it never sends version 0.
-//! - FindCoordinator 0 must be there: the same clients take it for the sign that a broker
-//!   understands LZ4.
+//! The ranges are those of Kafka 4.3.1, so a client meets the versions that it was tested with. Two
+//! minimum versions look too low, but are deliberate.
 //!
-//! librdkafka 2.16 crashes when it finds a coordinator that has no OffsetFetch: whoever takes the
-//! APIs of groups out has to refuse FindCoordinator for groups, too.
+//! Produce is advertised from version 0, although only 3 and later are served. librdkafka up to
+//! 2.10 compresses batches only if version 0 is in the range (KAFKA-18659), but never sends that
+//! version. The same clients take FindCoordinator 0 as the sign that a broker understands LZ4.
+//!
+//! librdkafka 2.16 crashes when it finds a coordinator that lacks OffsetFetch. If the group APIs
+//! are ever removed, FindCoordinator must therefore be refused for groups too.
 
 use std::ops::RangeInclusive;
 
@@ -22,29 +22,29 @@ pub mod api {
     pub const FETCH: i16 = 1;
     /// Looks up offsets by time.
     pub const LIST_OFFSETS: i16 = 2;
-    /// Topics, partitions, leaders.
+    /// Describes topics, their partitions and their leaders.
     pub const METADATA: i16 = 3;
     /// Commits offsets of a group.
     pub const OFFSET_COMMIT: i16 = 8;
     /// Reads the offsets that groups have committed.
     pub const OFFSET_FETCH: i16 = 9;
-    /// Who coordinates a group or transactional id.
+    /// Finds the coordinator of a group or a transactional id.
     pub const FIND_COORDINATOR: i16 = 10;
     /// Joins a group.
     pub const JOIN_GROUP: i16 = 11;
-    /// Says that a member of a group is there.
+    /// Keeps the session of a group's member alive.
     pub const HEARTBEAT: i16 = 12;
     /// Takes members out of a group.
     pub const LEAVE_GROUP: i16 = 13;
-    /// Brings and gets assignments.
+    /// Passes the leader's assignments to the members of a group.
     pub const SYNC_GROUP: i16 = 14;
-    /// Members and assignments of groups.
+    /// Describes the members and assignments of groups.
     pub const DESCRIBE_GROUPS: i16 = 15;
-    /// The groups of a broker.
+    /// Lists the groups that a broker coordinates.
     pub const LIST_GROUPS: i16 = 16;
     /// Names a SASL mechanism.
     pub const SASL_HANDSHAKE: i16 = 17;
-    /// What is advertised here.
+    /// Lists the advertised APIs and versions.
     pub const API_VERSIONS: i16 = 18;
     /// Creates topics.
     pub const CREATE_TOPICS: i16 = 19;
@@ -54,11 +54,11 @@ pub mod api {
     pub const DELETE_RECORDS: i16 = 21;
     /// Gives a producer its id.
     pub const INIT_PRODUCER_ID: i16 = 22;
-    /// Where a leader epoch ends.
+    /// Finds the end offset of a leader epoch.
     pub const OFFSET_FOR_LEADER_EPOCH: i16 = 23;
-    /// What a transaction is going to write to.
+    /// Adds the partitions that a transaction is about to write to.
     pub const ADD_PARTITIONS_TO_TXN: i16 = 24;
-    /// That a transaction is going to commit offsets.
+    /// Announces that a transaction is about to commit offsets.
     pub const ADD_OFFSETS_TO_TXN: i16 = 25;
     /// Commits or aborts a transaction.
     pub const END_TXN: i16 = 26;
@@ -68,17 +68,17 @@ pub mod api {
     pub const TXN_OFFSET_COMMIT: i16 = 28;
     /// Lists ACLs.
     pub const DESCRIBE_ACLS: i16 = 29;
-    /// Makes ACLs.
+    /// Creates ACLs.
     pub const CREATE_ACLS: i16 = 30;
     /// Deletes ACLs.
     pub const DELETE_ACLS: i16 = 31;
-    /// Settings of topics and brokers.
+    /// Reads the settings of topics and brokers.
     pub const DESCRIBE_CONFIGS: i16 = 32;
     /// Replaces settings.
     pub const ALTER_CONFIGS: i16 = 33;
     /// Moves replicas between directories.
     pub const ALTER_REPLICA_LOG_DIRS: i16 = 34;
-    /// Sizes of partitions and directories.
+    /// Reads the sizes of partitions and log directories.
     pub const DESCRIBE_LOG_DIRS: i16 = 35;
     /// Authenticates by SASL.
     pub const SASL_AUTHENTICATE: i16 = 36;
@@ -112,35 +112,35 @@ pub mod api {
     pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
     /// Changes credentials.
     pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
-    /// State of the metadata log.
+    /// Reads the replication state of the metadata log.
     pub const DESCRIBE_QUORUM: i16 = 55;
     /// Changes levels of features.
     pub const UPDATE_FEATURES: i16 = 57;
-    /// Brokers, controller, cluster id.
+    /// Describes the brokers, the controller and the cluster id.
     pub const DESCRIBE_CLUSTER: i16 = 60;
-    /// What partitions know of producers.
+    /// Reads the producer state of partitions.
     pub const DESCRIBE_PRODUCERS: i16 = 61;
-    /// Forgets a broker.
+    /// Removes a broker's registration.
     pub const UNREGISTER_BROKER: i16 = 64;
-    /// What is known of transactional ids.
+    /// Reads the state of transactional ids.
     pub const DESCRIBE_TRANSACTIONS: i16 = 65;
-    /// Which transactional ids there are.
+    /// Lists transactional ids.
     pub const LIST_TRANSACTIONS: i16 = 66;
-    /// Members of groups whose coordinator assigns.
+    /// Joins, stays in or leaves a group with the consumer protocol (KIP-848).
     pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
-    /// Such groups, their members.
+    /// Describes groups with the consumer protocol, and their members.
     pub const CONSUMER_GROUP_DESCRIBE: i16 = 69;
-    /// Lists what has settings.
+    /// Lists the resources that have settings.
     pub const LIST_CONFIG_RESOURCES: i16 = 74;
-    /// Topics and partitions, page by page.
+    /// Describes topics and their partitions, page by page.
     pub const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
-    /// Members of share groups.
+    /// Joins, stays in or leaves a share group.
     pub const SHARE_GROUP_HEARTBEAT: i16 = 76;
     /// Describes share groups.
     pub const SHARE_GROUP_DESCRIBE: i16 = 77;
-    /// ShareFetch.
+    /// Acquires records for a member of a share group.
     pub const SHARE_FETCH: i16 = 78;
-    /// ShareAcknowledge.
+    /// Acknowledges records that a member of a share group has acquired.
     pub const SHARE_ACKNOWLEDGE: i16 = 79;
     /// Replaces the stored state of share-partitions by an empty one.
     pub const INITIALIZE_SHARE_GROUP_STATE: i16 = 83;
@@ -158,7 +158,7 @@ pub mod api {
     pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
     /// Deletes the state of a share group in some topics.
     pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
-    /// Forgets a controller; since Kafka 4.4.
+    /// Removes a controller's registration. Kafka has this API since 4.4.
     pub const UNREGISTER_CONTROLLER: i16 = 94;
 }
 
@@ -167,15 +167,15 @@ pub mod api {
 pub struct ApiRange {
     /// The API's number.
     pub key: i16,
-    /// Its name in Kafka's documentation.
+    /// The API's name in Kafka's documentation.
     pub name: &'static str,
-    /// Lowest version advertised.
+    /// The lowest version that is advertised.
     pub min: i16,
-    /// Highest version advertised and served.
+    /// The highest version that is advertised and served.
     pub max: i16,
-    /// Lowest version served.
+    /// The lowest version that is served.
     pub served_min: i16,
-    /// First version with compact lengths and tagged fields.
+    /// The first version with compact lengths and tagged fields.
     pub flexible_from: i16,
 }
 
@@ -183,17 +183,18 @@ const fn range(
     key: i16,
     name: &'static str,
     versions: RangeInclusive<i16>,
-    flexible: i16,
+    flexible_from: i16,
 ) -> ApiRange {
     let min = *versions.start();
     let max = *versions.end();
-    ApiRange { key, name, min, max, served_min: min, flexible_from: flexible }
+    ApiRange { key, name, min, max, served_min: min, flexible_from }
 }
 
-/// For APIs that have no flexible version.
+/// The `flexible_from` of an API that has no flexible version.
 const NEVER: i16 = i16::MAX;
 
-/// Everything that is advertised, by API number.
+/// All advertised APIs, in the order of their numbers. The last column is the first flexible
+/// version.
 pub const ADVERTISED: &[ApiRange] = &[
     ApiRange { served_min: 3, ..range(api::PRODUCE, "Produce", 0..=13, 9) },
     range(api::FETCH, "Fetch", 4..=18, 12),
@@ -268,7 +269,7 @@ pub const ADVERTISED: &[ApiRange] = &[
     range(api::DELETE_SHARE_GROUP_OFFSETS, "DeleteShareGroupOffsets", 0..=0, 0),
 ];
 
-/// What is known of an API.
+/// Looks up an advertised API by its number.
 pub fn find(api_key: i16) -> Option<&'static ApiRange> {
     ADVERTISED.iter().find(|range| range.key == api_key)
 }
@@ -278,11 +279,11 @@ pub fn is_supported(api_key: i16, version: i16) -> bool {
     check(api_key, version).is_ok()
 }
 
-/// The API, when this version of it is served.
+/// Returns the API's range if this version is served.
 ///
 /// # Errors
-/// [`WireError::Unsupported`]: the connection is closed, as Kafka does. ApiVersions alone is
-/// answered instead, with version 0 and error 35 (KIP-511).
+/// [`WireError::Unsupported`]. The broker then closes the connection, as Kafka does. Only
+/// ApiVersions gets a response instead, with version 0 and UNSUPPORTED_VERSION (KIP-511).
 pub fn check(api_key: i16, version: i16) -> Result<&'static ApiRange, WireError> {
     match find(api_key) {
         Some(range) if range.served_min <= version && version <= range.max => Ok(range),
@@ -302,8 +303,8 @@ impl ApiRange {
         self.is_flexible(version)
     }
 
-    /// Whether the response's header ends in tagged fields (header version 1). Never for
-    /// ApiVersions: a client reads that answer before it knows what the broker speaks.
+    /// Whether the response's header ends in tagged fields (header version 1). It never does for
+    /// ApiVersions, because a client reads that response before it knows the broker's versions.
     pub const fn response_header_has_tags(&self, version: i16) -> bool {
         self.is_flexible(version) && self.key != api::API_VERSIONS
     }
@@ -340,7 +341,8 @@ mod tests {
             })
             .map(|range| range.name)
             .collect();
-        // Of OffsetCommit and OffsetFetch 10 it has the responses; see `wire::offsets`.
+        // `kafka-protocol` has the responses of OffsetCommit 10 and OffsetFetch 10. The requests
+        // are in `wire::offsets`.
         assert_eq!(
             ahead,
             [

@@ -1,4 +1,4 @@
-//! Writing the protocol's primitive types; the counterpart of [`super::read`].
+//! Writes the protocol's primitive types. This is the counterpart of [`super::read`].
 
 use std::fmt::Display;
 
@@ -10,37 +10,43 @@ use crate::format::compact::Prefix;
 use crate::format::varint;
 use crate::units::{ByteCount, u64_of, usize_of};
 
-/// Bytes of a frame's size prefix.
+/// The size of a frame's size prefix.
 pub const SIZE_BYTES: usize = size_of::<i32>();
 
-/// Its length is an `i16`.
+/// The longest string in a classic version, where the length is an `i16`.
 const CLASSIC_TEXT_BYTES_MAX: usize = 0x7fff;
 
-/// An object-safe [`Encodable`], so that the code around the codec is compiled once and not for
-/// each type of message. Errors are the codec's text.
-pub(crate) trait Message {
-    fn encoded_bytes(&self, version: i16) -> Result<usize, String>;
+/// The message with which `kafka-protocol` has refused to encode a value.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct EncodeError(String);
 
-    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), String>;
+/// An object-safe [`Encodable`], so that the code around the codec is compiled once and not for
+/// each type of message.
+pub(crate) trait Message {
+    fn encoded_bytes(&self, version: i16) -> Result<usize, EncodeError>;
+
+    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), EncodeError>;
 }
 
 impl<M: Encodable> Message for M {
-    fn encoded_bytes(&self, version: i16) -> Result<usize, String> {
-        self.compute_size(version).map_err(text_of)
+    fn encoded_bytes(&self, version: i16) -> Result<usize, EncodeError> {
+        self.compute_size(version).map_err(encode_error)
     }
 
-    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), String> {
-        self.encode(bytes, version).map_err(text_of)
+    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), EncodeError> {
+        self.encode(bytes, version).map_err(encode_error)
     }
 }
 
 /// A closure in place of this function would be compiled for each type of message.
 #[cold]
-fn text_of(error: impl Display) -> String {
-    error.to_string()
+fn encode_error(error: impl Display) -> EncodeError {
+    EncodeError(error.to_string())
 }
 
-/// A message being written, in a classic or a flexible version.
+/// A message that is being written. A *flexible* version has varint lengths and tagged fields, and
+/// a *classic* version has lengths of fixed width and no tags.
 #[derive(Debug)]
 pub struct Writer {
     bytes: BytesMut,
@@ -48,7 +54,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts a frame: room for the size, then the response's correlation id and header tags.
+    /// Starts a response's frame with a placeholder for the size, the correlation id and the
+    /// header's tags.
     pub fn response(correlation_id: i32, flexible: bool, capacity: usize) -> Writer {
         Writer::response_in(BytesMut::with_capacity(capacity), correlation_id, flexible)
     }
@@ -62,22 +69,26 @@ impl Writer {
         writer
     }
 
-    /// Starts a message without a size.
+    /// Starts a message that has no size prefix.
     pub fn new(flexible: bool, capacity: usize) -> Writer {
         Writer { bytes: BytesMut::with_capacity(capacity), flexible }
     }
 
-    /// Goes on in a flexible or a classic version.
-    pub(super) fn switch(self, flexible: bool) -> Writer {
+    /// Changes the encoding for the rest of the message.
+    pub(super) fn with_flexible(self, flexible: bool) -> Writer {
         Writer { flexible, ..self }
     }
 
-    /// Writes a message of `kafka-protocol`; the error is the codec's text.
-    pub(crate) fn message(&mut self, message: &dyn Message, version: i16) -> Result<(), String> {
+    /// Writes a message of `kafka-protocol`.
+    pub(crate) fn message(
+        &mut self,
+        message: &dyn Message,
+        version: i16,
+    ) -> Result<(), EncodeError> {
         message.write_to(&mut self.bytes, version)
     }
 
-    /// Bytes written so far.
+    /// The number of bytes written so far.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -87,45 +98,46 @@ impl Writer {
         self.bytes.is_empty()
     }
 
-    /// One byte.
+    /// Writes a signed byte.
     pub fn i8(&mut self, value: i8) {
         self.bytes.put_i8(value);
     }
 
-    /// Two bytes.
+    /// Writes a big-endian `i16`.
     pub fn i16(&mut self, value: i16) {
         self.bytes.put_i16(value);
     }
 
-    /// Four bytes.
+    /// Writes a big-endian `i32`.
     pub fn i32(&mut self, value: i32) {
         self.bytes.put_i32(value);
     }
 
-    /// Eight bytes.
+    /// Writes a big-endian `i64`.
     pub fn i64(&mut self, value: i64) {
         self.bytes.put_i64(value);
     }
 
-    /// Bytes as they are.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.put_slice(bytes);
     }
 
-    /// An unsigned varint.
+    /// Writes an unsigned varint.
     pub fn uvarint(&mut self, value: u64) {
         varint::put_u64(&mut self.bytes, value);
     }
 
-    /// A text, or null. It may quote a client, so it is cut to what a classic version can hold.
+    /// Writes a string, or null. The string may quote a client's input, so it is truncated if a
+    /// classic version cannot hold it.
     pub fn text(&mut self, text: Option<&str>) {
         let bytes_max = if self.flexible { usize::MAX } else { CLASSIC_TEXT_BYTES_MAX };
-        let text = text.map(|it| &it[..it.floor_char_boundary(bytes_max)]);
+        let text = text.map(|text| &text[..text.floor_char_boundary(bytes_max)]);
         Prefix::of_text(self.flexible).put(&mut self.bytes, text.map(str::len));
         self.raw(text.unwrap_or_default().as_bytes());
     }
 
-    /// How many elements follow, or null.
+    /// Writes the length of an array, or null. The caller then writes the elements.
     ///
     /// # Panics
     /// When there are more than 2^31 - 1.
@@ -133,7 +145,7 @@ impl Writer {
         Prefix::of_items(self.flexible).put(&mut self.bytes, count);
     }
 
-    /// Length of records that follow.
+    /// Writes the length of a field of records.
     ///
     /// # Errors
     /// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
@@ -143,31 +155,36 @@ impl Writer {
         Ok(())
     }
 
-    /// The end of a struct without tagged fields.
+    /// Ends a struct that has no tagged fields. A classic version needs no bytes for this.
     pub fn no_tags(&mut self) {
         if self.flexible {
             self.bytes.put_u8(0);
         }
     }
 
-    /// Number and size of a tagged field that follows.
+    /// Writes the number of tagged fields that follow.
+    pub(super) fn tag_count(&mut self, count: u64) {
+        self.uvarint(count);
+    }
+
+    /// Writes the tag and the size of a tagged field. The caller then writes the field's bytes.
     pub fn tag(&mut self, number: u64, size: usize) {
         self.uvarint(number);
         self.uvarint(u64_of(size));
     }
 
-    /// What was written, without a size.
+    /// Returns the written bytes without filling in a size.
     pub fn into_bytes(self) -> BytesMut {
         self.bytes
     }
 
-    /// The frame begun by [`Writer::response`], its size filled in; `elsewhere` bytes of it are not
-    /// here.
+    /// Fills in the size prefix and returns the frame. The size includes `external_bytes`, which
+    /// the caller sends from elsewhere, such as records in files.
     ///
     /// # Errors
     /// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
-    pub fn finish(mut self, elsewhere: ByteCount) -> Result<BytesMut, WireError> {
-        let size = u64_of(self.bytes.len() - SIZE_BYTES) + elsewhere.0;
+    pub fn finish(mut self, external_bytes: ByteCount) -> Result<BytesMut, WireError> {
+        let size = u64_of(self.bytes.len() - SIZE_BYTES) + external_bytes.0;
         let size = i32::try_from(size).map_err(|_| WireError::ResponseTooLarge(size))?;
         self.bytes[..SIZE_BYTES].copy_from_slice(&size.to_be_bytes());
         Ok(self.bytes)

@@ -1,4 +1,5 @@
-//! AlterPartition: a leader asks the controller for changes of ISRs.
+//! AlterPartition, with which a leader asks the controller to change the in-sync replicas (ISR) of
+//! partitions.
 
 use super::{Body, Call, NAMES_MAX, api, check_limit};
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
@@ -13,41 +14,41 @@ use crate::wire::write::Writer;
 pub struct AlterPartition<'a> {
     /// This broker.
     pub broker: BrokerId,
-    /// From its registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
-    /// Each partition once, and those of one topic next to each other.
+    /// The changes. Each partition appears once, and the partitions of a topic are adjacent.
     pub partitions: &'a [WantedIsr],
 }
 
-/// The ISR that one partition is to have.
+/// The ISR that the leader proposes for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedIsr {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// The epoch of the leadership that asks.
+    /// The leader epoch in which this broker proposes the change.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch of the state that is to be changed.
     pub partition_epoch: i32,
-    /// The members with their broker epochs, the leader among them.
+    /// The members of the ISR with their broker epochs. The leader is one of them.
     pub isr: Vec<(BrokerId, i64)>,
 }
 
 /// A partition's state after its change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlteredIsr {
-    /// Its leader.
+    /// The partition's leader.
     pub leader: BrokerId,
-    /// Its leader epoch.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its partition epoch.
+    /// The partition epoch.
     pub partition_epoch: i32,
-    /// The members.
+    /// The members of the ISR.
     pub isr: Vec<BrokerId>,
 }
 
-/// What has become of one partition's change.
+/// A partition with the outcome of its change.
 pub type AlteredPartition = ((TopicId, PartitionId), Result<AlteredIsr, ErrorCode>);
 
 /// Each partition's outcome, or the error of the whole request.
@@ -63,58 +64,65 @@ impl Call for AlterPartition<'_> {
     }
 
     fn encode(&self, writer: &mut Writer, _: i16) {
-        // A leader that was elected uncleanly has nothing to recover once its log is open.
-        const RECOVERED: i8 = 0;
         writer.i32(self.broker.0);
         writer.i64(self.broker_epoch);
-        let partition = |writer: &mut Writer, it: &WantedIsr| {
-            writer.partition_id(it.partition);
-            writer.i32(it.leader_epoch.0);
-            writer.list(&it.isr, |writer, (member, epoch)| {
-                writer.i32(member.0);
-                writer.i64(*epoch);
-            });
-            writer.i8(RECOVERED);
-            writer.i32(it.partition_epoch);
-        };
-        let topic = |writer: &mut Writer, run: &[WantedIsr]| {
-            writer.raw(&run[0].topic.0);
-            writer.list(run, partition);
-        };
-        writer.runs(self.partitions, |it| it.topic, topic);
+        let topic_of = |change: &WantedIsr| change.topic;
+        writer.grouped_list(self.partitions, topic_of, |writer, changes| {
+            writer.raw(&changes[0].topic.0);
+            writer.list(changes, encode_change);
+        });
         writer.no_tags();
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Altered, WireError> {
         let error = body.throttle_and_error()?;
         let mut outcomes = Vec::new();
-        body.list("topics", LIST_ELEMENTS_MAX, |body| {
+        body.for_each_struct("topics", LIST_ELEMENTS_MAX, |body| {
             let topic = body.topic_id("topic id")?;
-            body.list("partitions", LIST_ELEMENTS_MAX, |body| {
-                outcomes.push(((topic, body.partition_id()?), outcome(body)?));
+            body.for_each_struct("partitions", LIST_ELEMENTS_MAX, |body| {
+                let partition = body.partition_id()?;
+                let outcome = decode_outcome(body)?;
+                outcomes.push(((topic, partition), outcome));
                 check_limit("partitions", outcomes.len(), LIST_ELEMENTS_MAX)
             })
-            .map(drop)
         })?;
         body.skip_tags("tagged fields")?;
         Ok(if error.is_none() { Ok(outcomes) } else { Err(error) })
     }
 
-    /// A controller that is no longer active says so for the partitions that are ahead of it
-    /// (KAFKA-14154).
+    /// A controller that is no longer active returns NOT_CONTROLLER for each partition whose state
+    /// is newer than its own (KAFKA-14154).
     fn is_misdirected(response: &Altered) -> bool {
         match response {
-            Ok(all) => all.iter().any(|(_, it)| *it == Err(ErrorCode::NotController)),
+            Ok(outcomes) => {
+                outcomes.iter().any(|(_, outcome)| *outcome == Err(ErrorCode::NotController))
+            }
             Err(code) => *code == ErrorCode::NotController,
         }
     }
 }
 
-fn outcome(body: &mut Body) -> Result<Result<AlteredIsr, ErrorCode>, WireError> {
+fn encode_change(writer: &mut Writer, change: &WantedIsr) {
+    // A leader that was elected uncleanly has nothing to recover once its log is open.
+    const RECOVERED: i8 = 0;
+    writer.partition_id(change.partition);
+    writer.i32(change.leader_epoch.0);
+    writer.list(&change.isr, |writer, (member, broker_epoch)| {
+        writer.i32(member.0);
+        writer.i64(*broker_epoch);
+    });
+    writer.i8(RECOVERED);
+    writer.i32(change.partition_epoch);
+}
+
+fn decode_outcome(body: &mut Body) -> Result<Result<AlteredIsr, ErrorCode>, WireError> {
     let error = body.error_code()?;
     let leader = body.current_leader()?;
     let mut isr = Vec::new();
-    body.each("ISR", NAMES_MAX, |body| body.i32("replica").map(|it| isr.push(BrokerId(it))))?;
+    body.for_each_element("ISR", NAMES_MAX, |body| {
+        isr.push(BrokerId(body.i32("replica")?));
+        Ok(())
+    })?;
     body.i8("recovery state")?;
     let partition_epoch = body.i32("partition epoch")?;
     let state = AlteredIsr { leader: leader.id, leader_epoch: leader.epoch, partition_epoch, isr };

@@ -1,4 +1,4 @@
-//! A broker's questions about the settings of another broker.
+//! The requests with which a broker reads or validates the settings of another broker.
 
 use super::{Body, Call, ConfigChange, NAMES_MAX, api};
 use crate::units::BrokerId;
@@ -8,10 +8,10 @@ use crate::wire::versions::ApiRange;
 use crate::wire::versions::api::{DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
 use crate::wire::write::Writer;
 
-/// Kafka's number of the resource type.
+/// Kafka's number for the resource type of brokers.
 const BROKER: i8 = 4;
 
-/// Kafka's number of the source of a value that was set for all brokers.
+/// Kafka's number for the source of a value that was set for all brokers.
 const CLUSTER_DEFAULT: i8 = 3;
 
 /// Asks a broker for some of its settings.
@@ -26,7 +26,7 @@ pub struct DescribeBroker<'a> {
 /// One setting of a broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerSetting {
-    /// Its name.
+    /// The setting's name.
     pub name: StrBytes,
     /// The value in force.
     pub value: Option<StrBytes>,
@@ -49,7 +49,9 @@ impl Call for DescribeBroker<'_> {
             writer.i8(BROKER);
             writer.text(Some(&broker.0.to_string()));
             writer.array(Some(self.names.len()));
-            self.names.iter().for_each(|it| writer.text(Some(it)));
+            for name in self.names {
+                writer.text(Some(name));
+            }
         });
         writer.flag(wants_synonyms);
         writer.flag(wants_documentation);
@@ -59,8 +61,8 @@ impl Call for DescribeBroker<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         body.i32("throttle time")?;
         let mut results = body.list("results", 1, |body| {
-            let (error, _) = outcome(body)?;
-            let settings = body.list("configs", NAMES_MAX, setting)?;
+            let (error, _) = decode_outcome(body)?;
+            let settings = body.list("configs", NAMES_MAX, decode_setting)?;
             Ok(if error.is_none() { Ok(settings) } else { Err(error) })
         })?;
         Ok(results.pop().unwrap_or(Err(ErrorCode::UnknownServerError)))
@@ -75,6 +77,7 @@ impl Call for ValidateDefaults<'_> {
         let only_validates = true;
         writer.list(&[self.0], |writer, changes| {
             writer.i8(BROKER);
+            // The empty name stands for the defaults of all brokers.
             writer.text(Some(""));
             writer.list(changes, |writer, (name, operation, value)| {
                 writer.text(Some(name));
@@ -88,29 +91,38 @@ impl Call for ValidateDefaults<'_> {
 
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         body.i32("throttle time")?;
-        let only = body.list("resources", 1, outcome)?.pop();
-        Ok(only.unwrap_or((ErrorCode::UnknownServerError, StrBytes::default())))
+        let outcome = body.list("resources", 1, decode_outcome)?.pop();
+        Ok(outcome.unwrap_or((ErrorCode::UnknownServerError, StrBytes::default())))
     }
 }
 
-fn outcome(body: &mut Body) -> Result<(ErrorCode, StrBytes), WireError> {
-    let outcome = (body.error_code()?, body.nullable_text("error message")?.unwrap_or_default());
+/// Reads a resource's error code and message, and skips its type and name.
+fn decode_outcome(body: &mut Body) -> Result<(ErrorCode, StrBytes), WireError> {
+    let error = body.error_code()?;
+    let message = body.nullable_text("error message")?.unwrap_or_default();
     body.i8("resource type")?;
     body.text("resource name")?;
-    Ok(outcome)
+    Ok((error, message))
 }
 
-fn setting(body: &mut Body) -> Result<BrokerSetting, WireError> {
+fn decode_setting(body: &mut Body) -> Result<BrokerSetting, WireError> {
     let name = body.text("config name")?;
     let value = body.nullable_text("config value")?;
     body.skip(3, "read-only flag, source and sensitivity")?;
-    let synonyms = body.list("synonyms", NAMES_MAX, |body| {
+
+    // The synonyms list the setting's value in each source, in the order of precedence.
+    let mut own_value = None;
+    body.for_each_struct("synonyms", NAMES_MAX, |body| {
         let synonym = body.text("synonym")?;
-        let value = body.nullable_text("synonym's value")?;
+        let synonym_value = body.nullable_text("synonym's value")?;
         let source = body.i8("synonym's source")?;
-        Ok(value.filter(|_| synonym == name && source != CLUSTER_DEFAULT))
+        if own_value.is_none() && synonym == name && source != CLUSTER_DEFAULT {
+            own_value = synonym_value;
+        }
+        Ok(())
     })?;
+
     body.i8("config type")?;
     body.nullable_text("documentation")?;
-    Ok(BrokerSetting { name, value, own_value: synonyms.into_iter().flatten().next() })
+    Ok(BrokerSetting { name, value, own_value })
 }

@@ -1,6 +1,7 @@
-//! The part of a client's AlterConfigs or IncrementalAlterConfigs that is the controller's.
+//! Forwards the part of a client's AlterConfigs or IncrementalAlterConfigs that the controller
+//! handles.
 
-use super::forwarding::enclosed;
+use super::forwarding::decode_enclosed;
 use super::{Body, Call, Envelope, Origin, api};
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};
@@ -10,18 +11,19 @@ use crate::wire::versions::ApiRange;
 use crate::wire::versions::api::{ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
 use crate::wire::write::Writer;
 
-/// These two versions differ only in the operation of a config, and have the same response.
-const WHOLE: ApiRange = api(ALTER_CONFIGS, "AlterConfigs", 2, 2);
+/// The versions used here differ only in that [`INCREMENTAL`] has an operation for each config.
+/// Their responses are the same.
+const REPLACING: ApiRange = api(ALTER_CONFIGS, "AlterConfigs", 2, 2);
 const INCREMENTAL: ApiRange = api(INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", 1, 1);
 
 /// Changes configs with a client's rights, in an [`Envelope`].
 #[derive(Clone, Copy, Debug)]
 pub struct AlterConfigs<'a> {
-    /// What is changed.
+    /// The resources with their changes.
     pub resources: &'a [AlteredResource],
-    /// Otherwise the configs that are not named are deleted.
+    /// Whether the configs that are not named stay. If this is false, they are deleted.
     pub is_incremental: bool,
-    /// Whether the controller only validates.
+    /// Whether the controller only validates the changes.
     pub is_trial: bool,
     /// The client.
     pub origin: Origin<'a>,
@@ -30,25 +32,25 @@ pub struct AlterConfigs<'a> {
 /// The changes of one resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlteredResource {
-    /// Kafka's number of its type.
+    /// Kafka's number for the resource's type.
     pub kind: i8,
-    /// Its name.
+    /// The resource's name.
     pub name: String,
-    /// Its configs.
+    /// The changes of the resource's configs.
     pub changes: Vec<ConfigChange>,
 }
 
 /// A config's name, Kafka's number of the operation, and the value.
 pub type ConfigChange = (String, i8, Option<String>);
 
-/// What became of an [`AlteredResource`].
+/// The outcome for an [`AlteredResource`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigsOutcome {
-    /// Its type and name.
+    /// The resource's type and name.
     pub resource: (i8, StrBytes),
-    /// Why nothing was changed.
+    /// The error. After an error, nothing was changed.
     pub error: ErrorCode,
-    /// The controller's words for that; may be empty.
+    /// The controller's error message, which may be empty.
     pub message: StrBytes,
 }
 
@@ -62,7 +64,7 @@ impl Call for AlterConfigs<'_> {
     }
 
     fn encode(&self, writer: &mut Writer, _: i16) {
-        let api = if self.is_incremental { INCREMENTAL } else { WHOLE };
+        let api = if self.is_incremental { INCREMENTAL } else { REPLACING };
         self.origin.enclose(writer, &api, |inner| {
             inner.list(self.resources, |writer, resource| {
                 writer.i8(resource.kind);
@@ -81,20 +83,23 @@ impl Call for AlterConfigs<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
-        enclosed(body, |inner| {
+        decode_enclosed(body, |inner| {
             inner.i32("throttle time")?;
             inner.list("resources", REQUEST_ELEMENTS_MAX, |body| {
                 let error = body.error_code()?;
                 let message = body.nullable_text("error message")?.unwrap_or_default();
-                let resource = (body.i8("resource type")?, body.text("resource name")?);
-                Ok(ConfigsOutcome { resource, error, message })
+                let kind = body.i8("resource type")?;
+                let name = body.text("resource name")?;
+                Ok(ConfigsOutcome { resource: (kind, name), error, message })
             })
         })
     }
 
     fn is_misdirected(response: &Self::Response) -> bool {
         match response {
-            Ok(outcomes) => outcomes.iter().any(|it| it.error == ErrorCode::NotController),
+            Ok(outcomes) => {
+                outcomes.iter().any(|outcome| outcome.error == ErrorCode::NotController)
+            }
             Err(error) => *error == ErrorCode::NotController,
         }
     }

@@ -1,4 +1,5 @@
-//! AssignReplicasToDirs: in which of its directories a broker keeps replicas.
+//! AssignReplicasToDirs, with which a broker tells the controller the log directory of each
+//! replica.
 
 use super::{Body, Call, api, check_limit};
 use crate::format::properties::DirectoryId;
@@ -15,9 +16,9 @@ use crate::wire::write::Writer;
 pub struct AssignReplicasToDirs<'a> {
     /// This broker.
     pub broker: BrokerId,
-    /// From its registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
-    /// In any order, and at most [`AssignReplicasToDirs::ASSIGNMENTS_MAX`].
+    /// The assignments, in any order. There are at most [`AssignReplicasToDirs::ASSIGNMENTS_MAX`].
     pub assignments: &'a [Assignment],
 }
 
@@ -36,7 +37,8 @@ pub struct Assignment {
 pub type Assigned = Result<Vec<(Assignment, ErrorCode)>, ErrorCode>;
 
 impl AssignReplicasToDirs<'_> {
-    /// As Kafka's brokers: the controller writes the changes of one request as one batch.
+    /// The most assignments in one request. Kafka's brokers have the same limit, because the
+    /// controller writes the changes of one request as one batch.
     pub const ASSIGNMENTS_MAX: usize = 2_250;
 }
 
@@ -51,35 +53,39 @@ impl Call for AssignReplicasToDirs<'_> {
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.i32(self.broker.0);
         writer.i64(self.broker_epoch);
+
         let mut sorted = self.assignments.to_vec();
-        sorted.dyn_sort_by_key(|it| (it.directory.0, it.topic, it.partition));
-        let topic = |writer: &mut Writer, run: &[Assignment]| {
-            writer.raw(&run[0].topic.0);
-            writer.list(run, |writer, it| writer.partition_id(it.partition));
-        };
-        let directory = |writer: &mut Writer, run: &[Assignment]| {
-            writer.raw(&run[0].directory.0);
-            writer.runs(run, |it| it.topic, topic);
-        };
-        writer.runs(&sorted, |it| it.directory, directory);
+        sorted.dyn_sort_by_key(|assignment| {
+            (assignment.directory.0, assignment.topic, assignment.partition)
+        });
+        let directory_of = |assignment: &Assignment| assignment.directory;
+        let topic_of = |assignment: &Assignment| assignment.topic;
+        writer.grouped_list(&sorted, directory_of, |writer, in_directory| {
+            writer.raw(&in_directory[0].directory.0);
+            writer.grouped_list(in_directory, topic_of, |writer, in_topic| {
+                writer.raw(&in_topic[0].topic.0);
+                writer
+                    .list(in_topic, |writer, assignment| writer.partition_id(assignment.partition));
+            });
+        });
         writer.no_tags();
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Assigned, WireError> {
         let error = body.throttle_and_error()?;
         let mut outcomes = Vec::new();
-        body.list("directories", LIST_ELEMENTS_MAX, |body| {
+        body.for_each_struct("directories", LIST_ELEMENTS_MAX, |body| {
+            // A directory id is a UUID, like a topic id.
             let directory = DirectoryId(body.topic_id("directory id")?.0);
-            body.list("topics", LIST_ELEMENTS_MAX, |body| {
+            body.for_each_struct("topics", LIST_ELEMENTS_MAX, |body| {
                 let topic = body.topic_id("topic id")?;
-                body.list("partitions", LIST_ELEMENTS_MAX, |body| {
+                body.for_each_struct("partitions", LIST_ELEMENTS_MAX, |body| {
                     let partition = body.partition_id()?;
-                    outcomes.push((Assignment { directory, topic, partition }, body.error_code()?));
+                    let outcome = body.error_code()?;
+                    outcomes.push((Assignment { directory, topic, partition }, outcome));
                     check_limit("partitions", outcomes.len(), LIST_ELEMENTS_MAX)
                 })
-                .map(drop)
             })
-            .map(drop)
         })?;
         body.skip_tags("tagged fields")?;
         Ok(if error.is_none() { Ok(outcomes) } else { Err(error) })

@@ -1,7 +1,7 @@
-//! What any controller says about the cluster: its id, its controllers, its voters, and whether
-//! it checks rights.
+//! The requests that tell a broker about its cluster: the id, the controllers, the voters, and
+//! whether the controllers check authorization.
 
-use super::forwarding::enclosed;
+use super::forwarding::decode_enclosed;
 use super::{Body, Call, Envelope, NAMES_MAX, Origin, api};
 use crate::format::names::CLUSTER_METADATA;
 use crate::units::BrokerId;
@@ -32,11 +32,12 @@ impl Call for DescribeControllers {
 
     fn encode(&self, writer: &mut Writer, version: i16) {
         const ENDPOINTS_OF_CONTROLLERS: i8 = 2;
-        // Neither authorized operations nor fenced brokers.
-        writer.flag(false);
+        let includes_authorized_operations = false;
+        let includes_fenced_brokers = false;
+        writer.flag(includes_authorized_operations);
         writer.i8(ENDPOINTS_OF_CONTROLLERS);
         if version >= FENCED_FROM {
-            writer.flag(false);
+            writer.flag(includes_fenced_brokers);
         }
         writer.no_tags();
     }
@@ -49,7 +50,9 @@ impl Call for DescribeControllers {
         body.i32("controller id")?;
         let controllers = body.list("controllers", NAMES_MAX, |body| {
             let node = body.node_endpoint()?;
-            body.skip(usize::from(version >= FENCED_FROM), "is fenced")?;
+            if version >= FENCED_FROM {
+                body.skip(1, "is fenced")?;
+            }
             Ok(node)
         })?;
         body.i32("authorized operations")?;
@@ -58,8 +61,8 @@ impl Call for DescribeControllers {
     }
 }
 
-/// DescribeQuorum, for the ids of the voters: also of those that have never run. It needs DESCRIBE
-/// on the cluster; after any error there are none.
+/// DescribeQuorum, of which only the voters' ids are read. They include voters that have never run.
+/// The request needs DESCRIBE on the cluster. After any error, the list is empty.
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeVoters;
 
@@ -70,6 +73,7 @@ impl Call for DescribeVoters {
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.list(&[CLUSTER_METADATA], |writer, name| {
             writer.text(Some(name));
+            // The metadata log has only partition 0.
             writer.list(&[0], |writer, partition| writer.i32(*partition));
         });
         writer.no_tags();
@@ -79,10 +83,10 @@ impl Call for DescribeVoters {
         body.error_code()?;
         let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list("partitions", 1, voters)
+            body.list("partitions", 1, decode_voters)
         })?;
         body.skip_tags("tagged fields")?;
-        Ok(topics.concat().concat())
+        Ok(topics.into_iter().flatten().flatten().collect())
     }
 }
 
@@ -101,7 +105,7 @@ impl Call for DescribeVotersAs<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
-        enclosed(body, |inner| inner.error_code())
+        decode_enclosed(body, |inner| inner.error_code())
     }
 
     fn is_misdirected(response: &Self::Response) -> bool {
@@ -109,16 +113,18 @@ impl Call for DescribeVotersAs<'_> {
     }
 }
 
-fn voters(body: &mut Body) -> Result<Vec<BrokerId>, WireError> {
-    let replica = |body: &mut Body| {
+/// Reads one partition of the response, and returns the ids of its voters.
+fn decode_voters(body: &mut Body) -> Result<Vec<BrokerId>, WireError> {
+    let decode_id = |body: &mut Body| {
         let id = BrokerId(body.i32("replica id")?);
-        body.i64("log end offset").map(|_| id)
+        body.i64("log end offset")?;
+        Ok(id)
     };
     body.partition_id()?;
     body.error_code()?;
     body.current_leader()?;
     body.i64("high watermark")?;
-    let voters = body.list("voters", NAMES_MAX, replica)?;
-    body.list("observers", NAMES_MAX, replica)?;
+    let voters = body.list("voters", NAMES_MAX, decode_id)?;
+    body.list("observers", NAMES_MAX, decode_id)?;
     Ok(voters)
 }

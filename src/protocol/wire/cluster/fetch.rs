@@ -1,5 +1,6 @@
-//! Fetch in versions 15 to 18, as a follower and as an observer of the metadata log. The layouts
-//! are those of [`crate::wire::fetch`].
+//! Fetch in versions 15 to 18, as a broker sends it. The broker is either a follower of partitions,
+//! or an *observer*: a replica of the metadata log that does not vote. The layouts are those of
+//! [`crate::wire::fetch`].
 
 use bytes::BytesMut;
 
@@ -15,38 +16,50 @@ use crate::wire::topics::{CurrentLeader, NodeEndpoint};
 use crate::wire::versions::{ApiRange, api::FETCH};
 use crate::wire::write::Writer;
 
-/// What a leader's response may have beyond the bytes asked for: a first batch always comes whole,
-/// and a cluster may allow larger ones than Kafka's default limit of a request.
+/// The most bytes by which a leader's response may exceed the requested limit. The first batch
+/// always comes whole, and a cluster may allow batches above Kafka's default limit of a request.
 const EXCESS_BYTES_MAX: i32 = 512 << 20;
 
 const DIRECTORY_FROM: i16 = 17;
 const HIGH_WATERMARK_FROM: i16 = 18;
 
-/// A Fetch of a broker.
+// The tagged fields of the request and of its partitions.
+const CLUSTER_ID_TAG: u64 = 0;
+const REPLICA_STATE_TAG: u64 = 1;
+const DIRECTORY_TAG: u64 = 0;
+const HIGH_WATERMARK_TAG: u64 = 1;
+
+// The tagged fields of the response and of its partitions.
+const NODE_ENDPOINTS_TAG: u32 = 0;
+const DIVERGING_EPOCH_TAG: u32 = 0;
+const CURRENT_LEADER_TAG: u32 = 1;
+const SNAPSHOT_ID_TAG: u32 = 2;
+
+/// A Fetch request that a broker sends.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaFetch<'a> {
-    /// The cluster's `metadata.version`, which limits the version of the request. `None` for the
-    /// metadata log, which it doesn't govern.
+    /// The cluster's `metadata.version`, which limits the version of the request. This is `None`
+    /// for a fetch of the metadata log, to which that limit does not apply.
     pub metadata_version: Option<i16>,
-    /// Only controllers compare it.
+    /// The cluster id, which only controllers check.
     pub cluster_id: Option<&'a str>,
-    /// This broker; -1 fetches as a consumer does.
+    /// This broker's id, or -1 to fetch as a consumer.
     pub replica: BrokerId,
     /// This broker's epoch; -1 for an observer.
     pub broker_epoch: i64,
-    /// How long the leader may wait for `bytes_min`.
+    /// The longest time for which the leader may wait for `bytes_min`.
     pub wait_max_ms: i32,
-    /// The leader answers as soon as it has so many bytes.
+    /// The leader responds as soon as it has this many bytes.
     pub bytes_min: i32,
-    /// Limit of all records, but for a first batch that is larger.
+    /// The most bytes of records in the response, unless the first batch alone is larger.
     pub bytes_max: i32,
     /// The fetch session; 0 for none.
     pub session_id: i32,
-    /// Its epoch: 0 starts a session, -1 wants none.
+    /// The session's epoch. With 0 the broker starts a session, and with -1 it uses none.
     pub session_epoch: i32,
-    /// In the order in which they are to be served.
+    /// The partitions, in the order in which the leader should serve them.
     pub partitions: &'a [WantedPartition],
-    /// What leaves the session.
+    /// The partitions that leave the session.
     pub forgotten: &'a [(TopicId, PartitionId)],
 }
 
@@ -61,11 +74,11 @@ pub struct WantedPartition {
     pub leader_epoch: LeaderEpoch,
     /// The end of this replica's log.
     pub offset: Offset,
-    /// Epoch of this replica's last batch.
+    /// The leader epoch of this replica's last batch.
     pub last_fetched_epoch: LeaderEpoch,
     /// The start of this replica's log; an observer sends none.
     pub log_start: Option<Offset>,
-    /// Limit of this partition's records.
+    /// The most bytes of records for this partition.
     pub bytes_max: i32,
     /// An observer's directory; a follower sends none.
     pub directory: Option<DirectoryId>,
@@ -80,9 +93,10 @@ pub struct ReplicaFetched {
     pub error: ErrorCode,
     /// The fetch session; 0 for none.
     pub session_id: i32,
-    /// As the leader lists them. It may name partitions twice, or some that were not asked for.
+    /// The partitions as the leader lists them. The list may have duplicates, and partitions that
+    /// were not requested.
     pub partitions: Vec<FetchedPartition>,
-    /// Where the leaders are that partitions name.
+    /// The addresses of the leaders that `partitions` name.
     pub nodes: Vec<NodeEndpoint>,
 }
 
@@ -93,19 +107,21 @@ pub struct FetchedPartition {
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// Its error.
+    /// The partition's error.
     pub error: ErrorCode,
     /// The leader's high watermark.
     pub high_watermark: Option<Offset>,
     /// The leader's log start offset.
     pub log_start: Option<Offset>,
-    /// The logs differ: the leader's largest epoch at or below the last fetched one, and its end.
+    /// If the logs have diverged, the leader's largest epoch at or below the last fetched one, with
+    /// that epoch's end offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// Who leads, as far as the peer knows; the id is -1 during an election.
+    /// The leader as far as the peer knows. Its id is -1 during an election.
     pub leader: Option<CurrentLeader>,
     /// The snapshot that an observer has to fetch instead of the log.
     pub snapshot: Option<SnapshotId>,
-    /// Unchecked batches, the last of which may be cut: a slice of the received frame.
+    /// The batches, as a slice of the received frame. They are unchecked, and the last one may be
+    /// incomplete.
     pub records: BytesMut,
 }
 
@@ -130,22 +146,25 @@ impl WantedPartition {
         writer.i32(self.last_fetched_epoch.0);
         writer.i64(self.log_start.map_or(-1, Offset::to_wire));
         writer.i32(self.bytes_max);
-        let directory = self.directory.filter(|_| version >= DIRECTORY_FROM);
-        let high_watermark = self.high_watermark.filter(|_| version >= HIGH_WATERMARK_FROM);
-        writer.uvarint(u64::from(directory.is_some()) + u64::from(high_watermark.is_some()));
+
+        let directory = if version >= DIRECTORY_FROM { self.directory } else { None };
+        let high_watermark =
+            if version >= HIGH_WATERMARK_FROM { self.high_watermark } else { None };
+        writer.tag_count(u64::from(directory.is_some()) + u64::from(high_watermark.is_some()));
         if let Some(directory) = directory {
-            writer.tag(0, directory.0.len());
+            writer.tag(DIRECTORY_TAG, directory.0.len());
             writer.raw(&directory.0);
         }
         if let Some(high_watermark) = high_watermark {
-            writer.tag(1, size_of::<i64>());
+            writer.tag(HIGH_WATERMARK_TAG, size_of::<i64>());
             writer.i64(high_watermark);
         }
     }
 }
 
 impl ReplicaFetch<'static> {
-    /// Any controller refuses this at once, and names the active one in its response.
+    /// A request that finds the active controller. Every controller refuses it at once, and names
+    /// the active one in the response.
     pub const WHO_IS_ACTIVE: ReplicaFetch<'static> = ReplicaFetch {
         metadata_version: None,
         cluster_id: None,
@@ -163,11 +182,13 @@ impl ReplicaFetch<'static> {
 
 impl ReplicaFetch<'_> {
     fn encode_tags(&self, writer: &mut Writer) {
-        writer.uvarint(1 + u64::from(self.cluster_id.is_some()));
+        // The replica state is always sent.
+        writer.tag_count(1 + u64::from(self.cluster_id.is_some()));
         if self.cluster_id.is_some() {
-            writer.tagged(0, |writer| writer.text(self.cluster_id));
+            writer.tagged(CLUSTER_ID_TAG, |writer| writer.text(self.cluster_id));
         }
-        writer.tag(1, size_of::<i32>() + size_of::<i64>() + 1);
+        // The field has the id, the epoch, and one byte for its own tag count.
+        writer.tag(REPLICA_STATE_TAG, size_of::<i32>() + size_of::<i64>() + 1);
         writer.i32(self.replica.0);
         writer.i64(self.broker_epoch);
         writer.no_tags();
@@ -178,7 +199,7 @@ impl Call for ReplicaFetch<'_> {
     type Response = ReplicaFetched;
     const API: ApiRange = api(FETCH, "Fetch", 15, 18);
 
-    /// As `MetadataVersion.fetchRequestVersion`.
+    /// The table is that of Kafka's `MetadataVersion.fetchRequestVersion`.
     fn version_max(&self) -> i16 {
         match self.metadata_version {
             None | Some(27..) => 18,
@@ -189,7 +210,8 @@ impl Call for ReplicaFetch<'_> {
     }
 
     fn response_bytes_max(&self) -> i32 {
-        let excess = self.metadata_version.map_or(FRAME_BYTES_MAX, |_| EXCESS_BYTES_MAX);
+        let is_metadata_log = self.metadata_version.is_none();
+        let excess = if is_metadata_log { FRAME_BYTES_MAX } else { EXCESS_BYTES_MAX };
         self.bytes_max.saturating_add(excess)
     }
 
@@ -201,19 +223,27 @@ impl Call for ReplicaFetch<'_> {
         writer.i8(READ_UNCOMMITTED);
         writer.i32(self.session_id);
         writer.i32(self.session_epoch);
-        let wanted = |writer: &mut Writer, run: &[WantedPartition]| {
-            writer.raw(&run[0].topic.0);
-            writer.array(Some(run.len()));
-            run.iter().for_each(|it| it.encode(writer, version));
-        };
-        writer.runs(self.partitions, |it| it.topic, wanted);
-        let forgotten = |writer: &mut Writer, run: &[(TopicId, PartitionId)]| {
-            writer.raw(&run[0].0.0);
-            writer.array(Some(run.len()));
-            run.iter().for_each(|it| writer.partition_id(it.1));
-        };
-        writer.runs(self.forgotten, |it| it.0, forgotten);
-        // No rack.
+
+        let topic_of = |partition: &WantedPartition| partition.topic;
+        writer.grouped_list(self.partitions, topic_of, |writer, partitions| {
+            writer.raw(&partitions[0].topic.0);
+            writer.array(Some(partitions.len()));
+            for partition in partitions {
+                partition.encode(writer, version);
+            }
+        });
+
+        let topic_of = |&(topic, _): &(TopicId, PartitionId)| topic;
+        writer.grouped_list(self.forgotten, topic_of, |writer, partitions| {
+            let (topic, _) = partitions[0];
+            writer.raw(&topic.0);
+            writer.array(Some(partitions.len()));
+            for &(_, partition) in partitions {
+                writer.partition_id(partition);
+            }
+        });
+
+        // The rack is empty.
         writer.text(Some(""));
         self.encode_tags(writer);
     }
@@ -221,18 +251,20 @@ impl Call for ReplicaFetch<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<ReplicaFetched, WireError> {
         let error = body.throttle_and_error()?;
         let session_id = body.i32("session id")?;
+
         let mut partitions = Vec::new();
-        let mut nodes = Vec::new();
-        body.each("topics", LIST_ELEMENTS_MAX, |body| {
+        body.for_each_element("topics", LIST_ELEMENTS_MAX, |body| {
             let topic = body.topic_id("topic id")?;
-            body.each("partitions", LIST_ELEMENTS_MAX, |body| {
+            body.for_each_element("partitions", LIST_ELEMENTS_MAX, |body| {
                 partitions.push(FetchedPartition::decode(body, topic)?);
                 check_limit("partitions", partitions.len(), LIST_ELEMENTS_MAX)
             })?;
             body.skip_tags("topic tags")
         })?;
-        body.each_tag(|number, field| {
-            if number == 0 {
+
+        let mut nodes = Vec::new();
+        body.for_each_tag(|tag, field| {
+            if tag == NODE_ENDPOINTS_TAG {
                 nodes = field.list("node endpoints", NAMES_MAX, Body::node_endpoint)?;
             }
             Ok(())
@@ -248,18 +280,28 @@ impl FetchedPartition {
         let high_watermark = body.offset("high watermark")?;
         body.i64("last stable offset")?;
         let log_start = body.offset("log start offset")?;
-        let skip = |body: &mut Body| body.skip(2 * size_of::<i64>(), "aborted transaction");
-        body.list("aborted transactions", LIST_ELEMENTS_MAX, skip)?;
+        body.for_each_struct("aborted transactions", LIST_ELEMENTS_MAX, |body| {
+            body.skip(2 * size_of::<i64>(), "aborted transaction")
+        })?;
         body.i32("preferred read replica")?;
         let records = body.records("records")?;
+
         let mut diverging = None;
         let mut leader = None;
         let mut snapshot = None;
-        body.each_tag(|number, field| {
-            match number {
-                0 => diverging = epoch_end(field.i32("epoch")?, field.i64("end offset")?)?,
-                1 => leader = Some(field.current_leader()?).filter(|it| 0 <= it.epoch.0),
-                2 => snapshot = field.snapshot_id()?,
+        body.for_each_tag(|tag, field| {
+            match tag {
+                DIVERGING_EPOCH_TAG => {
+                    let epoch = field.i32("epoch")?;
+                    let end = field.i64("end offset")?;
+                    diverging = epoch_end(epoch, end)?;
+                }
+                CURRENT_LEADER_TAG => {
+                    let current = field.current_leader()?;
+                    let is_known = current.epoch.0 >= 0;
+                    leader = is_known.then_some(current);
+                }
+                SNAPSHOT_ID_TAG => snapshot = field.snapshot_id()?,
                 _ => {}
             }
             Ok(())
@@ -286,10 +328,13 @@ impl Body {
     }
 }
 
-/// A negative epoch means none. An epoch without an end must not be taken for no divergence.
+/// Validates an epoch with its end offset. A negative epoch means that the field is absent. An
+/// epoch with a negative end is an error, so that it is not mistaken for logs that agree.
 fn epoch_end(epoch: i32, end: i64) -> Result<Option<(LeaderEpoch, Offset)>, WireError> {
+    if epoch < 0 {
+        return Ok(None);
+    }
     match Offset::from_wire(end) {
-        _ if epoch < 0 => Ok(None),
         Some(end) => Ok(Some((LeaderEpoch(epoch), end))),
         None => Err(WireError::Length { what: "end offset", length: end }),
     }

@@ -1,5 +1,5 @@
 //! Envelope, which carries a client's request to the controller, and CreateTopics for the topics
-//! that a broker makes by itself.
+//! that a broker creates by itself.
 
 use std::net::IpAddr;
 
@@ -16,20 +16,20 @@ use crate::wire::write::Writer;
 /// The client whose rights the controller checks.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
-    /// `User`, as a rule.
+    /// The principal's type, which is usually `User`.
     pub principal_type: &'a str,
-    /// `ANONYMOUS` without authentication.
+    /// The principal's name, which is `ANONYMOUS` without authentication.
     pub principal_name: &'a str,
-    /// Where it connects from.
+    /// The address from which the client connects.
     pub address: IpAddr,
 }
 
 /// A client's request on its way to the controller.
 #[derive(Clone, Copy, Debug)]
 pub struct Envelope<'a> {
-    /// Header and body, without the size prefix.
+    /// The request's header and body, without the size prefix.
     pub request: &'a [u8],
-    /// Who sent it.
+    /// The client that sent the request.
     pub origin: Origin<'a>,
 }
 
@@ -47,7 +47,7 @@ impl Call for Envelope<'_> {
 
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.bytes(self.request);
-        writer.bytes(&self.origin.principal().into_bytes());
+        writer.bytes(&self.origin.encode_principal().into_bytes());
         match self.origin.address.to_canonical() {
             IpAddr::V4(address) => writer.bytes(&address.octets()),
             IpAddr::V6(address) => writer.bytes(&address.octets()),
@@ -62,6 +62,7 @@ impl Call for Envelope<'_> {
         if !error.is_none() {
             return Ok(Err(error));
         }
+        // A response begins with its correlation id, so it cannot be shorter than that.
         Reader::new(&response[..], true).need(size_of::<i32>(), "correlation id")?;
         Ok(Ok(response.freeze()))
     }
@@ -72,7 +73,7 @@ impl Call for Envelope<'_> {
 }
 
 /// Reads the response to a request that [`Origin::enclose`] has written.
-pub(super) fn enclosed<T>(
+pub(super) fn decode_enclosed<T>(
     body: &mut Body,
     read: impl FnOnce(&mut Body) -> Result<T, WireError>,
 ) -> Result<Result<T, ErrorCode>, WireError> {
@@ -103,11 +104,12 @@ impl Origin<'_> {
         Envelope { request, origin: self }.encode(writer, Envelope::API.max);
     }
 
-    /// Kafka's `DefaultPrincipalData`, after its version.
-    fn principal(&self) -> Writer {
+    /// Encodes the principal as Kafka's `DefaultPrincipalData`, preceded by its version.
+    fn encode_principal(&self) -> Writer {
+        const PRINCIPAL_VERSION: i16 = 0;
         const HAS_DELEGATION_TOKEN: bool = false;
         let mut writer = Writer::new(true, 64);
-        writer.i16(0);
+        writer.i16(PRINCIPAL_VERSION);
         writer.text(Some(self.principal_type));
         writer.text(Some(self.principal_name));
         writer.flag(HAS_DELEGATION_TOKEN);
@@ -121,31 +123,31 @@ impl Origin<'_> {
 pub struct CreateTopics<'a> {
     /// The topics.
     pub topics: &'a [WantedTopic],
-    /// How long the controller may take.
+    /// The time that the controller may take.
     pub timeout_ms: i32,
 }
 
 /// A topic to be created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many partitions; -1 leaves it to the controller.
+    /// The number of partitions, or -1 for the controller's default.
     pub partitions: i32,
-    /// How many replicas; -1 leaves it to the controller.
+    /// The number of replicas, or -1 for the controller's default.
     pub replication_factor: i16,
-    /// Its configs.
+    /// The names and values of the topic's configs.
     pub configs: Vec<(String, String)>,
 }
 
-/// What became of a [`WantedTopic`].
+/// The outcome for a [`WantedTopic`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreatedTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Why it was not created.
+    /// The error, which is [`ErrorCode::None`] if the topic was created.
     pub error: ErrorCode,
-    /// The controller's words for that; may be empty.
+    /// The controller's error message, which may be empty.
     pub message: String,
 }
 
@@ -164,7 +166,7 @@ impl Call for CreateTopics<'_> {
             writer.text(Some(&topic.name));
             writer.i32(topic.partitions);
             writer.i16(topic.replication_factor);
-            // The controller assigns the replicas.
+            // The list of assignments is empty, so the controller assigns the replicas.
             writer.array(Some(0));
             writer.list(&topic.configs, |writer, (name, value)| {
                 writer.text(Some(name));
@@ -184,7 +186,7 @@ impl Call for CreateTopics<'_> {
     }
 
     fn is_misdirected(response: &Vec<CreatedTopic>) -> bool {
-        response.iter().any(|it| it.error == ErrorCode::NotController)
+        response.iter().any(|topic| topic.error == ErrorCode::NotController)
     }
 }
 
@@ -195,7 +197,7 @@ impl CreatedTopic {
         let error = body.error_code()?;
         let message = body.nullable_text("error message")?.unwrap_or_default();
         body.skip(size_of::<i32>() + size_of::<i16>(), "partitions and replication factor")?;
-        body.list("configs", REQUEST_ELEMENTS_MAX, |body| {
+        body.for_each_struct("configs", REQUEST_ELEMENTS_MAX, |body| {
             body.text("config name")?;
             body.nullable_text("config value")?;
             body.skip(3, "config flags")
@@ -228,12 +230,13 @@ impl Call for OnBehalf<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
-        enclosed(body, |inner| CreateTopics::decode(inner, CreateTopics::API.max))
+        decode_enclosed(body, |inner| CreateTopics::decode(inner, CreateTopics::API.max))
     }
 
     fn is_misdirected(response: &Self::Response) -> bool {
-        response
-            .as_ref()
-            .map_or_else(|it| *it == ErrorCode::NotController, CreateTopics::is_misdirected)
+        match response {
+            Ok(topics) => CreateTopics::is_misdirected(topics),
+            Err(error) => *error == ErrorCode::NotController,
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! ListOffsets as a follower: where the leader's log, or a tier of it, starts or ends.
+//! ListOffsets as a follower sends it, to learn where the leader's log starts or ends, on its disk
+//! or in the bucket.
 
 use super::{Body, Call, api};
 use crate::units::{BrokerId, LeaderEpoch, Offset, PartitionId};
@@ -7,10 +8,10 @@ use crate::wire::versions::{ApiRange, api::LIST_OFFSETS};
 use crate::wire::write::Writer;
 
 const TIMEOUT_FROM: i16 = 10;
-/// Only a lookup in remote storage waits.
+/// The request's timeout. Only a lookup in remote storage waits.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// An end of a log, or of one of its tiers.
+/// A boundary of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogEdge {
     /// The log start offset.
@@ -23,7 +24,19 @@ pub enum LogEdge {
     LastUploaded,
 }
 
-/// Asks for one end of one partition.
+impl LogEdge {
+    /// The special timestamp with which ListOffsets asks for this boundary.
+    fn timestamp(self) -> i64 {
+        match self {
+            LogEdge::Start => -2,
+            LogEdge::End => -1,
+            LogEdge::LocalStart => -4,
+            LogEdge::LastUploaded => -5,
+        }
+    }
+}
+
+/// Asks for one boundary of one partition's log.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaListOffsets<'a> {
     /// This broker.
@@ -34,7 +47,7 @@ pub struct ReplicaListOffsets<'a> {
     pub partition: PartitionId,
     /// The epoch of the leader that is asked.
     pub leader_epoch: LeaderEpoch,
-    /// Which end.
+    /// The boundary to look up.
     pub edge: LogEdge,
 }
 
@@ -43,7 +56,7 @@ pub struct ReplicaListOffsets<'a> {
 pub struct EpochOffset {
     /// The offset.
     pub offset: Offset,
-    /// Its leader epoch.
+    /// The leader epoch at that offset.
     pub epoch: LeaderEpoch,
 }
 
@@ -58,19 +71,18 @@ impl Call for ReplicaListOffsets<'_> {
         const READ_UNCOMMITTED: i8 = 0;
         writer.i32(self.replica.0);
         writer.i8(READ_UNCOMMITTED);
+
+        // The request has one topic with one partition.
         writer.array(Some(1));
         writer.text(Some(self.topic));
         writer.array(Some(1));
         writer.partition_id(self.partition);
         writer.i32(self.leader_epoch.0);
-        writer.i64(match self.edge {
-            LogEdge::Start => -2,
-            LogEdge::End => -1,
-            LogEdge::LocalStart => -4,
-            LogEdge::LastUploaded => -5,
-        });
+        writer.i64(self.edge.timestamp());
+        // The partition ends, and then the topic.
         writer.no_tags();
         writer.no_tags();
+
         if version >= TIMEOUT_FROM {
             writer.i32(TIMEOUT_MS);
         }
@@ -81,10 +93,14 @@ impl Call for ReplicaListOffsets<'_> {
         body.i32("throttle time")?;
         let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list("partitions", 1, |body| body.partition_id().and_then(|_| decode_offset(body)))
+            body.list("partitions", 1, |body| {
+                body.partition_id()?;
+                decode_offset(body)
+            })
         })?;
         body.skip_tags("tagged fields")?;
-        Ok(topics.into_iter().flatten().next().unwrap_or(Err(ErrorCode::UnknownServerError)))
+        let first_partition = topics.into_iter().flatten().next();
+        Ok(first_partition.unwrap_or(Err(ErrorCode::UnknownServerError)))
     }
 }
 
@@ -94,6 +110,11 @@ pub(super) fn decode_offset(body: &mut Body) -> Result<ListedOffset, WireError> 
     body.i64("timestamp")?;
     let offset = body.offset("offset")?;
     let epoch = LeaderEpoch(body.i32("leader epoch")?);
-    let offset = offset.map(|offset| EpochOffset { offset, epoch });
-    Ok(if error.is_none() { offset.ok_or(ErrorCode::OffsetNotAvailable) } else { Err(error) })
+    if !error.is_none() {
+        return Ok(Err(error));
+    }
+    match offset {
+        Some(offset) => Ok(Ok(EpochOffset { offset, epoch })),
+        None => Ok(Err(ErrorCode::OffsetNotAvailable)),
+    }
 }

@@ -1,7 +1,9 @@
-//! What a broker of a cluster sends to controllers and to leaders, and their responses.
+//! The requests that a broker of a cluster sends to controllers and to leaders, and their
+//! responses.
 //!
-//! All of it is handwritten and in flexible versions. [`Reader`] checks every length against the
-//! bytes left before anything is allocated, and no list grows ahead of its elements.
+//! All codecs here are handwritten, and use only flexible versions. [`Reader`] checks every length
+//! against the remaining bytes before anything is allocated, and a list grows only as its elements
+//! are read.
 
 mod alter_partition;
 mod broker_configs;
@@ -50,27 +52,28 @@ use super::write::Writer;
 use crate::format::properties::DirectoryId;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, u64_of};
 
-/// Limit of a response that has no records and no list of partitions.
+/// The size limit of a response that has no records and no list of partitions.
 pub const SMALL_RESPONSE_BYTES_MAX: i32 = 1 << 20;
 
-/// Controllers or leaders that one response may name.
+/// The most entries in a short list of a response, such as a list of controllers or leaders.
 const NAMES_MAX: u64 = 10_000;
 
-/// Tagged fields of one response: each of its partitions may have three.
+/// The most tagged fields in one response. Each of its partitions may have three.
 const TAGS_MAX: u64 = 4 * LIST_ELEMENTS_MAX;
 
-/// The body of a response, being read.
+/// A reader of a response's body.
 pub type Body = Reader<BytesMut>;
 
 /// A request with its response.
 pub trait Call: Sync {
-    /// What comes back.
+    /// The decoded response.
     type Response: Send;
 
     /// The API, with the versions that are sent.
     const API: ApiRange;
 
-    /// Whether a controller may be slow to answer, and would act twice if it were asked again.
+    /// Whether a controller may be slow to respond, and would act twice if the request were
+    /// repeated.
     const IS_ADMINISTRATIVE: bool = false;
 
     /// The highest version that this request may be sent in.
@@ -78,7 +81,7 @@ pub trait Call: Sync {
         Self::API.max
     }
 
-    /// A larger response ends the connection before it is read.
+    /// The size limit of the response. A larger response is not read, and ends the connection.
     fn response_bytes_max(&self) -> i32 {
         SMALL_RESPONSE_BYTES_MAX
     }
@@ -99,7 +102,7 @@ pub trait Call: Sync {
     }
 }
 
-/// A request's whole frame, size prefix included.
+/// Encodes a request as a whole frame, size prefix included.
 ///
 /// # Errors
 /// [`WireError::ResponseTooLarge`] from 2^31 bytes on.
@@ -115,21 +118,23 @@ pub fn encode<C: Call>(header: &RequestHeader, call: &C) -> Result<Bytes, WireEr
 /// # Errors
 /// As [`Call::decode`].
 pub fn decode<C: Call>(body: BytesMut, version: i16) -> Result<C::Response, WireError> {
-    C::decode(&mut Reader::new(body, true).with_tags_max(TAGS_MAX), version)
+    let mut reader = Reader::new(body, true).with_tags_max(TAGS_MAX);
+    C::decode(&mut reader, version)
 }
 
+/// Describes an API that is sent in the versions from `min` to `max`, which are all flexible.
 pub(super) const fn api(key: i16, name: &'static str, min: i16, max: i16) -> ApiRange {
     ApiRange { key, name, min, max, served_min: min, flexible_from: min }
 }
 
 impl Body {
-    /// An unknown code counts as UNKNOWN_SERVER_ERROR, as in Kafka.
+    /// Reads an error code. An unknown code counts as UNKNOWN_SERVER_ERROR, as in Kafka.
     fn error_code(&mut self) -> Result<ErrorCode, WireError> {
         let code = ErrorCode::from_wire(self.i16("error code")?);
         Ok(code.unwrap_or(ErrorCode::UnknownServerError))
     }
 
-    /// The throttle time, which brokers ignore, and the error code after it.
+    /// Skips the throttle time, which brokers ignore, and reads the error code after it.
     fn throttle_and_error(&mut self) -> Result<ErrorCode, WireError> {
         self.i32("throttle time")?;
         self.error_code()
@@ -139,19 +144,19 @@ impl Body {
         Ok(self.i8(what)? != 0)
     }
 
-    /// `None` for a negative one.
+    /// Reads an offset. A negative offset is `None`.
     fn offset(&mut self, what: &'static str) -> Result<Option<Offset>, WireError> {
         self.i64(what).map(Offset::from_wire)
     }
 
     fn partition_id(&mut self) -> Result<PartitionId, WireError> {
         let index = self.i32("partition index")?;
-        let negative = WireError::Length { what: "partition index", length: index.into() };
-        u32::try_from(index).map(PartitionId).map_err(|_| negative)
+        let negative_error = WireError::Length { what: "partition index", length: index.into() };
+        u32::try_from(index).map(PartitionId).map_err(|_| negative_error)
     }
 
-    /// Calls `read` for each struct of an array, which may be null.
-    fn each(
+    /// Calls `read` for each element of an array. A null array counts as empty.
+    fn for_each_element(
         &mut self,
         what: &'static str,
         limit: u64,
@@ -159,10 +164,26 @@ impl Body {
     ) -> Result<(), WireError> {
         let count = self.array_length(1, what)?.unwrap_or(0);
         check_limit(what, count, limit)?;
-        (0..count).try_for_each(|_| read(self))
+        for _ in 0..count {
+            read(self)?;
+        }
+        Ok(())
     }
 
-    /// The structs of an array, without their tagged fields.
+    /// Calls `read` for each struct of an array, and skips each struct's tagged fields.
+    fn for_each_struct(
+        &mut self,
+        what: &'static str,
+        limit: u64,
+        mut read: impl FnMut(&mut Body) -> Result<(), WireError>,
+    ) -> Result<(), WireError> {
+        self.for_each_element(what, limit, |body| {
+            read(body)?;
+            body.skip_tags(what)
+        })
+    }
+
+    /// Collects the structs of an array, and skips their tagged fields.
     fn list<T>(
         &mut self,
         what: &'static str,
@@ -170,41 +191,46 @@ impl Body {
         mut read: impl FnMut(&mut Body) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {
         let mut list = Vec::new();
-        self.each(what, limit, |body| {
+        self.for_each_struct(what, limit, |body| {
             list.push(read(body)?);
-            body.skip_tags(what)
+            Ok(())
         })?;
         Ok(list)
     }
 
-    /// Calls `read` with the number and the bytes of each tagged field.
-    fn each_tag(
+    /// Calls `read` with the tag and the bytes of each tagged field.
+    fn for_each_tag(
         &mut self,
         mut read: impl FnMut(u32, &mut Body) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
         for _ in 0..self.tags("tagged fields")? {
-            let (number, size) = self.tag("tagged field")?;
-            read(number, &mut Reader::new(self.take(size, "tagged field")?, true))?;
+            let (tag, size) = self.tag("tagged field")?;
+            let field = self.take(size, "tagged field")?;
+            read(tag, &mut Reader::new(field, true))?;
         }
         Ok(())
     }
 
     fn current_leader(&mut self) -> Result<CurrentLeader, WireError> {
         let id = BrokerId(self.i32("leader id")?);
-        Ok(CurrentLeader { id, epoch: LeaderEpoch(self.i32("leader epoch")?) })
+        let epoch = LeaderEpoch(self.i32("leader epoch")?);
+        Ok(CurrentLeader { id, epoch })
     }
 
-    /// Id, host, a port of four bytes and the rack, which is dropped.
+    /// Reads a node's id, its host and a four-byte port, and skips its rack.
     fn node_endpoint(&mut self) -> Result<NodeEndpoint, WireError> {
         let id = BrokerId(self.i32("node id")?);
         let host = self.name("host")?;
         let port = self.i32("port")?;
-        let wrong = WireError::Length { what: "port", length: port.into() };
         self.nullable_text("rack")?;
-        Ok(NodeEndpoint { id, host, port: u16::try_from(port).map_err(|_| wrong)?, rack: None })
+        let Ok(port) = u16::try_from(port) else {
+            return Err(WireError::Length { what: "port", length: port.into() });
+        };
+        Ok(NodeEndpoint { id, host, port, rack: None })
     }
 
-    /// A text that may be kept, and shown in one line of a message.
+    /// Reads a string that is safe to keep and to print on one line: its length is limited, and its
+    /// control characters are replaced.
     fn name(&mut self, what: &'static str) -> Result<String, WireError> {
         const NAME_BYTES_MAX: u64 = 1_000;
         let text = self.text(what)?;
@@ -232,36 +258,39 @@ impl Writer {
         self.raw(bytes);
     }
 
-    fn ids(&mut self, ids: &[DirectoryId]) {
+    fn directory_ids(&mut self, ids: &[DirectoryId]) {
         self.array(Some(ids.len()));
-        ids.iter().for_each(|it| self.raw(&it.0));
+        for id in ids {
+            self.raw(&id.0);
+        }
     }
 
-    /// An array of structs that have no tagged fields.
+    /// Writes an array of structs that have no tagged fields.
     pub(super) fn list<T>(&mut self, list: &[T], mut write: impl FnMut(&mut Writer, &T)) {
         self.array(Some(list.len()));
-        for one in list {
-            write(self, one);
+        for element in list {
+            write(self, element);
             self.no_tags();
         }
     }
 
-    /// An array with one struct for each run of neighbours that have the same key.
-    pub(super) fn runs<T, K: PartialEq>(
+    /// Groups adjacent elements that have the same key, and writes an array with one struct for
+    /// each group. `write` gets the elements of a group, of which there is at least one.
+    pub(super) fn grouped_list<T, K: PartialEq>(
         &mut self,
         list: &[T],
         key: impl Fn(&T) -> K,
         mut write: impl FnMut(&mut Writer, &[T]),
     ) {
-        let runs = || list.chunk_by(|a, b| key(a) == key(b));
-        self.array(Some(runs().count()));
-        for run in runs() {
-            write(self, run);
+        let groups = || list.chunk_by(|left, right| key(left) == key(right));
+        self.array(Some(groups().count()));
+        for group in groups() {
+            write(self, group);
             self.no_tags();
         }
     }
 
-    /// A tagged field whose size is not known in advance.
+    /// Writes a tagged field whose size is not known in advance.
     fn tagged(&mut self, number: u64, write: impl FnOnce(&mut Writer)) {
         let mut field = Writer::new(true, 32);
         write(&mut field);

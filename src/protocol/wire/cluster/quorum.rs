@@ -1,4 +1,4 @@
-//! DescribeQuorum: how far each voter and observer has fetched the metadata log.
+//! DescribeQuorum, which reports how far each voter and observer has fetched the metadata log.
 
 use super::{Body, Call, DescribeVoters, NAMES_MAX, api};
 use crate::format::properties::DirectoryId;
@@ -13,7 +13,7 @@ const TIMES_FROM: i16 = 1;
 /// This version also adds error messages and the voters' addresses.
 const DIRECTORIES_FROM: i16 = 2;
 
-/// The request. Only the active controller answers it, and it needs DESCRIBE on the cluster.
+/// The request. Only the active controller serves it, and it needs DESCRIBE on the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeQuorum;
 
@@ -36,7 +36,7 @@ pub struct DescribedQuorum {
 pub struct QuorumReplica {
     /// The node id.
     pub id: BrokerId,
-    /// `None` for the voters of a static quorum.
+    /// The replica's directory. It is `None` for the voters of a static quorum.
     pub directory: Option<DirectoryId>,
     /// The log end offset.
     pub end: Option<Offset>,
@@ -55,21 +55,24 @@ impl Call for DescribeQuorum {
     }
 
     fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
-        let error = error(body, version)?;
+        let error = decode_error(body, version)?;
         let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list("partitions", 1, |body| partition(body, version))
+            body.list("partitions", 1, |body| decode_partition(body, version))
         })?;
         let mut endpoints = Vec::new();
-        if DIRECTORIES_FROM <= version {
-            endpoints.extend(body.list("nodes", NAMES_MAX, endpoint)?.into_iter().flatten());
+        if version >= DIRECTORIES_FROM {
+            let nodes = body.list("nodes", NAMES_MAX, decode_first_endpoint)?;
+            endpoints.extend(nodes.into_iter().flatten());
         }
         body.skip_tags("tagged fields")?;
-        Ok(match topics.into_iter().flatten().next() {
-            _ if !error.is_none() => Err(error),
-            Some(found) => found.map(|it| DescribedQuorum { endpoints, ..it }),
-            None => Err(ErrorCode::UnknownServerError),
-        })
+
+        if !error.is_none() {
+            return Ok(Err(error));
+        }
+        let first_partition = topics.into_iter().flatten().next();
+        let outcome = first_partition.unwrap_or(Err(ErrorCode::UnknownServerError));
+        Ok(outcome.map(|quorum| DescribedQuorum { endpoints, ..quorum }))
     }
 
     fn is_misdirected(response: &Self::Response) -> bool {
@@ -77,43 +80,59 @@ impl Call for DescribeQuorum {
     }
 }
 
-fn error(body: &mut Body, version: i16) -> Result<ErrorCode, WireError> {
+fn decode_error(body: &mut Body, version: i16) -> Result<ErrorCode, WireError> {
     let code = body.error_code()?;
-    if DIRECTORIES_FROM <= version {
+    if version >= DIRECTORIES_FROM {
         body.nullable_text("error message")?;
     }
     Ok(code)
 }
 
-fn partition(
+fn decode_partition(
     body: &mut Body,
     version: i16,
 ) -> Result<Result<DescribedQuorum, ErrorCode>, WireError> {
     body.partition_id()?;
-    let error = error(body, version)?;
+    let error = decode_error(body, version)?;
     let leader = body.current_leader()?.id;
     body.i64("high watermark")?;
-    let voters = body.list("voters", NAMES_MAX, |body| replica(body, version))?;
-    let observers = body.list("observers", NAMES_MAX, |body| replica(body, version))?;
+    let voters = body.list("voters", NAMES_MAX, |body| decode_replica(body, version))?;
+    let observers = body.list("observers", NAMES_MAX, |body| decode_replica(body, version))?;
     let quorum = DescribedQuorum { leader, voters, observers, endpoints: Vec::new() };
     Ok(if error.is_none() { Ok(quorum) } else { Err(error) })
 }
 
-fn replica(body: &mut Body, version: i16) -> Result<QuorumReplica, WireError> {
+fn decode_replica(body: &mut Body, version: i16) -> Result<QuorumReplica, WireError> {
     let id = BrokerId(body.i32("replica id")?);
-    let directory = (DIRECTORIES_FROM <= version).then(|| body.topic_id("directory id"));
-    let directory = directory.transpose()?.map(|it| DirectoryId(it.0)).filter(|it| it.0 != [0; 16]);
+    let mut directory = None;
+    if version >= DIRECTORIES_FROM {
+        // A directory id is a UUID, like a topic id. All zeros mean that there is none.
+        let uuid = body.topic_id("directory id")?.0;
+        if uuid != [0; 16] {
+            directory = Some(DirectoryId(uuid));
+        }
+    }
     let end = body.offset("log end offset")?;
-    let mut time = |what| match TIMES_FROM <= version {
-        true => body.i64(what).map(|ms| (0 <= ms).then_some(ms)),
-        false => Ok(None),
-    };
-    let fetched_ms = time("last fetch")?;
-    let caught_up_ms = time("last caught up")?;
+    let fetched_ms = decode_time(body, version, "last fetch")?;
+    let caught_up_ms = decode_time(body, version, "last caught up")?;
     Ok(QuorumReplica { id, directory, end, fetched_ms, caught_up_ms })
 }
 
-fn endpoint(body: &mut Body) -> Result<Option<NodeEndpoint>, WireError> {
+/// Reads a time. Returns `None` if the time is negative, or if the version has no times.
+fn decode_time(
+    body: &mut Body,
+    version: i16,
+    what: &'static str,
+) -> Result<Option<i64>, WireError> {
+    if version < TIMES_FROM {
+        return Ok(None);
+    }
+    let time_ms = body.i64(what)?;
+    Ok((time_ms >= 0).then_some(time_ms))
+}
+
+/// Reads a node, and returns the address of its first listener.
+fn decode_first_endpoint(body: &mut Body) -> Result<Option<NodeEndpoint>, WireError> {
     let id = BrokerId(body.i32("node id")?);
     let listeners = body.list("listeners", NAMES_MAX, |body| {
         body.text("listener name")?;

@@ -1,4 +1,5 @@
-//! A broker's standing with the controller: registration, heartbeats and blocks of producer ids.
+//! The requests with which a broker registers with the controller, sends heartbeats, and gets
+//! blocks of producer ids.
 
 use std::ops::Range;
 
@@ -11,35 +12,38 @@ use crate::wire::write::Writer;
 
 const CORDONED_FROM: i16 = 2;
 
+const OFFLINE_DIRECTORIES_TAG: u64 = 0;
+const CORDONED_DIRECTORIES_TAG: u64 = 1;
+
 /// Registers a broker, or amends the registration of the same incarnation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerRegistration {
     /// This broker.
     pub broker: BrokerId,
-    /// The cluster that it means to join.
+    /// The cluster that the broker wants to join.
     pub cluster_id: String,
-    /// Drawn at each start.
+    /// A random id that the broker draws at each start.
     pub incarnation: [u8; 16],
     /// The listeners for clients and brokers.
     pub listeners: Vec<Listener>,
-    /// Every feature that it knows.
+    /// Every feature that the broker knows.
     pub features: Vec<SupportedFeature>,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
-    /// Its usable directories.
+    /// The broker's usable log directories.
     pub directories: Vec<DirectoryId>,
-    /// The epoch of a clean stop; -1 otherwise.
+    /// The broker epoch of the previous run if that run stopped cleanly, and -1 otherwise.
     pub previous_broker_epoch: i64,
 }
 
 /// A listener as it is advertised.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The listener's name, in capitals.
     pub name: String,
-    /// Host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// TCP port.
+    /// The TCP port.
     pub port: u16,
     /// 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
@@ -82,7 +86,7 @@ impl Call for BrokerRegistration {
         });
         writer.text(self.rack.as_deref());
         writer.flag(IS_MIGRATING_FROM_ZOOKEEPER);
-        writer.ids(&self.directories);
+        writer.directory_ids(&self.directories);
         writer.i64(self.previous_broker_epoch);
         writer.no_tags();
     }
@@ -105,27 +109,27 @@ impl Call for BrokerRegistration {
     }
 }
 
-/// Keeps a broker's session alive, and says what it wants.
+/// Keeps a broker's session alive, and tells the controller which state the broker wants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerHeartbeat {
     /// This broker.
     pub broker: BrokerId,
-    /// From its registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
-    /// The last offset of the metadata log that it has applied; -1 for none.
+    /// The last offset of the metadata log that the broker has applied, or -1 for none.
     pub metadata_offset: i64,
-    /// Whether it is not ready for clients.
+    /// Whether the broker asks to be fenced, because it is not ready for clients.
     pub wants_fence: bool,
-    /// Whether it is stopping.
+    /// Whether the broker is stopping.
     pub wants_shutdown: bool,
     /// Directories that have failed.
     pub offline_directories: Vec<DirectoryId>,
-    /// Directories that are to get no new replicas. `None` leaves them as they are, and is all
-    /// that a controller before version 2 hears.
+    /// The directories that should get no new replicas. `None` leaves the set unchanged. Versions
+    /// before 2 lack the field, and so always mean `None`.
     pub cordoned_directories: Option<Vec<DirectoryId>>,
 }
 
-/// What the controller makes of a heartbeat.
+/// The controller's response to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeartbeatResponse {
     /// The broker has applied its own registration.
@@ -146,13 +150,18 @@ impl Call for BrokerHeartbeat {
         writer.i64(self.metadata_offset);
         writer.flag(self.wants_fence);
         writer.flag(self.wants_shutdown);
-        let offline = Some(&self.offline_directories).filter(|it| !it.is_empty());
-        let cordoned = self.cordoned_directories.as_ref().filter(|_| version >= CORDONED_FROM);
-        writer.uvarint(u64::from(offline.is_some()) + u64::from(cordoned.is_some()));
-        for (tag, ids) in [(0, offline), (1, cordoned)] {
-            if let Some(ids) = ids {
-                writer.tagged(tag, |writer| writer.ids(ids));
-            }
+
+        let has_offline = !self.offline_directories.is_empty();
+        let cordoned =
+            if version >= CORDONED_FROM { self.cordoned_directories.as_ref() } else { None };
+        writer.tag_count(u64::from(has_offline) + u64::from(cordoned.is_some()));
+        if has_offline {
+            writer.tagged(OFFLINE_DIRECTORIES_TAG, |writer| {
+                writer.directory_ids(&self.offline_directories)
+            });
+        }
+        if let Some(cordoned) = cordoned {
+            writer.tagged(CORDONED_DIRECTORIES_TAG, |writer| writer.directory_ids(cordoned));
         }
     }
 
@@ -177,11 +186,11 @@ impl Call for BrokerHeartbeat {
 pub struct AllocateProducerIds {
     /// This broker.
     pub broker: BrokerId,
-    /// From its registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
 }
 
-/// At least one id and no negative one, or why there are none.
+/// A range of producer ids, or the error. The range is not empty and has no negative id.
 pub type ProducerIdBlock = Result<Range<i64>, ErrorCode>;
 
 impl Call for AllocateProducerIds {
@@ -199,8 +208,11 @@ impl Call for AllocateProducerIds {
         let start = body.i64("first id")?;
         let length = i64::from(body.i32("number of ids")?);
         body.skip_tags("tagged fields")?;
+
+        if !error.is_none() {
+            return Ok(Err(error));
+        }
         match start.checked_add(length) {
-            _ if !error.is_none() => Ok(Err(error)),
             Some(end) if 0 <= start && start < end => Ok(Ok(start..end)),
             _ => Err(WireError::Length { what: "block of producer ids", length }),
         }

@@ -16,13 +16,14 @@ pub struct StateCall<'a, const KEY: i16>(pub &'a ShareStateRequest);
 impl<const KEY: i16> Call for StateCall<'_, KEY> {
     type Response = Vec<Item<StateOutcome>>;
 
-    /// A broker sends the versions that it serves.
+    /// A broker sends the versions that it serves. This is a loop because iterators are not
+    /// available in a constant.
     const API: ApiRange = {
-        let mut at = 0;
-        while ADVERTISED[at].key != KEY {
-            at += 1;
+        let mut index = 0;
+        while ADVERTISED[index].key != KEY {
+            index += 1;
         }
-        ADVERTISED[at]
+        ADVERTISED[index]
     };
 
     fn response_bytes_max(&self) -> i32 {

@@ -1,4 +1,5 @@
-//! FetchSnapshot 1: a snapshot of the metadata log, in pieces that ignore the bounds of batches.
+//! FetchSnapshot 1, which downloads a snapshot of the metadata log in pieces. A piece may begin or
+//! end within a batch.
 
 use bytes::BytesMut;
 
@@ -11,37 +12,40 @@ use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::versions::ApiRange;
 use crate::wire::write::Writer;
 
+const DIRECTORY_TAG: u64 = 0;
+const CLUSTER_ID_TAG: u64 = 0;
+
 /// Asks for one piece.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchSnapshot<'a> {
-    /// The controller compares it with its own.
+    /// The cluster id, which the controller compares with its own.
     pub cluster_id: Option<&'a str>,
     /// This broker.
     pub replica: BrokerId,
-    /// Its directory.
+    /// This broker's directory.
     pub directory: Option<DirectoryId>,
     /// The epoch of the controller that is asked.
     pub leader_epoch: LeaderEpoch,
     /// The snapshot.
     pub id: SnapshotId,
-    /// Where the piece begins.
+    /// The position in the snapshot at which the piece begins.
     pub position: Position,
-    /// Limit of the piece.
+    /// The size limit of the piece.
     pub bytes_max: i32,
 }
 
-/// The response to [`FetchSnapshot`]. Its numbers are as the controller says them.
+/// The response to [`FetchSnapshot`]. Its size and position are unchecked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotPiece {
-    /// The error of the request, or else of the partition.
+    /// The error of the whole request if there is one, and otherwise that of the partition.
     pub error: ErrorCode,
     /// The snapshot.
     pub id: Option<SnapshotId>,
-    /// Bytes of the whole snapshot.
+    /// The size of the whole snapshot.
     pub size: i64,
-    /// Where the piece begins.
+    /// The position in the snapshot at which the piece begins.
     pub position: i64,
-    /// A slice of the received frame.
+    /// The piece, as a slice of the received frame.
     pub bytes: BytesMut,
 }
 
@@ -56,23 +60,28 @@ impl Call for FetchSnapshot<'_> {
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.i32(self.replica.0);
         writer.i32(self.bytes_max);
+
+        // The request has one topic with one partition, which is partition 0 of the metadata log.
         writer.array(Some(1));
         writer.text(Some(CLUSTER_METADATA));
         writer.array(Some(1));
         writer.i32(0);
         writer.i32(self.leader_epoch.0);
+        // The snapshot id is a struct, which ends in its own tags.
         writer.i64(self.id.end.to_wire());
         writer.i32(self.id.epoch.0);
         writer.no_tags();
         writer.i64(self.position.0.cast_signed());
-        writer.uvarint(self.directory.is_some().into());
+        writer.tag_count(self.directory.is_some().into());
         if let Some(directory) = self.directory {
-            writer.tagged(0, |writer| writer.raw(&directory.0));
+            writer.tagged(DIRECTORY_TAG, |writer| writer.raw(&directory.0));
         }
+
+        // The topic ends, and the tags of the whole request follow.
         writer.no_tags();
-        writer.uvarint(self.cluster_id.is_some().into());
+        writer.tag_count(self.cluster_id.is_some().into());
         if self.cluster_id.is_some() {
-            writer.tagged(0, |writer| writer.text(self.cluster_id));
+            writer.tagged(CLUSTER_ID_TAG, |writer| writer.text(self.cluster_id));
         }
     }
 
@@ -83,18 +92,20 @@ impl Call for FetchSnapshot<'_> {
             body.list("partitions", 1, SnapshotPiece::decode)
         })?;
         body.skip_tags("tagged fields")?;
-        let piece = topics.pop().and_then(|mut it| it.pop()).filter(|_| error.is_none());
-        Ok(piece.unwrap_or_else(|| SnapshotPiece {
-            error: if error.is_none() { ErrorCode::UnknownServerError } else { error },
-            id: None,
-            size: -1,
-            position: -1,
-            bytes: BytesMut::new(),
-        }))
+
+        if !error.is_none() {
+            return Ok(SnapshotPiece::failed(error));
+        }
+        let piece = topics.pop().and_then(|mut partitions| partitions.pop());
+        Ok(piece.unwrap_or_else(|| SnapshotPiece::failed(ErrorCode::UnknownServerError)))
     }
 }
 
 impl SnapshotPiece {
+    fn failed(error: ErrorCode) -> SnapshotPiece {
+        SnapshotPiece { error, id: None, size: -1, position: -1, bytes: BytesMut::new() }
+    }
+
     fn decode(body: &mut Body) -> Result<SnapshotPiece, WireError> {
         body.partition_id()?;
         let error = body.error_code()?;
@@ -102,6 +113,7 @@ impl SnapshotPiece {
         body.skip_tags("snapshot id tags")?;
         let size = body.i64("size")?;
         let position = body.i64("position")?;
-        Ok(SnapshotPiece { error, id, size, position, bytes: body.records("records")? })
+        let bytes = body.records("records")?;
+        Ok(SnapshotPiece { error, id, size, position, bytes })
     }
 }

@@ -1,7 +1,8 @@
-//! What brokers ask each other about transactions: WriteTxnMarkers from a coordinator to a leader,
-//! and AddPartitionsToTxn from a leader to a coordinator.
+//! The requests that brokers send each other about transactions: WriteTxnMarkers from a coordinator
+//! to a leader, and AddPartitionsToTxn from a leader to a coordinator.
 //!
-//! Both carry many transactions, and are answered with an error code for each partition of each.
+//! Both carry many transactions. Their responses have an error code for each partition of each
+//! transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::wire::versions::ApiRange;
 use crate::wire::versions::api::{ADD_PARTITIONS_TO_TXN, WRITE_TXN_MARKERS};
 use crate::wire::write::Writer;
 
-/// First version of WriteTxnMarkers that says whether a marker has to raise the epoch.
+/// The first version of WriteTxnMarkers that says whether a marker has to raise the epoch.
 const TRANSACTION_VERSION_FROM: i16 = 2;
 
 /// The level of `transaction.version` at which every marker raises the epoch (KIP-890).
@@ -28,7 +29,7 @@ const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
 /// One transaction's part of a request.
 pub trait TxnEntry: Sync {
-    /// What the response knows it by. A request has each key once.
+    /// The key that identifies the transaction in the response. A request has each key only once.
     type Key: Ord + Send;
 
     /// The API, with the versions that are sent.
@@ -37,19 +38,19 @@ pub trait TxnEntry: Sync {
     /// Whether the response begins with a throttle time and an error of the whole request.
     const HAS_COMMON_ERROR: bool;
 
-    /// Its key.
+    /// The transaction's key.
     fn key(&self) -> Self::Key;
 
-    /// The partitions that it is about, those of one topic together.
+    /// The entry's partitions. The partitions of a topic are adjacent.
     fn partitions(&self) -> &[TopicPartition];
 
-    /// Writes its fields.
+    /// Writes the entry's fields.
     fn encode(&self, writer: &mut Writer, version: i16);
 
     /// Reads a key from the response.
     ///
     /// # Errors
-    /// [`WireError`]: it is cut short, or no text.
+    /// [`WireError`] if the key is truncated or is not a valid string.
     fn decode_key(body: &mut Body) -> Result<Self::Key, WireError>;
 }
 
@@ -63,9 +64,9 @@ pub type PartitionErrors = BTreeMap<(StrBytes, PartitionId), ErrorCode>;
 /// The marker of one transaction, for partitions that one broker leads (WriteTxnMarkers).
 #[derive(Clone, Debug)]
 pub struct MarkerEntry {
-    /// What each partition gets.
+    /// The marker that each partition gets.
     pub marker: Marker,
-    /// Which ones.
+    /// The partitions to write the marker to.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -78,9 +79,10 @@ pub struct AdditionEntry {
     pub producer_id: ProducerId,
     /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Whether they are only looked up, because the client has added them itself.
+    /// Whether the coordinator only checks that the transaction has the partitions, because the
+    /// client has added them itself.
     pub verify_only: bool,
-    /// Which ones.
+    /// The partitions to add or to check.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -100,10 +102,11 @@ impl<E: TxnEntry> Call for TxnRequest<'_, E> {
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         let error = if E::HAS_COMMON_ERROR { body.throttle_and_error()? } else { ErrorCode::None };
         let mut transactions = BTreeMap::new();
-        let mut count = 0;
-        body.list("transactions", REQUEST_ELEMENTS_MAX, |body| {
-            let errors = transactions.entry(E::decode_key(body)?).or_default();
-            decode_topics(body, errors, &mut count)
+        let mut partition_count = 0;
+        body.for_each_struct("transactions", REQUEST_ELEMENTS_MAX, |body| {
+            let key = E::decode_key(body)?;
+            let errors = transactions.entry(key).or_default();
+            decode_topics(body, errors, &mut partition_count)
         })?;
         body.skip_tags("tagged fields")?;
         Ok(if error.is_none() { Ok(transactions) } else { Err(error) })
@@ -130,7 +133,7 @@ impl TxnEntry for MarkerEntry {
         writer.flag(commits);
         encode_topics(writer, &self.partitions);
         writer.i32(coordinator_epoch);
-        if TRANSACTION_VERSION_FROM <= version {
+        if version >= TRANSACTION_VERSION_FROM {
             writer.i8(if raises_epoch { EPOCH_RAISING_LEVEL } else { 0 });
         }
     }
@@ -167,28 +170,31 @@ impl TxnEntry for AdditionEntry {
 }
 
 fn encode_topics(writer: &mut Writer, partitions: &[TopicPartition]) {
-    let topic = |writer: &mut Writer, run: &[TopicPartition]| {
-        writer.text(Some(run[0].topic.as_str()));
-        writer.array(Some(run.len()));
-        run.iter().for_each(|it| writer.partition_id(it.partition));
-    };
-    writer.runs(partitions, |it| it.topic.clone(), topic);
+    let topic_of = |name: &TopicPartition| name.topic.clone();
+    writer.grouped_list(partitions, topic_of, |writer, names| {
+        writer.text(Some(names[0].topic.as_str()));
+        writer.array(Some(names.len()));
+        for name in names {
+            writer.partition_id(name.partition);
+        }
+    });
 }
 
-/// `count` is the number of partitions in the whole response so far.
+/// Reads the errors of one transaction's partitions into `errors`. `partition_count` counts the
+/// partitions of the whole response.
 fn decode_topics(
     body: &mut Body,
     errors: &mut PartitionErrors,
-    count: &mut usize,
+    partition_count: &mut usize,
 ) -> Result<(), WireError> {
-    let topics = body.list("topics", REQUEST_ELEMENTS_MAX, |body| {
+    body.for_each_struct("topics", REQUEST_ELEMENTS_MAX, |body| {
         let topic = body.text("topic name")?;
-        let partitions = body.list("partitions", REQUEST_ELEMENTS_MAX, |body| {
-            errors.insert((topic.clone(), body.partition_id()?), body.error_code()?);
-            *count += 1;
-            check_limit("partitions", *count, REQUEST_ELEMENTS_MAX)
-        });
-        partitions.map(drop)
-    });
-    topics.map(drop)
+        body.for_each_struct("partitions", REQUEST_ELEMENTS_MAX, |body| {
+            let partition = body.partition_id()?;
+            let error = body.error_code()?;
+            errors.insert((topic.clone(), partition), error);
+            *partition_count += 1;
+            check_limit("partitions", *partition_count, REQUEST_ELEMENTS_MAX)
+        })
+    })
 }

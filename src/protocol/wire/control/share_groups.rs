@@ -26,7 +26,7 @@ pub enum ShareGroupRequest {
     DeleteOffsets(DeleteShareGroupOffsetsRequest),
 }
 
-/// Decodes a body that the guard has walked.
+/// Decodes a body that has passed the guard.
 pub(super) fn decode(
     key: i16,
     version: i16,
@@ -36,7 +36,7 @@ pub(super) fn decode(
     Ok(match key {
         api::SHARE_GROUP_HEARTBEAT => Request::Heartbeat(decode_body(key, version, body)?),
         api::SHARE_GROUP_DESCRIBE => Request::Describe(decode_body(key, version, body)?),
-        // The request is the same in both versions, and the crate has the first.
+        // The request is the same in versions 0 and 1, and `kafka-protocol` has only version 0.
         api::DESCRIBE_SHARE_GROUP_OFFSETS => Request::DescribeOffsets(decode_body(key, 0, body)?),
         api::ALTER_SHARE_GROUP_OFFSETS => Request::AlterOffsets(decode_body(key, version, body)?),
         api::DELETE_SHARE_GROUP_OFFSETS => Request::DeleteOffsets(decode_body(key, version, body)?),

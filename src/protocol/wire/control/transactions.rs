@@ -1,4 +1,4 @@
-//! The requests of transactions, and their responses.
+//! The requests about transactions, and their responses.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
@@ -14,28 +14,28 @@ use crate::wire::error::WireError;
 use crate::wire::txn_markers::WriteTxnMarkersRequest;
 use crate::wire::versions::api;
 
-/// A decoded request of transactions.
+/// A decoded request about transactions.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TransactionRequest {
-    /// What a transaction is going to write to.
+    /// Adds the partitions that a transaction is about to write to.
     AddPartitions(AddPartitionsToTxnRequest),
-    /// That it is going to commit offsets of a group.
+    /// Announces that a transaction is about to commit offsets of a group.
     AddOffsets(AddOffsetsToTxnRequest),
-    /// Commit or abort.
+    /// Commits or aborts a transaction.
     End(EndTxnRequest),
-    /// Offsets of a group, as part of a transaction.
+    /// Commits offsets of a group as part of a transaction.
     OffsetCommit(TxnOffsetCommitRequest),
-    /// Ends of transactions, on single partitions.
+    /// Ends transactions in individual partitions.
     WriteMarkers(WriteTxnMarkersRequest),
-    /// What is known of some.
+    /// Reads the state of transactional ids.
     Describe(DescribeTransactionsRequest),
-    /// Which there are.
+    /// Lists transactional ids.
     List(ListTransactionsRequest),
-    /// What partitions know of producers.
+    /// Reads the producer state of partitions.
     DescribeProducers(DescribeProducersRequest),
 }
 
-/// Whether an API is one of these.
+/// Whether the requests of this API decode to a [`TransactionRequest`].
 pub(super) fn has(key: i16) -> bool {
     matches!(
         key,
@@ -50,7 +50,7 @@ pub(super) fn has(key: i16) -> bool {
     )
 }
 
-/// Decodes the body of one, after the guard has walked it.
+/// Decodes a body that has passed the guard.
 pub(super) fn decode(
     key: i16,
     version: i16,

@@ -1,4 +1,4 @@
-//! Fetch: requests in versions 4 to 18, and answers with holes where record bytes go.
+//! Fetch in versions 4 to 18: the requests, and responses with holes for the record bytes.
 
 mod request;
 mod response;
@@ -8,6 +8,7 @@ pub use response::{
     AbortedTransaction, EpochEnd, FetchResponse, Part, PartitionResponse, Parts, Records, SlicePart,
 };
 
+// The first version that has each field.
 const SESSION_FROM: i16 = 7;
 const LOG_START_FROM: i16 = 5;
 const CURRENT_EPOCH_FROM: i16 = 9;

@@ -1,4 +1,4 @@
-//! What a client asks for.
+//! Decodes a Fetch request.
 //!
 //! ```text
 //! replica id i32 (4-14) | max wait i32 | min bytes i32 | max bytes i32 | isolation i8
@@ -24,39 +24,42 @@ use super::{
 };
 use crate::units::{BrokerId, LeaderEpoch};
 
-/// Fewest bytes of a topic: length of a name, number of partitions, tagged fields.
+/// The smallest size of a topic: its name's length, its partition count and its tag count.
 const TOPIC_BYTES_MIN: usize = 3;
-/// Bytes of a partition in version 4, the smallest: index, offset, max bytes.
+/// The smallest size of a partition, which version 4 has: index, offset and max bytes.
 const PARTITION_BYTES_MIN: usize = 16;
+
+const CLUSTER_ID_TAG: u32 = 0;
+const REPLICA_STATE_TAG: u32 = 1;
 
 /// A Fetch request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchRequest {
-    /// The follower that asks; -1 for a consumer.
+    /// The follower that sends the request, or -1 for a consumer.
     pub replica: BrokerId,
-    /// The follower's epoch; -1 for a consumer.
+    /// The follower's broker epoch, or -1 for a consumer.
     pub replica_epoch: i64,
-    /// How long to wait for `bytes_min`, in milliseconds.
+    /// The longest time to wait for `bytes_min`.
     pub wait_max_ms: i32,
-    /// Answer as soon as there are so many bytes.
+    /// The broker responds as soon as it has this many bytes.
     pub bytes_min: i32,
-    /// Bound of the whole response, but for a first batch that is larger.
+    /// The most bytes in the whole response, unless the first batch alone is larger.
     pub bytes_max: i32,
-    /// 1: only what committed transactions wrote.
+    /// The isolation level: 0 for read_uncommitted, 1 for read_committed.
     pub isolation_level: i8,
     /// The fetch session; 0 for none.
     pub session_id: i32,
-    /// Its epoch: 0 starts a session, -1 wants none.
+    /// The session's epoch. With 0 the client starts a session, and with -1 it uses none.
     pub session_epoch: i32,
     /// The topics, and how many of `partitions` each has.
     pub topics: TopicGroups,
     /// The partitions of all topics, in the request's order.
     pub partitions: SmallVec<[FetchPartition; 2]>,
-    /// What leaves the session.
+    /// The partitions that leave the session.
     pub forgotten: Vec<ForgottenTopic>,
     /// The client's rack; empty when it has none.
     pub rack: StrBytes,
-    /// The cluster that a follower believes to ask.
+    /// The id of the cluster that a follower expects to reach.
     pub cluster_id: Option<StrBytes>,
 }
 
@@ -65,15 +68,15 @@ pub struct FetchRequest {
 pub struct FetchPartition {
     /// The partition's number; it may be negative or unknown.
     pub index: i32,
-    /// The leader epoch that the client knows; -1 when it doesn't.
+    /// The leader epoch that the client knows, or -1 if it knows none.
     pub leader_epoch: LeaderEpoch,
-    /// Where to read from; it may be negative.
+    /// The offset to read from. It may be negative.
     pub offset: i64,
-    /// Epoch of the last record that the client has; -1 when it doesn't know.
+    /// The leader epoch of the client's last record, or -1 if that is unknown.
     pub last_fetched_epoch: LeaderEpoch,
     /// A follower's log start offset; -1 for a consumer.
     pub log_start: i64,
-    /// Bound of this partition's bytes.
+    /// The most bytes to return for this partition.
     pub bytes_max: i32,
 }
 
@@ -82,19 +85,19 @@ pub struct FetchPartition {
 pub struct ForgottenTopic {
     /// The topic.
     pub key: TopicKey,
-    /// Its partitions.
+    /// The numbers of the topic's partitions.
     pub partitions: Vec<i32>,
 }
 
 impl FetchRequest {
-    /// Reads the body of a request; see [`super::super::frame::split`].
+    /// Decodes a request's body, as [`super::super::frame::split`] returns it.
     ///
     /// # Errors
     /// [`WireError`]: unsupported version, or a length that doesn't fit.
     pub fn decode(body: BytesMut, version: i16) -> Result<FetchRequest, WireError> {
         let range = versions::check(api::FETCH, version)?;
         let mut reader = Reader::new(body, range.is_flexible(version));
-        let mut request = FetchRequest::decode_settings(&mut reader, version)?;
+        let mut request = FetchRequest::decode_leading_fields(&mut reader, version)?;
         for _ in 0..reader.array(TOPIC_BYTES_MIN, "topics")? {
             request.decode_topic(&mut reader, version)?;
         }
@@ -110,7 +113,8 @@ impl FetchRequest {
         Ok(request)
     }
 
-    fn decode_settings(
+    /// Reads the fields that precede the topics. All later fields get their defaults.
+    fn decode_leading_fields(
         reader: &mut Reader<BytesMut>,
         version: i16,
     ) -> Result<FetchRequest, WireError> {
@@ -139,11 +143,12 @@ impl FetchRequest {
         version: i16,
     ) -> Result<(), WireError> {
         let key = reader.topic_key(version >= TOPIC_ID_FROM)?;
-        let partitions = reader.array(PARTITION_BYTES_MIN, "partitions")?;
-        self.topics.push(TopicGroup { key, partitions });
-        check_count(self.topics.len() + self.partitions.len() + partitions)?;
-        self.partitions.reserve(partitions);
-        for _ in 0..partitions {
+        let partition_count = reader.array(PARTITION_BYTES_MIN, "partitions")?;
+        self.topics.push(TopicGroup { key, partitions: partition_count });
+        check_count(self.topics.len() + self.partitions.len() + partition_count)?;
+
+        self.partitions.reserve(partition_count);
+        for _ in 0..partition_count {
             self.partitions.push(FetchPartition::decode(reader, version)?);
         }
         reader.skip_tags("topic tags")
@@ -171,26 +176,30 @@ impl FetchRequest {
         version: i16,
     ) -> Result<(), WireError> {
         for _ in 0..reader.tags("body tags")? {
-            let (number, size) = reader.tag("body tag")?;
-            let end = reader.left() - size;
-            match number {
-                0 => self.cluster_id = reader.nullable_text("cluster id")?,
-                1 if version >= REPLICA_STATE_FROM => {
+            let (tag, size) = reader.tag("body tag")?;
+            let left_after_field = reader.left() - size;
+            match tag {
+                CLUSTER_ID_TAG => self.cluster_id = reader.nullable_text("cluster id")?,
+                REPLICA_STATE_TAG if version >= REPLICA_STATE_FROM => {
                     self.replica = BrokerId(reader.i32("replica id")?);
                     self.replica_epoch = reader.i64("replica epoch")?;
                     reader.skip_tags("replica state tags")?;
                 }
                 _ => reader.skip(size, "body tag")?,
             }
-            check_tag_end(reader, end, size)?;
+            check_tag_end(reader, left_after_field, size)?;
         }
         Ok(())
     }
 }
 
-/// Fails when a tagged field was read that is longer or shorter than its size says.
-fn check_tag_end(reader: &Reader<BytesMut>, end: usize, size: usize) -> Result<(), WireError> {
-    if reader.left() == end {
+/// Fails if reading a tagged field has consumed more or fewer bytes than its stated `size`.
+fn check_tag_end(
+    reader: &Reader<BytesMut>,
+    left_after_field: usize,
+    size: usize,
+) -> Result<(), WireError> {
+    if reader.left() == left_after_field {
         return Ok(());
     }
     let length = i64::try_from(size).expect("no frame is that long");
@@ -203,12 +212,14 @@ impl FetchPartition {
         let has_epoch = version >= CURRENT_EPOCH_FROM;
         let leader_epoch = if has_epoch { reader.i32("leader epoch")? } else { -1 };
         let offset = reader.i64("fetch offset")?;
-        let has_last = version >= LAST_EPOCH_FROM;
-        let last_fetched_epoch = if has_last { reader.i32("last fetched epoch")? } else { -1 };
-        let has_start = version >= LOG_START_FROM;
-        let log_start = if has_start { reader.i64("log start offset")? } else { -1 };
+        let has_last_epoch = version >= LAST_EPOCH_FROM;
+        let last_fetched_epoch =
+            if has_last_epoch { reader.i32("last fetched epoch")? } else { -1 };
+        let has_log_start = version >= LOG_START_FROM;
+        let log_start = if has_log_start { reader.i64("log start offset")? } else { -1 };
         let bytes_max = reader.i32("partition max bytes")?;
-        // Directory id and high watermark are a follower's; nothing here reads them.
+        // The tags hold a follower's directory id and high watermark, which this broker does not
+        // use.
         reader.skip_tags("partition tags")?;
         Ok(FetchPartition {
             index,

@@ -1,5 +1,5 @@
-//! A response as a list of parts: bytes that are written here, and holes that the caller fills from
-//! files while they travel.
+//! Encodes a Fetch response as a list of parts. A part is either bytes in memory, or a hole that
+//! the caller fills from a file while it sends the response.
 //!
 //! ```text
 //! throttle i32 | error i16, session id i32 (7+) | topics { name (4-12) or id (13+) | partitions {
@@ -10,31 +10,34 @@
 //! | [tags, 0: node endpoints (16+)]
 //! ```
 //!
-//! The frame's size and every length of records stand before the records, so all lengths are fixed
-//! before the first byte leaves. Whoever can't deliver a slice after that has to close the
-//! connection. Everything written here lies in one buffer; the parts are slices of it.
+//! The frame's size and each length of records precede the records, so all lengths are fixed before
+//! the first byte is sent. A caller that then cannot fill a hole must close the connection. All
+//! bytes that this module writes are in one buffer, and the parts are slices of that buffer.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::super::error::{ErrorCode, WireError};
-use super::super::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
+use super::super::topics::{CurrentLeader, NodeEndpoint, TopicGroup};
 use super::super::versions::{self, api};
 use super::super::write::Writer;
 use super::{LOG_START_FROM, NODES_FROM, PREFERRED_REPLICA_FROM, SESSION_FROM};
 use crate::units::{ByteCount, LeaderEpoch, byte_count};
 
-/// First version with tagged fields.
+/// The first version with tagged fields.
 const TAGS_FROM: i16 = 12;
 
-/// A response to be encoded. Partitions stand in the order of the topics.
+const DIVERGING_EPOCH_TAG: u64 = 0;
+const CURRENT_LEADER_TAG: u64 = 1;
+
+/// A response to be encoded. Its partitions are in the order of the topics.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchResponse<'a> {
-    /// Version of the request.
+    /// The version of the request.
     pub version: i16,
-    /// Correlation id of the request.
+    /// The correlation id of the request.
     pub correlation_id: i32,
-    /// How long the client should hold back, in milliseconds.
+    /// The time for which the client should pause because of a quota.
     pub throttle_ms: i32,
     /// An error of the whole request, from version 7 on.
     pub error: ErrorCode,
@@ -44,16 +47,16 @@ pub struct FetchResponse<'a> {
     pub topics: &'a [TopicGroup],
     /// The partitions of all topics.
     pub partitions: &'a [PartitionResponse],
-    /// Where the leaders are that partitions name, from version 16 on.
+    /// The addresses of the leaders that `partitions` name. They are sent from version 16 on.
     pub nodes: &'a [NodeEndpoint],
 }
 
-/// What is read from one partition.
+/// The result of reading one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionResponse {
     /// The partition's number, as sent.
     pub index: i32,
-    /// [`ErrorCode::None`], with or without records.
+    /// The error. A successful read has [`ErrorCode::None`], even if it found no records.
     pub error: ErrorCode,
     /// The high watermark; -1 on an error.
     pub high_watermark: i64,
@@ -61,49 +64,50 @@ pub struct PartitionResponse {
     pub last_stable: i64,
     /// The log start offset; -1 on an error.
     pub log_start: i64,
-    /// Aborted transactions among the records; `None` (null) unless the client reads committed.
+    /// The aborted transactions among the records. This is `None` (null) unless the client uses
+    /// read_committed.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// A follower that the client should ask instead; -1 for none.
     pub preferred_replica: i32,
-    /// Where the client's log departs from ours.
+    /// The point at which the client's log diverges from this broker's.
     pub diverging: Option<EpochEnd>,
-    /// The leader, with errors 6 and 74.
+    /// The current leader, which accompanies NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH.
     pub leader: Option<CurrentLeader>,
-    /// The batches. Never null: librdkafka complains of a null message set.
+    /// The batches. They are never encoded as null, because librdkafka complains about that.
     pub records: Records,
 }
 
 /// A transaction that was aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortedTransaction {
-    /// Its producer.
+    /// The id of the transaction's producer.
     pub producer_id: i64,
-    /// Its first offset.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
 }
 
-/// The last offset of an epoch, plus one.
+/// A leader epoch with its end offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochEnd {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// Its end offset.
+    /// The offset after the epoch's last record.
     pub end_offset: i64,
 }
 
-/// Where a partition's batches are.
+/// The location of a partition's batches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Records {
-    /// There are none.
+    /// The partition has no batches to send.
     Empty,
-    /// In memory.
+    /// The batches are in memory.
     Bytes(Bytes),
-    /// So many bytes that the caller puts there: a hole in the frame.
+    /// The frame gets a hole of this size, which the caller fills with the batches.
     Slice(ByteCount),
 }
 
 impl Records {
-    /// How many bytes.
+    /// The size of the batches.
     pub fn length(&self) -> ByteCount {
         match self {
             Records::Empty => ByteCount(0),
@@ -118,16 +122,16 @@ impl Records {
 pub enum Part {
     /// Bytes to be sent.
     Bytes(Bytes),
-    /// Bytes of a file.
+    /// A hole for bytes from a file.
     Slice(SlicePart),
 }
 
-/// A hole in a frame, never empty.
+/// A hole in a frame. It is never empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlicePart {
-    /// Place in [`FetchResponse::partitions`] of the partition whose records go here.
+    /// The index in [`FetchResponse::partitions`] of the partition whose records fill the hole.
     pub owner: usize,
-    /// Exactly so many bytes.
+    /// The exact size of the hole.
     pub length: ByteCount,
 }
 
@@ -151,6 +155,7 @@ impl PartitionResponse {
         }
     }
 
+    /// Writes the fields that precede the records, including the records' length.
     fn encode_head(&self, writer: &mut Writer, version: i16) -> Result<(), WireError> {
         writer.i32(self.index);
         writer.i16(self.error.to_wire());
@@ -175,24 +180,24 @@ impl PartitionResponse {
         if version < TAGS_FROM {
             return;
         }
-        let count = u64::from(self.diverging.is_some()) + u64::from(self.leader.is_some());
-        writer.uvarint(count);
+        writer.tag_count(u64::from(self.diverging.is_some()) + u64::from(self.leader.is_some()));
         if let Some(end) = self.diverging {
-            writer.tag(0, size_of::<i32>() + size_of::<i64>() + 1);
+            // The field has the epoch, the offset, and one byte for its own tag count.
+            writer.tag(DIVERGING_EPOCH_TAG, size_of::<i32>() + size_of::<i64>() + 1);
             writer.i32(end.epoch.0);
             writer.i64(end.end_offset);
             writer.no_tags();
         }
         if let Some(leader) = self.leader {
-            writer.current_leader(1, leader);
+            writer.current_leader(CURRENT_LEADER_TAG, leader);
         }
     }
 
-    /// Bytes that suffice for it in any version, records apart.
+    /// An upper bound on the encoded size in any version, without the records.
     fn bytes_max(&self) -> usize {
-        const FIXED: usize = 88;
-        const ABORTED: usize = 17;
-        FIXED + self.aborted.as_ref().map_or(0, |list| ABORTED * list.len())
+        const FIXED_BYTES: usize = 88;
+        const TRANSACTION_BYTES: usize = 17;
+        FIXED_BYTES + self.aborted.as_ref().map_or(0, |aborted| TRANSACTION_BYTES * aborted.len())
     }
 }
 
@@ -208,54 +213,61 @@ impl FetchResponse<'_> {
         let range = versions::check(api::FETCH, self.version)?;
         let flexible = range.is_flexible(self.version);
         let mut writer = Writer::response(self.correlation_id, flexible, self.bytes_max());
-        let mut cuts = Cuts::new();
         writer.i32(self.throttle_ms);
         if self.version >= SESSION_FROM {
             writer.i16(self.error.to_wire());
             writer.i32(self.session_id);
         }
+
+        let mut holes = Holes::new();
         writer.array(Some(self.topics.len()));
-        let mut next = 0;
+        let mut next_index = 0;
         for topic in self.topics {
             writer.topic_key(&topic.key);
             writer.array(Some(topic.partitions));
-            for owner in next..next + topic.partitions {
-                self.encode_partition(&mut writer, owner, &mut cuts)?;
+            for index in next_index..next_index + topic.partitions {
+                self.encode_partition(&mut writer, index, &mut holes)?;
             }
-            next += topic.partitions;
+            next_index += topic.partitions;
             writer.no_tags();
         }
-        assert_eq!(next, self.partitions.len(), "every partition belongs to a topic");
+        assert_eq!(next_index, self.partitions.len(), "every partition belongs to a topic");
         writer.node_endpoints(if self.version >= NODES_FROM { self.nodes } else { &[] });
-        let records = self.partitions.iter().map(|partition| partition.records.length().0).sum();
-        Ok(self.join(writer.finish(ByteCount(records))?, &cuts))
+
+        let record_bytes =
+            self.partitions.iter().map(|partition| partition.records.length().0).sum();
+        let written = writer.finish(ByteCount(record_bytes))?;
+        Ok(self.assemble_parts(written, &holes))
     }
 
     fn encode_partition(
         &self,
         writer: &mut Writer,
-        owner: usize,
-        cuts: &mut Cuts,
+        index: usize,
+        holes: &mut Holes,
     ) -> Result<(), WireError> {
-        let partition = &self.partitions[owner];
+        let partition = &self.partitions[index];
         partition.encode_head(writer, self.version)?;
         if partition.records.length().0 > 0 {
-            cuts.push((writer.len(), owner));
+            holes.push(Hole { position: writer.len(), partition_index: index });
         }
         partition.encode_tags(writer, self.version);
         Ok(())
     }
 
-    /// Cuts what was written where records go, and puts them there.
-    fn join(&self, mut written: BytesMut, cuts: &Cuts) -> Parts {
+    /// Splits the written bytes at each hole, and inserts a part for the partition's records.
+    fn assemble_parts(&self, mut written: BytesMut, holes: &Holes) -> Parts {
         let mut parts = Parts::new();
-        let mut done = 0;
-        for &(at, owner) in cuts {
-            parts.push(Part::Bytes(written.split_to(at - done).freeze()));
-            done = at;
+        let mut previous_position = 0;
+        for hole in holes {
+            let before_hole = written.split_to(hole.position - previous_position);
+            parts.push(Part::Bytes(before_hole.freeze()));
+            previous_position = hole.position;
+
+            let owner = hole.partition_index;
             parts.push(match &self.partitions[owner].records {
                 Records::Bytes(bytes) => Part::Bytes(bytes.clone()),
-                other => Part::Slice(SlicePart { owner, length: other.length() }),
+                records => Part::Slice(SlicePart { owner, length: records.length() }),
             });
         }
         if !written.is_empty() {
@@ -264,27 +276,29 @@ impl FetchResponse<'_> {
         parts
     }
 
+    /// An upper bound on the size of the frame in any version, without the records.
     fn bytes_max(&self) -> usize {
-        const FRAME: usize = 40;
-        const TOPIC: usize = 32;
-        const NODE: usize = 16;
-        let topic = |topic: &TopicGroup| match &topic.key {
-            TopicKey::Name(name) => TOPIC + name.len(),
-            TopicKey::Id(_) => TOPIC,
-        };
-        FRAME
-            + self.topics.iter().map(topic).sum::<usize>()
-            + self.partitions.iter().map(PartitionResponse::bytes_max).sum::<usize>()
-            + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
+        const FRAME_BYTES: usize = 40;
+        let topic_bytes: usize = self.topics.iter().map(TopicGroup::bytes_max).sum();
+        let partition_bytes: usize = self.partitions.iter().map(PartitionResponse::bytes_max).sum();
+        let node_bytes: usize = self.nodes.iter().map(NodeEndpoint::bytes_max).sum();
+        FRAME_BYTES + topic_bytes + partition_bytes + node_bytes
     }
 }
 
-/// Places in the written bytes where a partition's records go.
-type Cuts = SmallVec<[(usize, usize); 4]>;
+/// A place in the written bytes at which a partition's records belong.
+struct Hole {
+    position: usize,
+    /// The partition's index in [`FetchResponse::partitions`].
+    partition_index: usize,
+}
+
+type Holes = SmallVec<[Hole; 4]>;
 
 #[cfg(test)]
 mod tests {
     use super::super::super::StrBytes;
+    use super::super::super::topics::TopicKey;
     use super::*;
 
     fn check(version: i16, records: Records, expected: &[Part]) {

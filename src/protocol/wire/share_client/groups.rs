@@ -1,12 +1,13 @@
 //! The requests that go to a share group's coordinator.
 
-use super::{PartitionKey, Status, structs};
+use super::{PartitionKey, Status, for_each_struct};
 use crate::wire::StrBytes;
 use crate::wire::cluster::{Body, Call, api};
 use crate::wire::error::WireError;
 use crate::wire::versions::ApiRange;
 use crate::wire::write::Writer;
 
+/// ShareGroupHeartbeat, with which a member joins, stays in or leaves its group.
 pub struct Heartbeat<'a> {
     pub group: &'a str,
     pub member: &'a str,
@@ -32,18 +33,22 @@ impl Call for Heartbeat<'_> {
         writer.i32(self.epoch);
         writer.text(rack);
         writer.array(Some(self.topics.len()));
-        self.topics.iter().for_each(|it| writer.text(Some(it)));
+        for topic in self.topics {
+            writer.text(Some(topic));
+        }
         writer.no_tags();
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<HeartbeatResponse, WireError> {
-        let status = Status::after_throttle(body)?;
+        let status = Status::read_after_throttle(body)?;
         body.nullable_text("member id")?;
         let epoch = body.i32("member epoch")?;
-        Ok(HeartbeatResponse { status, epoch, interval_ms: body.i32("heartbeat interval")? })
+        let interval_ms = body.i32("heartbeat interval")?;
+        Ok(HeartbeatResponse { status, epoch, interval_ms })
     }
 }
 
+/// Asks for the state and the members of the groups with these ids.
 pub struct DescribeGroups<'a>(pub &'a [&'a str]);
 
 pub struct DescribedGroup {
@@ -58,7 +63,7 @@ pub struct DescribedMember {
     pub id: StrBytes,
     pub client_id: StrBytes,
     pub host: StrBytes,
-    /// Topic names with partition numbers.
+    /// The member's partitions, each as a topic name and a partition number.
     pub assigned: Vec<(StrBytes, i32)>,
 }
 
@@ -69,7 +74,9 @@ impl Call for DescribeGroups<'_> {
     fn encode(&self, writer: &mut Writer, _: i16) {
         let includes_operations = false;
         writer.array(Some(self.0.len()));
-        self.0.iter().for_each(|it| writer.text(Some(it)));
+        for group in self.0 {
+            writer.text(Some(group));
+        }
         writer.i8(includes_operations.into());
         writer.no_tags();
     }
@@ -77,16 +84,20 @@ impl Call for DescribeGroups<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<Self::Response, WireError> {
         let mut groups = Vec::new();
         body.i32("throttle time")?;
-        structs(body, "groups", &mut |body| {
+        for_each_struct(body, "groups", &mut |body| {
             let status = Status::read(body)?;
             let id = body.text("group id")?;
             let state = body.text("group state")?;
             body.skip(2 * size_of::<i32>(), "epochs")?;
             let assignor = body.text("assignor")?;
             let mut members = Vec::new();
-            structs(body, "members", &mut |body| decode_member(body).map(|it| members.push(it)))?;
+            for_each_struct(body, "members", &mut |body| {
+                members.push(decode_member(body)?);
+                Ok(())
+            })?;
             groups.push(DescribedGroup { status, id, state, assignor, members });
-            body.i32("authorized operations").map(drop)
+            body.i32("authorized operations")?;
+            Ok(())
         })?;
         Ok(groups)
     }
@@ -101,12 +112,14 @@ fn decode_member(body: &mut Body) -> Result<DescribedMember, WireError> {
     for _ in 0..body.array(1, "subscribed topics")? {
         body.text("topic name")?;
     }
+
     let mut assigned = Vec::new();
-    structs(body, "assigned topics", &mut |body| {
+    for_each_struct(body, "assigned topics", &mut |body| {
         body.topic_id("topic id")?;
         let topic = body.text("topic name")?;
         for _ in 0..body.array(size_of::<i32>(), "partitions")? {
-            assigned.push((topic.clone(), body.i32("partition index")?));
+            let partition = body.i32("partition index")?;
+            assigned.push((topic.clone(), partition));
         }
         Ok(())
     })?;
@@ -128,9 +141,10 @@ pub struct PartitionOffset {
     pub status: Status,
     pub topic: StrBytes,
     pub key: PartitionKey,
-    /// `None` until the leader has stored a start offset.
+    /// The start offset. It is `None` until the leader has stored one.
     pub start: Option<i64>,
-    /// `None` without a start offset, and from Kafka 4.1.
+    /// The lag. It is `None` without a start offset, and in responses of Kafka 4.1, which lack the
+    /// field.
     pub lag: Option<i64>,
 }
 
@@ -141,6 +155,7 @@ impl Call for DescribeOffsets<'_> {
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.list(self.0, |writer, group| {
             writer.text(Some(group));
+            // A null list of topics means all topics.
             writer.array(None);
         });
         writer.no_tags();
@@ -149,17 +164,21 @@ impl Call for DescribeOffsets<'_> {
     fn decode(body: &mut Body, version: i16) -> Result<Self::Response, WireError> {
         let mut groups = Vec::new();
         body.i32("throttle time")?;
-        structs(body, "groups", &mut |body| {
+        for_each_struct(body, "groups", &mut |body| {
             let group = body.text("group id")?;
             let mut partitions = Vec::new();
-            structs(body, "topics", &mut |body| decode_offsets(body, version, &mut partitions))?;
-            groups.push(DescribedOffsets { status: Status::read(body)?, group, partitions });
+            for_each_struct(body, "topics", &mut |body| {
+                decode_offsets(body, version, &mut partitions)
+            })?;
+            let status = Status::read(body)?;
+            groups.push(DescribedOffsets { status, group, partitions });
             Ok(())
         })?;
         Ok(groups)
     }
 }
 
+/// Reads one topic, and appends its partitions to `partitions`.
 fn decode_offsets(
     body: &mut Body,
     version: i16,
@@ -167,25 +186,29 @@ fn decode_offsets(
 ) -> Result<(), WireError> {
     let name = body.text("topic name")?;
     let topic = body.topic_id("topic id")?;
-    structs(body, "partitions", &mut |body| {
+    for_each_struct(body, "partitions", &mut |body| {
         let key = PartitionKey { topic, index: body.i32("partition index")? };
         let start = body.i64("start offset")?;
         body.i32("leader epoch")?;
-        let lag = if 1 <= version { body.i64("lag")? } else { -1 };
+        let lag = if version >= 1 { body.i64("lag")? } else { -1 };
         let status = Status::read(body)?;
-        let [start, lag] = [start, lag].map(|it| (status.code == 0 && 0 <= it).then_some(it));
+
+        let is_success = status.code == 0;
+        let start = (is_success && start >= 0).then_some(start);
+        let lag = (is_success && lag >= 0).then_some(lag);
         partitions.push(PartitionOffset { status, topic: name.clone(), key, start, lag });
         Ok(())
     })
 }
 
+/// The start offset to set for one partition.
 pub struct NewStart<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
 }
 
-/// Sets start offsets, which are sorted by topic.
+/// Sets start offsets. `starts` must be sorted by topic.
 pub struct AlterOffsets<'a> {
     pub group: &'a str,
     pub starts: &'a [NewStart<'a>],
@@ -198,10 +221,10 @@ impl<'a> Call for AlterOffsets<'a> {
 
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.text(Some(self.group));
-        let topic = |it: &NewStart<'a>| it.topic;
-        writer.runs(self.starts, topic, |writer, own| {
-            writer.text(Some(own[0].topic));
-            writer.list(own, |writer, start| {
+        let topic_of = |start: &NewStart<'a>| start.topic;
+        writer.grouped_list(self.starts, topic_of, |writer, starts| {
+            writer.text(Some(starts[0].topic));
+            writer.list(starts, |writer, start| {
                 writer.i32(start.partition);
                 writer.i64(start.offset);
             });
@@ -210,11 +233,11 @@ impl<'a> Call for AlterOffsets<'a> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Status, WireError> {
-        let mut status = Status::after_throttle(body)?;
-        structs(body, "topics", &mut |body| {
+        let mut status = Status::read_after_throttle(body)?;
+        for_each_struct(body, "topics", &mut |body| {
             body.text("topic name")?;
             body.topic_id("topic id")?;
-            structs(body, "partitions", &mut |body| {
+            for_each_struct(body, "partitions", &mut |body| {
                 body.i32("partition index")?;
                 status.merge(body)
             })
@@ -223,6 +246,7 @@ impl<'a> Call for AlterOffsets<'a> {
     }
 }
 
+/// Deletes a group's state in these topics.
 pub struct DeleteOffsets<'a> {
     pub group: &'a str,
     pub topics: &'a [&'a str],
@@ -240,8 +264,8 @@ impl Call for DeleteOffsets<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Status, WireError> {
-        let mut status = Status::after_throttle(body)?;
-        structs(body, "topics", &mut |body| {
+        let mut status = Status::read_after_throttle(body)?;
+        for_each_struct(body, "topics", &mut |body| {
             body.text("topic name")?;
             body.topic_id("topic id")?;
             status.merge(body)

@@ -31,10 +31,11 @@ pub struct Status {
 impl Status {
     fn read(body: &mut Body) -> Result<Status, WireError> {
         let code = body.i16("error code")?;
-        Ok(Status { code, message: body.nullable_text("error message")?.map(|it| it.to_string()) })
+        let message = body.nullable_text("error message")?;
+        Ok(Status { code, message: message.map(|text| text.to_string()) })
     }
 
-    fn after_throttle(body: &mut Body) -> Result<Status, WireError> {
+    fn read_after_throttle(body: &mut Body) -> Result<Status, WireError> {
         body.i32("throttle time")?;
         Status::read(body)
     }
@@ -50,7 +51,7 @@ impl Status {
 }
 
 /// Calls `read` for each struct of an array. It is not generic, so that it is compiled once.
-fn structs(
+fn for_each_struct(
     body: &mut Body,
     what: &'static str,
     read: &mut dyn FnMut(&mut Body) -> Result<(), WireError>,

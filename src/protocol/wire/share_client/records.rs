@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Status, structs};
+use super::{Status, for_each_struct};
 use crate::units::TopicId;
 use crate::wire::cluster::{Body, Call, api};
 use crate::wire::error::WireError;
@@ -16,7 +16,7 @@ pub struct PartitionKey {
     pub index: i32,
 }
 
-/// A share session, and the place of a request in it.
+/// A share session, with the epoch that numbers a request within the session.
 pub struct SessionStep<'a> {
     pub group: &'a str,
     pub member: &'a str,
@@ -31,7 +31,8 @@ impl SessionStep<'_> {
     }
 }
 
-/// Acquires at most `records_max` offsets. Both lists are sorted.
+/// ShareFetch, which acquires at most `records_max` offsets. `added` and `forgotten` change the
+/// session's partitions, and must both be sorted.
 pub struct Fetch<'a> {
     pub step: SessionStep<'a>,
     pub wait_max_ms: i32,
@@ -55,6 +56,7 @@ pub struct AcquiredPartition {
     pub ranges: Vec<AcquiredRange>,
 }
 
+/// Consecutive offsets that the member has acquired, from `first` to `last` inclusive.
 #[derive(Clone, Copy)]
 pub struct AcquiredRange {
     pub first: i64,
@@ -72,34 +74,40 @@ impl Call for Fetch<'_> {
         let batch_size = self.records_max;
         let is_renewal = false;
         self.step.encode(writer);
-        for limit in [self.wait_max_ms, bytes_min, self.bytes_max, self.records_max, batch_size] {
-            writer.i32(limit);
-        }
+        writer.i32(self.wait_max_ms);
+        writer.i32(bytes_min);
+        writer.i32(self.bytes_max);
+        writer.i32(self.records_max);
+        writer.i32(batch_size);
         writer.i8(EXACT_LIMIT);
         writer.i8(is_renewal.into());
-        let topic = |it: &PartitionKey| it.topic;
-        writer.runs(self.added, topic, |writer, own| {
-            writer.raw(&own[0].topic.0);
-            writer.list(own, |writer, key| {
+
+        let topic_of = |key: &PartitionKey| key.topic;
+        writer.grouped_list(self.added, topic_of, |writer, keys| {
+            writer.raw(&keys[0].topic.0);
+            writer.list(keys, |writer, key| {
                 writer.i32(key.index);
+                // The fetch carries no acknowledgements.
                 writer.array(Some(0));
             });
         });
-        writer.runs(self.forgotten, topic, |writer, own| {
-            writer.raw(&own[0].topic.0);
-            writer.array(Some(own.len()));
-            own.iter().for_each(|key| writer.i32(key.index));
+        writer.grouped_list(self.forgotten, topic_of, |writer, keys| {
+            writer.raw(&keys[0].topic.0);
+            writer.array(Some(keys.len()));
+            for key in keys {
+                writer.i32(key.index);
+            }
         });
         writer.no_tags();
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<FetchResponse, WireError> {
-        let status = Status::after_throttle(body)?;
+        let status = Status::read_after_throttle(body)?;
         let lock_duration_ms = body.i32("lock duration")?;
         let mut partitions = Vec::new();
-        structs(body, "topics", &mut |body| {
+        for_each_struct(body, "topics", &mut |body| {
             let topic = body.topic_id("topic id")?;
-            structs(body, "partitions", &mut |body| {
+            for_each_struct(body, "partitions", &mut |body| {
                 partitions.push(decode_partition(body, topic)?);
                 Ok(())
             })
@@ -111,20 +119,23 @@ impl Call for Fetch<'_> {
 fn decode_partition(body: &mut Body, topic: TopicId) -> Result<AcquiredPartition, WireError> {
     let key = PartitionKey { topic, index: body.i32("partition index")? };
     let mut status = Status::read(body)?;
+    // The second status is that of the acknowledgements.
     status.merge(body)?;
     skip_leader(body)?;
     let records = body.records("records")?.freeze();
     let mut ranges = Vec::new();
-    structs(body, "acquired records", &mut |body| {
+    for_each_struct(body, "acquired records", &mut |body| {
         let first = body.i64("first offset")?;
         let last = body.i64("last offset")?;
-        ranges.push(AcquiredRange { first, last, delivery_count: body.i16("delivery count")? });
+        let delivery_count = body.i16("delivery count")?;
+        ranges.push(AcquiredRange { first, last, delivery_count });
         Ok(())
     })?;
     Ok(AcquiredPartition { key, status, records, ranges })
 }
 
-/// The client asks for metadata after an error, so it has no use for this hint.
+/// Skips the current leader. The client asks for metadata after an error, so it has no use for this
+/// hint.
 fn skip_leader(body: &mut Body) -> Result<(), WireError> {
     body.skip(2 * size_of::<i32>(), "current leader")?;
     body.skip_tags("current leader")
@@ -140,6 +151,7 @@ pub enum Verdict {
     Renew,
 }
 
+/// One verdict for the offsets from `first` to `last` inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acknowledgement {
     pub key: PartitionKey,
@@ -148,7 +160,7 @@ pub struct Acknowledgement {
     pub verdict: Verdict,
 }
 
-/// Acknowledges ranges, which are sorted by partition and offset.
+/// ShareAcknowledge. `ranges` must be sorted by partition and offset.
 pub struct Acknowledge<'a> {
     pub step: SessionStep<'a>,
     pub ranges: &'a [Acknowledgement],
@@ -161,25 +173,27 @@ impl Call for Acknowledge<'_> {
 
     fn encode(&self, writer: &mut Writer, _: i16) {
         self.step.encode(writer);
-        writer.i8(self.ranges.iter().any(|it| it.verdict == Verdict::Renew).into());
-        let topic = |it: &Acknowledgement| it.key.topic;
-        let partition = |it: &Acknowledgement| it.key.index;
-        writer.runs(self.ranges, topic, |writer, own| {
-            writer.raw(&own[0].key.topic.0);
-            writer.runs(own, partition, |writer, own| {
-                writer.i32(own[0].key.index);
-                writer.list(own, encode_range);
+        let is_renewal = self.ranges.iter().any(|range| range.verdict == Verdict::Renew);
+        writer.i8(is_renewal.into());
+
+        let topic_of = |range: &Acknowledgement| range.key.topic;
+        let partition_of = |range: &Acknowledgement| range.key.index;
+        writer.grouped_list(self.ranges, topic_of, |writer, topic_ranges| {
+            writer.raw(&topic_ranges[0].key.topic.0);
+            writer.grouped_list(topic_ranges, partition_of, |writer, partition_ranges| {
+                writer.i32(partition_ranges[0].key.index);
+                writer.list(partition_ranges, encode_range);
             });
         });
         writer.no_tags();
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Status, WireError> {
-        let mut status = Status::after_throttle(body)?;
+        let mut status = Status::read_after_throttle(body)?;
         body.i32("lock duration")?;
-        structs(body, "topics", &mut |body| {
+        for_each_struct(body, "topics", &mut |body| {
             body.topic_id("topic id")?;
-            structs(body, "partitions", &mut |body| {
+            for_each_struct(body, "partitions", &mut |body| {
                 body.i32("partition index")?;
                 status.merge(body)?;
                 skip_leader(body)
@@ -192,6 +206,7 @@ impl Call for Acknowledge<'_> {
 fn encode_range(writer: &mut Writer, range: &Acknowledgement) {
     writer.i64(range.first);
     writer.i64(range.last);
+    // A single type applies to all offsets of the range.
     writer.array(Some(1));
     writer.i8(match range.verdict {
         Verdict::Gap => 0,

@@ -1,10 +1,11 @@
 //! AddPartitionsToTxn (24), versions 0 to 5.
 //!
-//! - Versions 0 to 3 come from clients: one transaction. Versions 4 and 5 come from brokers: many,
-//!   each either added (transaction version 2) or only looked up (`verify_only`).
-//! - When a partition isn't there or is one of an internal topic, which is no client's to write to
-//!   (TOPIC_AUTHORIZATION_FAILED), none is added: the others say OPERATION_NOT_ATTEMPTED.
-//! - PRODUCER_FENCED from version 2 on, INVALID_PRODUCER_EPOCH before.
+//! - Clients send versions 0 to 3, which name one transaction. Brokers send versions 4 and 5, which
+//!   name many. A broker either adds partitions (transaction version 2) or only verifies that they
+//!   have been added (`verify_only`).
+//! - If one partition does not exist, or belongs to an internal topic (TOPIC_AUTHORIZATION_FAILED),
+//!   none is added. The other partitions then get OPERATION_NOT_ATTEMPTED.
+//! - A fenced producer gets PRODUCER_FENCED from version 2 on, and INVALID_PRODUCER_EPOCH before.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +18,9 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::all_of;
-use crate::broker::api::shown;
-use crate::broker::api::transactions::{existing, fenced_as, producer};
+use crate::broker::api::groups::join_in_order;
+use crate::broker::api::transactions::{existing_partition, producer, translate_fenced};
+use crate::broker::api::truncated_name;
 use crate::broker::authorization::Resource;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::of_transaction;
@@ -47,21 +48,22 @@ pub async fn respond(
 ) -> AddPartitionsToTxnResponse {
     broker.served().await;
     if version < MANY_FROM {
-        let only = AddPartitionsToTxnTransaction::default()
+        let transaction = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(request.v3_and_below_transactional_id)
             .with_producer_id(request.v3_and_below_producer_id)
             .with_producer_epoch(request.v3_and_below_producer_epoch)
             .with_topics(request.v3_and_below_topics);
-        let results = add(broker, caller, &only, version).await;
+        let results = add(broker, caller, &transaction, version).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
+
     let results = request.transactions.into_iter().map(|transaction| async move {
         let topics = add(broker, caller, &transaction, version).await;
         AddPartitionsToTxnResult::default()
             .with_transactional_id(transaction.transactional_id)
             .with_topic_results(topics)
     });
-    let results = all_of(results).await;
+    let results = join_in_order(results).await;
     AddPartitionsToTxnResponse::default().with_results_by_transaction(results)
 }
 
@@ -71,46 +73,56 @@ async fn add(
     transaction: &AddPartitionsToTxnTransaction,
     version: i16,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    // Brokers have been admitted for all topics.
-    let names = transaction.topics.iter().map(|topic| topic.name.as_str());
-    let names = names.filter(|_| version < MANY_FROM);
-    let denied: BTreeSet<&str> = names
-        .filter(|it| caller.check(Operation::Write, Resource::Topic(it)).is_err())
-        .map(shown)
-        .collect();
-    let writable = |topic: &str, number| match denied.contains(shown(topic)) {
-        true => Err(ErrorCode::TopicAuthorizationFailed),
-        false => writable(broker, topic, number, version),
-    };
-    let mut partitions = BTreeSet::new();
-    let mut is_whole = true;
-    for topic in &transaction.topics {
-        for number in &topic.partitions {
-            match writable(topic.name.0.as_str(), *number) {
-                Ok(partition) => drop(partitions.insert(partition)),
-                Err(_) => is_whole = false,
+    // A broker's request has already been authorized for all topics, by `admission`.
+    let mut denied_topics = BTreeSet::new();
+    if version < MANY_FROM {
+        for topic in &transaction.topics {
+            let name = topic.name.as_str();
+            if caller.check(Operation::Write, Resource::Topic(name)).is_err() {
+                denied_topics.insert(truncated_name(name));
             }
         }
     }
-    if !is_whole {
+    let check_partition = |topic: &str, number| {
+        if denied_topics.contains(truncated_name(topic)) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        writable_partition(broker, topic, number, version)
+    };
+
+    let mut partitions = BTreeSet::new();
+    let mut has_refusal = false;
+    for topic in &transaction.topics {
+        for number in &topic.partitions {
+            if let Ok(partition) = check_partition(topic.name.0.as_str(), *number) {
+                partitions.insert(partition);
+            } else {
+                has_refusal = true;
+            }
+        }
+    }
+    if has_refusal {
         return results(&transaction.topics, |topic, number| {
-            let refused = writable(topic, number).err();
-            refused.unwrap_or(ErrorCode::OperationNotAttempted)
+            match check_partition(topic, number) {
+                Ok(_) => ErrorCode::OperationNotAttempted,
+                Err(code) => code,
+            }
         });
     }
-    let outcome = ask(broker, transaction, version, partitions).await;
+
+    let outcome = ask_coordinator(broker, transaction, version, partitions).await;
     results(&transaction.topics, |topic, number| match &outcome {
-        Ok(found) => match existing(broker, topic, number) {
-            Some(partition) if found.contains(&partition) => ErrorCode::None,
+        Ok(in_transaction) => match existing_partition(broker, topic, number) {
+            Some(partition) if in_transaction.contains(&partition) => ErrorCode::None,
             _ => ErrorCode::TransactionAbortable,
         },
-        Err(code) => fenced_as(*code, version >= FENCED_FROM),
+        Err(code) => translate_fenced(*code, version >= FENCED_FROM),
     })
 }
 
-/// A partition that clients may write to, or in which another broker's group coordinator writes
-/// offsets for them.
-fn writable(
+/// Looks up a partition that a transaction may write to. Among the internal topics, only
+/// `__consumer_offsets` qualifies, and only when another broker's group coordinator asks.
+fn writable_partition(
     broker: &BrokerShard,
     topic: &str,
     number: i32,
@@ -120,11 +132,11 @@ fn writable(
     if !is_for_offsets && TopicName::new(topic).is_ok_and(|name| name.is_internal()) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    existing(broker, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)
+    existing_partition(broker, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Asks the coordinator, and returns those of the partitions that are in the transaction now.
-async fn ask(
+async fn ask_coordinator(
     broker: &BrokerShard,
     transaction: &AddPartitionsToTxnTransaction,
     version: i16,
@@ -150,19 +162,21 @@ async fn ask(
     }
 }
 
+/// Builds the results of a response, with the error that `error_of` returns for each partition.
 fn results(
     topics: &[AddPartitionsToTxnTopic],
-    code: impl Fn(&str, i32) -> ErrorCode,
+    error_of: impl Fn(&str, i32) -> ErrorCode,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let of_topic = |topic: &AddPartitionsToTxnTopic| {
-        let of_partition = |number: &i32| {
+    let topic_result = |topic: &AddPartitionsToTxnTopic| {
+        let partitions = topic.partitions.iter().map(|&number| {
+            let code = error_of(topic.name.0.as_str(), number);
             AddPartitionsToTxnPartitionResult::default()
-                .with_partition_index(*number)
-                .with_partition_error_code(code(topic.name.0.as_str(), *number).to_wire())
-        };
+                .with_partition_index(number)
+                .with_partition_error_code(code.to_wire())
+        });
         AddPartitionsToTxnTopicResult::default()
             .with_name(topic.name.clone())
-            .with_results_by_partition(topic.partitions.iter().map(of_partition).collect())
+            .with_results_by_partition(partitions.collect())
     };
-    topics.iter().map(of_topic).collect()
+    topics.iter().map(topic_result).collect()
 }

@@ -1,4 +1,4 @@
-//! Which API answers which of an administrator's requests.
+//! Dispatches each of an administrator's requests to the module of its API.
 
 use bytes::Bytes;
 
@@ -28,8 +28,8 @@ pub async fn respond(
     request: Admin,
 ) -> Result<Bytes, WireError> {
     let version = header.version;
-    /// A response that takes the shard and these.
-    macro_rules! by {
+    /// Calls the module's `respond` with the broker and these arguments, and encodes the response.
+    macro_rules! dispatch {
         ($api:ident, $($argument:expr),+) => {
             control::encode(header, $api::respond(broker, $($argument),+).await)
         };
@@ -39,23 +39,29 @@ pub async fn respond(
             let response = describe_log_dirs::respond(broker, request).await;
             admin::encode_log_dirs(header, response, describe_log_dirs::is_cordoned(broker))
         }
-        Admin::DeleteRecords(request) => by!(delete_records, caller, request),
-        Admin::AlterConfigs(request) => by!(alter_configs, caller, request),
-        Admin::IncrementalAlterConfigs(request) => by!(incremental_alter_configs, caller, request),
-        Admin::AlterReplicaLogDirs(request) => by!(alter_replica_log_dirs, request),
-        Admin::CreatePartitions(request) => by!(create_partitions, caller, request),
-        Admin::ElectLeaders(request) => by!(elect_leaders, request),
-        Admin::AlterPartitionReassignments(request) => by!(alter_partition_reassignments, request),
-        Admin::DescribeClientQuotas(request) => by!(describe_client_quotas, request),
-        Admin::AlterClientQuotas(request) => by!(alter_client_quotas, request),
+        Admin::DeleteRecords(request) => dispatch!(delete_records, caller, request),
+        Admin::AlterConfigs(request) => dispatch!(alter_configs, caller, request),
+        Admin::IncrementalAlterConfigs(request) => {
+            dispatch!(incremental_alter_configs, caller, request)
+        }
+        Admin::AlterReplicaLogDirs(request) => dispatch!(alter_replica_log_dirs, request),
+        Admin::CreatePartitions(request) => dispatch!(create_partitions, caller, request),
+        Admin::ElectLeaders(request) => dispatch!(elect_leaders, request),
+        Admin::AlterPartitionReassignments(request) => {
+            dispatch!(alter_partition_reassignments, request)
+        }
+        Admin::DescribeClientQuotas(request) => dispatch!(describe_client_quotas, request),
+        Admin::AlterClientQuotas(request) => dispatch!(alter_client_quotas, request),
         Admin::DescribeUserScramCredentials(request) => {
-            by!(describe_user_scram_credentials, request)
+            dispatch!(describe_user_scram_credentials, request)
         }
         Admin::AlterUserScramCredentials(request) => {
-            by!(alter_user_scram_credentials, caller, request)
+            dispatch!(alter_user_scram_credentials, caller, request)
         }
-        Admin::DescribeQuorum(request) => by!(describe_quorum, caller.connection, request),
-        Admin::DescribeTopicPartitions(request) => by!(describe_topic_partitions, caller, request),
+        Admin::DescribeQuorum(request) => dispatch!(describe_quorum, caller.connection, request),
+        Admin::DescribeTopicPartitions(request) => {
+            dispatch!(describe_topic_partitions, caller, request)
+        }
         Admin::CreateDelegationToken(request) => {
             control::encode(header, tokens::create(caller.connection, request, version))
         }
@@ -71,8 +77,8 @@ pub async fn respond(
         Admin::DescribeAcls(request) => {
             control::encode(header, describe_acls::respond(broker, caller, request))
         }
-        Admin::CreateAcls(request) => by!(create_acls, caller, request),
-        Admin::DeleteAcls(request) => by!(delete_acls, caller, request),
+        Admin::CreateAcls(request) => dispatch!(create_acls, caller, request),
+        Admin::DeleteAcls(request) => dispatch!(delete_acls, caller, request),
         Admin::ListConfigResources(request) => {
             control::encode(header, list_config_resources::respond(broker, request, version).await)
         }

@@ -1,8 +1,9 @@
-//! The right that each request needs as a whole (`KafkaApis`, `ControllerApis`).
+//! Checks the right that each request needs as a whole (Kafka's `KafkaApis`, `ControllerApis`).
 //!
-//! The matches have no catch-all: a new API doesn't compile until it stands here. Rights on the
-//! single topics, groups and ids that a request lists are checked by its API, which serves the
-//! others. So do Produce and Fetch, which don't come by here.
+//! The matches have no catch-all, so a new API doesn't compile until it is listed here. The rights
+//! on the single topics, groups and ids that a request lists are checked by the API's own module,
+//! which still serves the permitted entries. Produce and Fetch also check their own rights, and do
+//! not pass through this module.
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, InitProducerIdRequest};
@@ -21,16 +22,16 @@ use crate::wire::control::{Request, TransactionRequest as Transaction};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::RequestHeader;
 
-/// A request that is refused, and with which error.
+/// A refused request with its error code, or `None` if the request is admitted.
 type Denial<'a> = Option<(&'a dyn Deny, ErrorCode)>;
 
-/// Anybody may ask.
+/// The request needs no right.
 const OPEN: Denial<'_> = None;
 
 /// The API checks each entry of the request, or of its response.
 const BY_ENTRY: Denial<'_> = None;
 
-/// The response to a request that its sender may not make.
+/// Returns the encoded refusal if the caller may not make this request, and `None` otherwise.
 pub async fn refusal(
     broker: &BrokerShard,
     caller: Caller<'_>,
@@ -45,25 +46,31 @@ pub async fn refusal(
     Some(request.deny(header, code.to_wire()))
 }
 
+/// Denies the request if the check of a right has failed.
 fn needs(request: &dyn Deny, right: Result<(), ErrorCode>) -> Denial<'_> {
     right.err().map(|code| (request, code))
 }
 
 fn denial<'a>(caller: Caller<'_>, request: &'a Request, version: i16) -> Denial<'a> {
-    let member = |group: &str| caller.check(Read, Group(group));
+    let read_group = |group: &str| caller.check(Read, Group(group));
     match request {
         Request::ApiVersions(_) | Request::DescribeCluster(_) => OPEN,
-        Request::InitProducerId(it) => needs(it, producer(caller, it)),
-        Request::OffsetCommit(it) => needs(it, member(&it.group_id)),
-        Request::JoinGroup(it) => needs(it, member(&it.group_id)),
-        Request::Heartbeat(it) => needs(it, member(&it.group_id)),
-        Request::LeaveGroup(it) => needs(it, member(&it.group_id)),
-        Request::SyncGroup(it) => {
-            needs(it, sync_group::check(it, version).and_then(|()| member(&it.group_id)))
+        Request::InitProducerId(request) => needs(request, check_init_producer_id(caller, request)),
+        Request::OffsetCommit(request) => needs(request, read_group(&request.group_id)),
+        Request::JoinGroup(request) => needs(request, read_group(&request.group_id)),
+        Request::Heartbeat(request) => needs(request, read_group(&request.group_id)),
+        Request::LeaveGroup(request) => needs(request, read_group(&request.group_id)),
+        Request::SyncGroup(request) => needs(
+            request,
+            sync_group::check(request, version).and_then(|()| read_group(&request.group_id)),
+        ),
+        Request::ConsumerGroupHeartbeat(request) => {
+            needs(request, check_subscriber(caller, request))
         }
-        Request::ConsumerGroupHeartbeat(it) => needs(it, subscriber(caller, it)),
-        Request::OffsetDelete(it) => needs(it, caller.check(Delete, Group(&it.group_id))),
-        Request::ShareState(it) => needs(it, caller.check(ClusterAction, Cluster)),
+        Request::OffsetDelete(request) => {
+            needs(request, caller.check(Delete, Group(&request.group_id)))
+        }
+        Request::ShareState(request) => needs(request, caller.check(ClusterAction, Cluster)),
         Request::Metadata(_)
         | Request::ListOffsets(_)
         | Request::OffsetForLeaderEpoch(_)
@@ -77,24 +84,35 @@ fn denial<'a>(caller: Caller<'_>, request: &'a Request, version: i16) -> Denial<
         | Request::ShareGroups(_)
         | Request::ListGroups(_)
         | Request::DeleteGroups(_) => BY_ENTRY,
-        Request::Transactions(request) => of_transaction(caller, request, version),
-        Request::Admin(request) => of_administrator(caller, request),
+        Request::Transactions(request) => transaction_denial(caller, request, version),
+        Request::Admin(request) => admin_denial(caller, request),
     }
 }
 
-fn of_transaction<'a>(caller: Caller<'_>, request: &'a Transaction, version: i16) -> Denial<'a> {
-    let owner = |id: &str| caller.check(Write, TransactionalId(id));
-    let committer = |id, group| owner(id).and_then(|()| caller.check(Read, Group(group)));
+fn transaction_denial<'a>(
+    caller: Caller<'_>,
+    request: &'a Transaction,
+    version: i16,
+) -> Denial<'a> {
+    let write_id = |id: &str| caller.check(Write, TransactionalId(id));
+    let commit_offsets = |id, group| {
+        write_id(id)?;
+        caller.check(Read, Group(group))
+    };
     match request {
-        Transaction::AddPartitions(it) if version < add_partitions_to_txn::MANY_FROM => {
-            needs(it, owner(&it.v3_and_below_transactional_id))
+        Transaction::AddPartitions(request) if version < add_partitions_to_txn::MANY_FROM => {
+            needs(request, write_id(&request.v3_and_below_transactional_id))
         }
-        Transaction::AddPartitions(it) => needs(it, caller.check(ClusterAction, Cluster)),
-        Transaction::AddOffsets(it) => needs(it, committer(&it.transactional_id, &it.group_id)),
-        Transaction::OffsetCommit(it) => needs(it, committer(&it.transactional_id, &it.group_id)),
-        Transaction::End(it) => needs(it, owner(&it.transactional_id)),
-        Transaction::WriteMarkers(it) => {
-            needs(it, caller.check_either(Alter, ClusterAction, Cluster))
+        Transaction::AddPartitions(request) => needs(request, caller.check(ClusterAction, Cluster)),
+        Transaction::AddOffsets(request) => {
+            needs(request, commit_offsets(&request.transactional_id, &request.group_id))
+        }
+        Transaction::OffsetCommit(request) => {
+            needs(request, commit_offsets(&request.transactional_id, &request.group_id))
+        }
+        Transaction::End(request) => needs(request, write_id(&request.transactional_id)),
+        Transaction::WriteMarkers(request) => {
+            needs(request, caller.check_either(Alter, ClusterAction, Cluster))
         }
         Transaction::Describe(_) | Transaction::List(_) | Transaction::DescribeProducers(_) => {
             BY_ENTRY
@@ -102,31 +120,31 @@ fn of_transaction<'a>(caller: Caller<'_>, request: &'a Transaction, version: i16
     }
 }
 
-fn of_administrator<'a>(caller: Caller<'_>, request: &'a Admin) -> Denial<'a> {
+fn admin_denial<'a>(caller: Caller<'_>, request: &'a Admin) -> Denial<'a> {
     let cluster = |operation| caller.check(operation, Cluster);
     match request {
         Admin::SaslHandshake(_) | Admin::SaslAuthenticate(_) => OPEN,
-        // Refused to all alike.
+        // Delegation tokens are refused to everybody, whatever their rights.
         Admin::CreateDelegationToken(_)
         | Admin::RenewDelegationToken(_)
         | Admin::ExpireDelegationToken(_)
         | Admin::DescribeDelegationToken(_) => OPEN,
-        Admin::DescribeAcls(it) => needs(it, cluster(Describe)),
-        Admin::DescribeLogDirs(it) => needs(it, cluster(Describe)),
-        Admin::DescribeQuorum(it) => needs(it, cluster(Describe)),
-        Admin::DescribeUserScramCredentials(it) => needs(it, cluster(Describe)),
-        Admin::ListPartitionReassignments(it) => needs(it, cluster(Describe)),
-        Admin::CreateAcls(it) => needs(it, cluster(Alter)),
-        Admin::DeleteAcls(it) => needs(it, cluster(Alter)),
-        Admin::AlterPartitionReassignments(it) => needs(it, cluster(Alter)),
-        Admin::AlterReplicaLogDirs(it) => needs(it, cluster(Alter)),
-        Admin::AlterUserScramCredentials(it) => needs(it, cluster(Alter)),
-        Admin::ElectLeaders(it) => needs(it, cluster(Alter)),
-        Admin::UnregisterBroker(it) => needs(it, cluster(Alter)),
-        Admin::UpdateFeatures(it) => needs(it, cluster(Alter)),
-        Admin::DescribeClientQuotas(it) => needs(it, cluster(DescribeConfigs)),
-        Admin::ListConfigResources(it) => needs(it, cluster(DescribeConfigs)),
-        Admin::AlterClientQuotas(it) => needs(it, cluster(AlterConfigs)),
+        Admin::DescribeAcls(request) => needs(request, cluster(Describe)),
+        Admin::DescribeLogDirs(request) => needs(request, cluster(Describe)),
+        Admin::DescribeQuorum(request) => needs(request, cluster(Describe)),
+        Admin::DescribeUserScramCredentials(request) => needs(request, cluster(Describe)),
+        Admin::ListPartitionReassignments(request) => needs(request, cluster(Describe)),
+        Admin::CreateAcls(request) => needs(request, cluster(Alter)),
+        Admin::DeleteAcls(request) => needs(request, cluster(Alter)),
+        Admin::AlterPartitionReassignments(request) => needs(request, cluster(Alter)),
+        Admin::AlterReplicaLogDirs(request) => needs(request, cluster(Alter)),
+        Admin::AlterUserScramCredentials(request) => needs(request, cluster(Alter)),
+        Admin::ElectLeaders(request) => needs(request, cluster(Alter)),
+        Admin::UnregisterBroker(request) => needs(request, cluster(Alter)),
+        Admin::UpdateFeatures(request) => needs(request, cluster(Alter)),
+        Admin::DescribeClientQuotas(request) => needs(request, cluster(DescribeConfigs)),
+        Admin::ListConfigResources(request) => needs(request, cluster(DescribeConfigs)),
+        Admin::AlterClientQuotas(request) => needs(request, cluster(AlterConfigs)),
         Admin::AlterConfigs(_)
         | Admin::IncrementalAlterConfigs(_)
         | Admin::CreatePartitions(_)
@@ -135,8 +153,12 @@ fn of_administrator<'a>(caller: Caller<'_>, request: &'a Admin) -> Denial<'a> {
     }
 }
 
-/// Producers are idempotent by default, so whoever may write anywhere gets an id (KIP-679).
-fn producer(caller: Caller<'_>, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+/// Producers are idempotent by default, so a caller that may write to any topic gets a producer id
+/// (KIP-679).
+fn check_init_producer_id(
+    caller: Caller<'_>,
+    request: &InitProducerIdRequest,
+) -> Result<(), ErrorCode> {
     match &request.transactional_id {
         Some(id) => caller.check(Write, TransactionalId(id)),
         None if caller.may_write_some_topic() => Ok(()),
@@ -144,12 +166,14 @@ fn producer(caller: Caller<'_>, request: &InitProducerIdRequest) -> Result<(), E
     }
 }
 
-/// The assignment would tell whether a subscribed topic exists.
-fn subscriber(
+/// Requires Describe on the subscribed topics, because the assignment reveals whether they exist.
+fn check_subscriber(
     caller: Caller<'_>,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<(), ErrorCode> {
     caller.check(Read, Group(&request.group_id))?;
-    let mut names = request.subscribed_topic_names.iter().flatten();
-    names.try_for_each(|name| caller.check(Describe, Topic(name)))
+    for name in request.subscribed_topic_names.iter().flatten() {
+        caller.check(Describe, Topic(name))?;
+    }
+    Ok(())
 }

@@ -1,13 +1,14 @@
 //! AlterClientQuotas (49), versions 0 and 1: quotas are set and removed.
 //!
-//! - Kept in the metadata log. Byte rates of producers and consumers are enforced; the others are
-//!   kept alone.
-//! - An entity is a user, a client id, both, or an address; null is the default.
+//! - Quotas are stored in the metadata log. The byte rates of producers and consumers are enforced.
+//!   The other quotas are only stored.
+//! - A quota belongs to an *entity*: a user, a client id, both, or an IP address. A null name
+//!   stands for the default entity of its type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::alter_client_quotas_request::{
-    AlterClientQuotasRequest, EntityData as EntityAsked, EntryData, OpData,
+    AlterClientQuotasRequest, EntryData, OpData,
 };
 use kafka_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData as EntryResponse,
@@ -33,24 +34,29 @@ pub async fn respond(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     broker.served().await;
-    let mut seen: BTreeSet<QuotaEntity> = BTreeSet::new();
+    let mut entities: BTreeSet<QuotaEntity> = BTreeSet::new();
     let mut changes: Vec<Decide> = Vec::new();
-    let mut checked = Vec::with_capacity(request.entries.len());
+    let mut checks = Vec::with_capacity(request.entries.len());
     for entry in &request.entries {
-        let outcome = check(entry).and_then(|change| {
-            if !seen.insert(change.entity.clone()) {
-                let message = format!("Ignoring duplicate entity {:?}", change.entity);
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        let change = match check(entry) {
+            Ok(change) => change,
+            Err(refusal) => {
+                checks.push(Err(refusal));
+                continue;
             }
-            Ok(change)
-        });
-        checked.push(outcome.map(|change| {
+        };
+        if entities.insert(change.entity.clone()) {
             changes.push(Box::new(move |image: &Image| decide(image, &change)));
-        }));
+            checks.push(Ok(()));
+        } else {
+            checks.push(Err(invalid(format!("Ignoring duplicate entity {:?}", change.entity))));
+        }
     }
+
+    // The controller returns one outcome for each entry that has passed the checks.
     let mut outcomes = broker.change(changes, request.validate_only).await.into_iter();
-    let entries = request.entries.iter().zip(checked).map(|(entry, checked)| {
-        let outcome = checked.and_then(|()| outcomes.next().expect("every change is answered"));
+    let entries = request.entries.iter().zip(checks).map(|(entry, check)| {
+        let outcome = check.and_then(|()| outcomes.next().expect("every change is answered"));
         let parts = entry.entity.iter().map(|part| {
             EntityData::default()
                 .with_entity_type(part.entity_type.clone())
@@ -70,36 +76,37 @@ pub async fn respond(
 /// A change of one entity's quotas.
 struct Change {
     entity: QuotaEntity,
+    /// The new value of each quota. `None` removes the quota.
     quotas: BTreeMap<String, Option<f64>>,
 }
 
-/// What kind of number a quota is.
+/// The numeric type of a quota.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Number {
+enum NumberType {
     Int,
     Long,
     Double,
 }
 
 /// Quotas of users and clients (`QuotaConfig#userAndClientQuotaConfigs`).
-const OF_CLIENTS: &[(&str, Number)] = &[
-    (PRODUCER_BYTE_RATE, Number::Long),
-    (CONSUMER_BYTE_RATE, Number::Long),
-    ("request_percentage", Number::Double),
-    ("controller_mutation_rate", Number::Double),
+const CLIENT_QUOTAS: &[(&str, NumberType)] = &[
+    (PRODUCER_BYTE_RATE, NumberType::Long),
+    (CONSUMER_BYTE_RATE, NumberType::Long),
+    ("request_percentage", NumberType::Double),
+    ("controller_mutation_rate", NumberType::Double),
 ];
 
 /// Quotas of addresses.
-const OF_ADDRESSES: &[(&str, Number)] = &[("connection_creation_rate", Number::Int)];
+const IP_QUOTAS: &[(&str, NumberType)] = &[("connection_creation_rate", NumberType::Int)];
 
 fn invalid(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
 fn check(entry: &EntryData) -> Result<Change, Refusal> {
-    let entity = entity(entry)?;
+    let entity = parse_entity(entry)?;
     let has_ip = entity.contains_key(part::IP);
-    if has_ip && 1 < entity.len() {
+    if has_ip && entity.len() > 1 {
         return Err(invalid(
             "Invalid quota entity combination, IP entity should not be combined with User or \
              ClientId",
@@ -110,20 +117,24 @@ fn check(entry: &EntryData) -> Result<Change, Refusal> {
     {
         return Err(invalid(format!("{address} is not a valid IP or resolvable host.")));
     }
-    let known = if has_ip { OF_ADDRESSES } else { OF_CLIENTS };
+
+    let known_quotas = if has_ip { IP_QUOTAS } else { CLIENT_QUOTAS };
     let mut quotas = BTreeMap::new();
     for operation in &entry.ops {
-        let value = value(known, operation)?;
-        if quotas.insert(operation.key.to_string(), value).is_some() {
+        let value = new_value(known_quotas, operation)?;
+        let previous = quotas.insert(operation.key.to_string(), value);
+        if previous.is_some() {
             return Err(invalid(format!("Duplicate quota key {}", operation.key.as_str())));
         }
     }
     Ok(Change { entity, quotas })
 }
 
-fn entity(entry: &EntryData) -> Result<QuotaEntity, Refusal> {
+fn parse_entity(entry: &EntryData) -> Result<QuotaEntity, Refusal> {
     let mut entity = QuotaEntity::new();
-    for EntityPart { kind, name } in entry.entity.iter().map(EntityPart::of) {
+    for entity_part in &entry.entity {
+        let kind = entity_part.entity_type.to_string();
+        let name = entity_part.entity_name.as_ref().map(ToString::to_string);
         if ![part::USER, part::CLIENT_ID, part::IP].contains(&kind.as_str()) {
             return Err(invalid(format!("Unhandled client quota entity type: {kind}")));
         }
@@ -145,65 +156,62 @@ fn entity(entry: &EntryData) -> Result<QuotaEntity, Refusal> {
     Ok(entity)
 }
 
-struct EntityPart {
-    kind: String,
-    name: Option<String>,
-}
-
-impl EntityPart {
-    fn of(part: &EntityAsked) -> EntityPart {
-        let name = part.entity_name.as_ref().map(ToString::to_string);
-        EntityPart { kind: part.entity_type.to_string(), name }
-    }
-}
-
-/// The value that a quota gets; `None` removes it, whatever its name.
-fn value(known: &[(&str, Number)], operation: &OpData) -> Result<Option<f64>, Refusal> {
-    const TOO_LARGE: &str = "Proposed value for";
-    /// Further from a whole number than arithmetic explains.
+/// Checks an operation and returns the quota's new value. A removal returns `None`, and is accepted
+/// even for an unknown key.
+fn new_value(
+    known_quotas: &[(&str, NumberType)],
+    operation: &OpData,
+) -> Result<Option<f64>, Refusal> {
+    /// A fraction up to this size counts as a rounding error.
     const FRACTION_MIN: f64 = 1e-6;
-    let key = operation.key.as_str();
-    let value = operation.value;
+
     if operation.remove {
         return Ok(None);
     }
-    let number = known.iter().find(|(name, _)| *name == key).map(|(_, number)| *number);
-    let number = number.ok_or_else(|| invalid(format!("Invalid configuration key {key}")))?;
+    let key = operation.key.as_str();
+    let value = operation.value;
+    let Some(&(_, number_type)) = known_quotas.iter().find(|(name, _)| *name == key) else {
+        return Err(invalid(format!("Invalid configuration key {key}")));
+    };
     if value.is_nan() || value <= 0.0 {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }
-    let (name, most) = match number {
-        Number::Int => ("an INT", f64::from(i32::MAX)),
-        Number::Long => ("a LONG", 9_223_372_036_854_775_807.0),
-        Number::Double => ("a DOUBLE", f64::MAX),
+
+    let (type_name, value_max) = match number_type {
+        NumberType::Int => ("an INT", f64::from(i32::MAX)),
+        NumberType::Long => ("a LONG", 9_223_372_036_854_775_807.0),
+        NumberType::Double => ("a DOUBLE", f64::MAX),
     };
-    if most < value {
-        return Err(invalid(format!("{TOO_LARGE} {key} is too large for {name}.")));
+    if value > value_max {
+        return Err(invalid(format!("Proposed value for {key} is too large for {type_name}.")));
     }
-    if number != Number::Double && FRACTION_MIN < value.fract() {
+    if number_type != NumberType::Double && value.fract() > FRACTION_MIN {
         return Err(invalid(format!("{key} cannot be a fractional value.")));
     }
     Ok(Some(value))
 }
 
-/// Only what changes is written.
+/// Returns a record for each quota whose value changes.
 fn decide(image: &Image, change: &Change) -> Result<Vec<MetadataRecord>, Refusal> {
-    let all = image.settings().quotas();
-    let now = all.get(&change.entity);
-    if now.is_none() && QUOTAS_MAX <= all.len() {
+    let quotas_by_entity = image.settings().quotas();
+    let current_quotas = quotas_by_entity.get(&change.entity);
+    if current_quotas.is_none() && quotas_by_entity.len() >= QUOTAS_MAX {
         let message = format!("{QUOTAS_MAX} entities have quotas, which is the limit");
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
-    let value_now = |key: &String| now.and_then(|quotas| quotas.get(key)).copied();
-    let is_changed = |(key, value): &(&String, &Option<f64>)| value_now(key) != **value;
-    let record = |(key, value): (&String, &Option<f64>)| {
-        MetadataRecord::ClientQuota(QuotaRecord {
-            entity: change.entity.clone(),
-            key: key.clone(),
-            value: value.map(QuotaValue),
-        })
-    };
-    Ok(change.quotas.iter().filter(is_changed).map(record).collect())
+
+    let mut records = Vec::new();
+    for (key, &value) in &change.quotas {
+        let current_value = current_quotas.and_then(|quotas| quotas.get(key)).copied();
+        if current_value != value {
+            records.push(MetadataRecord::ClientQuota(QuotaRecord {
+                entity: change.entity.clone(),
+                key: key.clone(),
+                value: value.map(QuotaValue),
+            }));
+        }
+    }
+    Ok(records)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! AlterConfigs (33), versions 0 to 2: all configs of a resource are replaced at once. Older
-//! clients send it; newer ones IncrementalAlterConfigs.
+//! clients send this request. Newer ones send IncrementalAlterConfigs, which shares [`alter`].
 //!
 //! - Changes go through the controller into the metadata log and take effect on every shard before
 //!   the response leaves.
-//! - In a cluster they are forwarded, and take effect a moment after the response. As in Kafka only
-//!   the configs of brokers are validated here, and loggers stay this process's.
+//! - In a cluster the changes are forwarded to the controller, and take effect a moment after the
+//!   response. As in Kafka, only the configs of brokers are validated here, and changes of loggers
+//!   stay in this process.
 //! - A resource that the request names twice is refused both times.
 
 use std::collections::HashSet;
@@ -41,14 +42,18 @@ pub async fn respond(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     broker.served().await;
-    let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
-    let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
-    let wanted = request.resources.into_iter().map(alteration).collect();
-    let outcomes = alter(broker, caller, names, wanted, request.validate_only).await;
-    let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
+    let names = request.resources.iter().map(|resource| ResourceName {
+        kind: resource.resource_type,
+        name: resource.resource_name.to_string(),
+    });
+    let names = names.collect();
+    let requested = request.resources.into_iter().map(alteration).collect();
+    let outcomes = alter(broker, caller, names, requested, request.validate_only).await;
+
+    let responses = outcomes.into_iter().map(|(resource, outcome)| {
         let response = AlterConfigsResourceResponse::default()
-            .with_resource_type(kind)
-            .with_resource_name(text(&name));
+            .with_resource_type(resource.kind)
+            .with_resource_name(text(&resource.name));
         match outcome {
             Ok(()) => response.with_error_message(None),
             Err(refusal) => response
@@ -60,19 +65,23 @@ pub async fn respond(
 }
 
 fn alteration(resource: AlterConfigsResource) -> Result<Alteration, Refusal> {
-    if alterations::repeated(resource.configs.iter().map(|it| it.name.as_str())) {
+    if alterations::repeated(resource.configs.iter().map(|config| config.name.as_str())) {
         return Err(repeated_keys());
     }
-    let is_null = |value: &Option<_>| value.is_none();
-    let nulls = resource.configs.iter().filter(|it| is_null(&it.value));
-    let nulls: Vec<&str> = nulls.map(|it| it.name.as_str()).collect();
-    if !nulls.is_empty() {
-        return Err(null_values(&nulls));
+
+    let mut overrides = Overrides::new();
+    let mut null_names = Vec::new();
+    for config in &resource.configs {
+        if let Some(value) = &config.value {
+            overrides.insert(config.name.to_string(), value.to_string());
+        } else {
+            null_names.push(config.name.as_str());
+        }
     }
-    let pair = |it: &kafka_protocol::messages::alter_configs_request::AlterableConfig| {
-        (it.name.to_string(), it.value.as_deref().unwrap_or_default().to_owned())
-    };
-    Ok(Alteration::All(resource.configs.iter().map(pair).collect::<Overrides>()))
+    if !null_names.is_empty() {
+        return Err(null_values(&null_names));
+    }
+    Ok(Alteration::All(overrides))
 }
 
 pub(super) fn repeated_keys() -> Refusal {
@@ -84,142 +93,181 @@ pub(super) fn null_values(names: &[&str]) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-/// Has the configs of these resources changed, or only looks whether they could be; every resource
-/// is answered. `names` has the type and name of each resource, and `wanted` its alteration.
+/// A resource as a request names it.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct ResourceName {
+    /// Kafka's number for the type of the resource.
+    pub kind: i8,
+    pub name: String,
+}
+
+/// A validated change that is to be written to the metadata log.
+struct Change<'a> {
+    name: &'a ResourceName,
+    resource: ConfigResource,
+    alteration: Alteration,
+}
+
+/// The state of one resource of a request after [`prepare`].
+enum Preparation {
+    /// The controller is not involved: the change was refused, or concerns only loggers.
+    Finished(Result<(), Refusal>),
+    /// The outcome comes from the controller.
+    ForController,
+}
+
+/// Changes the configs of resources, and returns the outcome for each. With `is_trial` the changes
+/// are only validated. `requested` has the alteration for each of the `names`.
 pub(super) async fn alter(
     broker: &BrokerShard,
     caller: Caller<'_>,
-    names: Vec<(i8, String)>,
-    wanted: Vec<Result<Alteration, Refusal>>,
+    names: Vec<ResourceName>,
+    requested: Vec<Result<Alteration, Refusal>>,
     is_trial: bool,
-) -> Vec<((i8, String), Result<(), Refusal>)> {
+) -> Vec<(ResourceName, Result<(), Refusal>)> {
+    let mut distinct_names = HashSet::new();
+    let mut duplicates = HashSet::new();
+    for name in &names {
+        if !distinct_names.insert(name) {
+            duplicates.insert(name);
+        }
+    }
+
     let mut changes = Vec::new();
-    let mut decided = Vec::with_capacity(names.len());
-    let mut seen = HashSet::new();
-    let twice: HashSet<_> = names.iter().filter(|name| !seen.insert(*name)).collect();
-    for (name, wanted) in names.iter().zip(wanted) {
-        let found = if twice.contains(name) {
+    let mut preparations = Vec::with_capacity(names.len());
+    for (name, alteration) in names.iter().zip(requested) {
+        let prepared = if duplicates.contains(name) {
             let message = "Each resource must appear at most once.";
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         } else {
-            wanted.and_then(|alteration| {
-                authorize(caller, Operation::AlterConfigs, name.0, &name.1)?;
-                find(broker, name, alteration, is_trial)
-            })
+            prepare(broker, caller, name, alteration, is_trial).await
         };
-        let found = match found {
-            Ok(Some((resource @ ConfigResource::Broker(_), alteration))) => {
-                // Boxed, since the state of a call is large and every request's future has it.
-                let tried = Box::pin(try_settings(broker, &resource, &alteration)).await;
-                tried.map(|()| Some((resource, alteration)))
+        match prepared {
+            Ok(Some(change)) => {
+                changes.push(change);
+                preparations.push(Preparation::ForController);
             }
-            Ok(Some((resource, alteration))) if broker.shared.cluster.is_some() => {
-                let checked = capacity::check_configs(broker, &resource, &alteration);
-                checked.map(|()| Some((resource, alteration)))
-            }
-            other => other,
-        };
-        decided.push(found.map(|change| {
-            let is_open = change.is_some();
-            changes.extend(change.map(|it| (name, it)));
-            is_open
-        }));
+            Ok(None) => preparations.push(Preparation::Finished(Ok(()))),
+            Err(refusal) => preparations.push(Preparation::Finished(Err(refusal))),
+        }
     }
-    let untiered = Vec::from_iter(changes.iter().map(|(_, change)| untiered_topic(broker, change)));
-    let outcomes = match broker.shared.cluster {
+
+    let untiered_topics: Vec<_> =
+        changes.iter().map(|change| untiered_topic(broker, change)).collect();
+    let controller_outcomes = match broker.shared.cluster {
         Some(_) => forward(broker, caller, changes, is_trial).await,
-        None => change(broker, changes, is_trial).await,
+        None => submit_locally(broker, changes, is_trial).await,
     };
-    for (topic, outcome) in untiered.iter().zip(&outcomes) {
-        if let (Some(topic), Ok(()), false) = (topic, outcome, is_trial) {
+    for (topic, outcome) in untiered_topics.iter().zip(&controller_outcomes) {
+        if let Some(topic) = topic
+            && outcome.is_ok()
+            && !is_trial
+        {
             caller.log_change("deleted the remote records by ending the tiering of topic", topic);
         }
     }
-    let mut outcomes = outcomes.into_iter();
-    let outcome = |decided: Result<bool, Refusal>| match decided? {
-        true => outcomes.next().expect("every change is answered"),
-        false => Ok(()),
-    };
-    names.into_iter().zip(decided.into_iter().map(outcome)).collect()
+
+    let mut controller_outcomes = controller_outcomes.into_iter();
+    let outcomes = preparations.into_iter().map(|preparation| match preparation {
+        Preparation::Finished(outcome) => outcome,
+        Preparation::ForController => controller_outcomes.next().expect("every change is answered"),
+    });
+    names.into_iter().zip(outcomes).collect()
 }
 
-/// A resource as the request names it, and its change.
-type Change<'a> = (&'a (i8, String), (ConfigResource, Alteration));
+/// Authorizes and validates the alteration of one resource.
+///
+/// Log levels belong to this process, so they are changed at once and `None` is returned. As in
+/// Kafka, only an incremental alteration can change them.
+async fn prepare<'a>(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    name: &'a ResourceName,
+    alteration: Result<Alteration, Refusal>,
+    is_trial: bool,
+) -> Result<Option<Change<'a>>, Refusal> {
+    let alteration = alteration?;
+    authorize(caller, Operation::AlterConfigs, name.kind, &name.name)?;
+    if name.kind == kind::BROKER_LOGGER
+        && let Alteration::Some(levels) = &alteration
+    {
+        log_levels(broker, &name.name)?.alter(levels, is_trial)?;
+        return Ok(None);
+    }
+
+    let resource = alterations::resource(name.kind, &name.name, broker.shared.node)?;
+    if matches!(resource, ConfigResource::Broker(_)) {
+        // This future is large. Without the box it would be part of every request's future.
+        Box::pin(validate_broker_settings(broker, &resource, &alteration)).await?;
+    } else if broker.shared.cluster.is_some() {
+        capacity::check_configs(broker, &resource, &alteration)?;
+    }
+    Ok(Some(Change { name, resource, alteration }))
+}
 
 /// The topic whose tiering a change switches off. Such a change is accepted only with
 /// `remote.log.delete.on.disable`, and deletes the records that only the bucket has.
-fn untiered_topic(
-    broker: &BrokerShard,
-    (resource, alteration): &(ConfigResource, Alteration),
-) -> Option<TopicName> {
-    let ConfigResource::Topic(name) = resource else { return None };
+fn untiered_topic(broker: &BrokerShard, change: &Change<'_>) -> Option<TopicName> {
+    let ConfigResource::Topic(name) = &change.resource else { return None };
+    // A server without a bucket has no tiered topics.
     broker.shared.tier.as_ref()?;
+
     let image = broker.image();
     let before = &image.topic(name.as_str())?.overrides;
     let mut after = before.clone();
-    match alteration {
+    match &change.alteration {
         Alteration::All(overrides) => after.clone_from(overrides),
         Alteration::Some(operations) => {
             for (config, operation) in operations {
-                match operation {
-                    alterations::Operation::Set(value) => {
-                        after.insert(config.clone(), value.clone())
-                    }
-                    _ => after.remove(config),
-                };
+                if let alterations::Operation::Set(value) = operation {
+                    after.insert(config.clone(), value.clone());
+                } else {
+                    after.remove(config);
+                }
             }
         }
     }
+
     let configs = TopicConfigs::new(&broker.shared.config);
-    (configs.is_tiered(before) && !configs.is_tiered(&after)).then(|| name.clone())
+    let ends_tiering = configs.is_tiered(before) && !configs.is_tiered(&after);
+    ends_tiering.then(|| name.clone())
 }
 
-async fn change(
+/// Submits the changes to a standalone server's own controller.
+async fn submit_locally(
     broker: &BrokerShard,
     changes: Vec<Change<'_>>,
     is_trial: bool,
 ) -> Vec<Result<(), Refusal>> {
-    let current = Current { settings: broker.image().settings().clone(), config: broker.config() };
-    let changes = changes.into_iter().map(|(_, (resource, alteration))| {
-        decide(broker.shared.clone(), current.clone(), resource, alteration)
+    let snapshot =
+        SettingsSnapshot { settings: broker.image().settings().clone(), config: broker.config() };
+    let decisions = changes.into_iter().map(|change| {
+        decide(broker.shared.clone(), snapshot.clone(), change.resource, change.alteration)
     });
-    broker.change(changes.collect(), is_trial).await
+    broker.change(decisions.collect(), is_trial).await
 }
 
+/// Forwards the changes to the cluster's controller.
 async fn forward(
     broker: &BrokerShard,
     caller: Caller<'_>,
     changes: Vec<Change<'_>>,
     is_trial: bool,
 ) -> Vec<Result<(), Refusal>> {
-    let Some((_, (_, first))) = changes.first() else { return Vec::new() };
-    let is_incremental = matches!(first, Alteration::Some(_));
-    let resources = Vec::from_iter(changes.into_iter().map(|((kind, name), (_, alteration))| {
-        let changes = incremental_alter_configs::on_the_wire(alteration);
-        AlteredResource { kind: *kind, name: name.clone(), changes }
-    }));
+    let Some(first_change) = changes.first() else { return Vec::new() };
+    let is_incremental = matches!(first_change.alteration, Alteration::Some(_));
+    let resources = changes.into_iter().map(|change| AlteredResource {
+        kind: change.name.kind,
+        name: change.name.name.clone(),
+        changes: incremental_alter_configs::to_wire(change.alteration),
+    });
+    let resources: Vec<_> = resources.collect();
     let requester = Requester::of(caller.connection);
     forwarding::alter_configs(broker, &requester, &resources, is_incremental, is_trial).await
 }
 
-/// What is to be changed in the metadata log. Levels of loggers are changed here and now, since
-/// they are this process's; as in Kafka not all of them at once.
-fn find(
-    broker: &BrokerShard,
-    (kind, name): &(i8, String),
-    alteration: Alteration,
-    is_trial: bool,
-) -> Result<Option<(ConfigResource, Alteration)>, Refusal> {
-    if let (kind::BROKER_LOGGER, Alteration::Some(levels)) = (*kind, &alteration) {
-        log_levels(broker, name)?.alter(levels, is_trial)?;
-        return Ok(None);
-    }
-    let resource = alterations::resource(*kind, name, broker.shared.node)?;
-    Ok(Some((resource, alteration)))
-}
-
-/// Refuses a change of broker settings that this broker, or one of its cluster, couldn't follow.
-async fn try_settings(
+/// Refuses a change of broker settings that this broker, or another in its cluster, couldn't apply.
+async fn validate_broker_settings(
     broker: &BrokerShard,
     resource: &ConfigResource,
     alteration: &Alteration,
@@ -228,11 +276,12 @@ async fn try_settings(
     let server = broker.config();
     let records = alterations::decide(&image, &server, resource, alteration.clone())?;
     if image.is_of_cluster() {
-        let mut operations = incremental_alter_configs::on_the_wire(alteration.clone());
+        let mut operations = incremental_alter_configs::to_wire(alteration.clone());
         let with_value = operations.iter().filter(|(_, _, value)| value.is_some());
-        let written = Vec::from_iter(with_value.map(|(name, ..)| name.clone()));
+        let written_names: Vec<_> = with_value.map(|(name, ..)| name.clone()).collect();
+
+        // The records for a broker have all of its values, changed or not.
         let mut after = Overrides::new();
-        // The records of a broker have all of its values, changed or not.
         for record in &records {
             let MetadataRecord::Config { name, value, .. } = record else { continue };
             if let Some(value) = value {
@@ -241,55 +290,63 @@ async fn try_settings(
                 operations.push((name.clone(), incremental_alter_configs::DELETE, None));
             }
         }
+
         let change = ClusterChange {
             server: &server,
             directory: broker.shared.log_dir().path(),
             is_for_all: *resource == ConfigResource::Broker(String::new()),
             after: &after,
-            written: &written,
+            written: &written_names,
         };
         config_validation::validate(&broker.shared, &image, change, &operations).await?;
     }
-    try_listeners(broker, records).await
+    validate_listeners(broker, records).await
 }
 
-/// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
-/// too: setting the same path again is Kafka's way to have them reloaded.
-async fn try_listeners(broker: &BrokerShard, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
+/// Refuses key stores and hosts that the listeners couldn't use. The files in use are read again
+/// too, because setting the same path again is Kafka's way to reload them.
+async fn validate_listeners(
+    broker: &BrokerShard,
+    records: Vec<MetadataRecord>,
+) -> Result<(), Refusal> {
     let shared = broker.shared.clone();
     let image = broker.image();
-    let before = broker.config();
+    let config_before = broker.config();
     let check = move || {
         let mut settings = Settings::clone(image.settings());
-        records.iter().for_each(|record| settings.apply(record));
-        let (all, own) = settings.of_brokers(shared.node);
+        for record in &records {
+            settings.apply(record);
+        }
+        let (cluster_wide, per_broker) = settings.of_brokers(shared.node);
         shared.listeners.reload();
-        shared.listeners.check(&before, &shared.config.changed(&all, &own))
+        let config_after = shared.config.changed(&cluster_wide, &per_broker);
+        shared.listeners.check(&config_before, &config_after)
     };
-    let checked = tasks::spawn_blocking(check).await.expect("it doesn't panic");
-    checked.map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))
+    let outcome = tasks::spawn_blocking(check).await.expect("it doesn't panic");
+    outcome.map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))
 }
 
-/// The settings of the metadata log, and the server's with them.
+/// The settings in the metadata log at one moment, and the server config that results from them.
 #[derive(Clone)]
-struct Current {
+struct SettingsSnapshot {
     settings: Arc<Settings>,
     config: Arc<ServerConfig>,
 }
 
+/// Returns the function with which the controller turns an alteration into records.
 fn decide(
     shared: Arc<Shared>,
-    current: Current,
+    snapshot: SettingsSnapshot,
     resource: ConfigResource,
     alteration: Alteration,
 ) -> Decide {
     Box::new(move |image: &Image| {
-        if Arc::ptr_eq(image.settings(), &current.settings) {
-            return alterations::decide(image, &current.config, &resource, alteration);
+        if Arc::ptr_eq(image.settings(), &snapshot.settings) {
+            return alterations::decide(image, &snapshot.config, &resource, alteration);
         }
-        // Settings have changed in between, perhaps by this very request.
-        let (all, own) = image.settings().of_brokers(shared.node);
-        let server = shared.config.changed(&all, &own);
+        // The settings have changed since the snapshot, perhaps by this very request.
+        let (cluster_wide, per_broker) = image.settings().of_brokers(shared.node);
+        let server = shared.config.changed(&cluster_wide, &per_broker);
         alterations::decide(image, &server, &resource, alteration)
     })
 }

@@ -1,6 +1,6 @@
-//! AlterPartitionReassignments (45), versions 0 and 1. A standalone server is one broker, so
-//! that the only assignment that can be asked for is the one that there is; nothing is ever moving
-//! that could be cancelled (error 85).
+//! AlterPartitionReassignments (45), versions 0 and 1. A standalone server is one broker, so the
+//! only valid assignment is the current one. No reassignment is ever in progress, so a
+//! cancellation gets NO_REASSIGNMENT_IN_PROGRESS.
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition,
@@ -9,7 +9,7 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use crate::broker::api::{shown, text};
+use crate::broker::api::{text, truncated_name};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
 use crate::broker::metadata::new_topics;
@@ -23,15 +23,15 @@ pub async fn respond(
 ) -> AlterPartitionReassignmentsResponse {
     broker.served().await;
     let image = broker.image();
-    // As Kafka's: only who asks for nothing gets an empty text.
+    // As in Kafka, the message is empty for a request without topics, and null otherwise.
     let message = request.topics.is_empty().then(|| text(""));
-    let responses = request.topics.into_iter().map(|wanted| {
-        let topic = image.topic(wanted.name.as_str());
-        let partitions = wanted.partitions.iter().map(|partition| {
+    let responses = request.topics.into_iter().map(|requested_topic| {
+        let topic = image.topic(requested_topic.name.as_str());
+        let partitions = requested_topic.partitions.iter().map(|partition| {
             let outcome = match topic {
                 Some(topic) => check(broker, topic, partition),
                 None => {
-                    let name = shown(wanted.name.as_str());
+                    let name = truncated_name(requested_topic.name.as_str());
                     Err(unknown(format!("Unable to find a topic named {name}.")))
                 }
             };
@@ -45,7 +45,9 @@ pub async fn respond(
             }
         });
         let partitions = partitions.collect();
-        ReassignableTopicResponse::default().with_name(wanted.name).with_partitions(partitions)
+        ReassignableTopicResponse::default()
+            .with_name(requested_topic.name)
+            .with_partitions(partitions)
     });
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
@@ -60,13 +62,13 @@ fn unknown(message: String) -> Refusal {
 fn check(
     broker: &BrokerShard,
     topic: &Topic,
-    wanted: &ReassignablePartition,
+    partition: &ReassignablePartition,
 ) -> Result<(), Refusal> {
-    let index = wanted.partition_index;
+    let index = partition.partition_index;
     if !topic.has(index) {
         return Err(unknown(format!("Unable to find partition {}:{index}.", topic.name)));
     }
-    let Some(replicas) = &wanted.replicas else {
+    let Some(replicas) = &partition.replicas else {
         let message = "No partition reassignment is in progress.";
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, message));
     };

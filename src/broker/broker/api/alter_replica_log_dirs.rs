@@ -1,5 +1,5 @@
-//! AlterReplicaLogDirs (34), versions 1 and 2. There is one log directory: to be moved there is no
-//! move, and there is no other (error 57).
+//! AlterReplicaLogDirs (34), versions 1 and 2. The server has one log directory. A move to that
+//! directory succeeds and does nothing, and any other directory gets LOG_DIR_NOT_FOUND.
 
 use std::path::Path;
 
@@ -18,19 +18,20 @@ pub async fn respond(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     broker.served().await;
-    let own = std::path::absolute(broker.shared.log_dir().path());
+    let log_dir = broker.shared.log_dir().path();
+    let absolute_log_dir = std::path::absolute(log_dir);
     let mut results = Vec::new();
-    for wanted in request.dirs {
-        let path = Path::new(wanted.path.as_str());
-        let is_own =
-            own.as_ref().is_ok_and(|own| own == path) || path == broker.shared.log_dir().path();
-        for topic in wanted.topics {
-            let found = broker.topic(&TopicKey::Name(topic.name.0.clone()));
+    for directory in request.dirs {
+        let path = Path::new(directory.path.as_str());
+        let is_log_dir =
+            path == log_dir || absolute_log_dir.as_ref().is_ok_and(|absolute| absolute == path);
+        for topic in directory.topics {
+            let known_topic = broker.topic(&TopicKey::Name(topic.name.0.clone()));
             let partitions = topic.partitions.iter().map(|index| {
-                let error = match broker.replica_location(found.as_deref(), *index) {
-                    _ if !is_own => ErrorCode::LogDirNotFound,
+                let error = match broker.replica_location(known_topic.as_deref(), *index) {
+                    _ if !is_log_dir => ErrorCode::LogDirNotFound,
                     Ok(_) => ErrorCode::None,
-                    // Tools try again after this one, while a reassignment brings the replica.
+                    // Tools retry after this error, until a reassignment has brought the replica.
                     Err(ErrorCode::NotLeaderOrFollower) => ErrorCode::ReplicaNotAvailable,
                     Err(code) => code,
                 };

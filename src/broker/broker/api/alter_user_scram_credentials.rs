@@ -1,7 +1,7 @@
 //! AlterUserScramCredentials (51), version 0: credentials are set and deleted. They are kept in the
-//! metadata log; connections that have logged in stay.
+//! metadata log. Connections that have already logged in stay open.
 //!
-//! A client sends the salted password; what is kept are the keys that follow from it (RFC 5802).
+//! A client sends the salted password. Only the keys derived from it are stored (RFC 5802).
 
 use std::collections::BTreeMap;
 
@@ -35,34 +35,26 @@ pub async fn respond(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     broker.served().await;
-    let mut wanted: BTreeMap<String, Result<Change, Refusal>> = BTreeMap::new();
-    let deletions = request.deletions.iter().map(|it| {
-        let change = check_name(&it.name, it.mechanism).map(|_| Change::Delete(it.mechanism));
-        (it.name.to_string(), change)
-    });
-    let upsertions = request.upsertions.iter().map(|it| (it.name.to_string(), upsertion(it)));
-    for (user, change) in deletions.chain(upsertions) {
-        let is_second = wanted.contains_key(&user);
-        let twice = "A user credential cannot be altered twice in the same request";
-        let twice = || Refusal::new(ErrorCode::DuplicateResource, twice);
-        wanted.insert(user, if is_second { Err(twice()) } else { change });
-    }
     let mut changes: Vec<Decide> = Vec::new();
-    let mut users = Vec::new();
-    for (user, change) in wanted {
-        let change = change.map(|change| {
-            let user = user.clone();
-            let deed = change.deed();
-            changes.push(Box::new(move |image: &Image| decide(image, &user, change)));
-            deed
-        });
-        users.push((user, change));
+    let mut audit_texts = Vec::new();
+    for (user, change) in changes_by_user(&request) {
+        match change {
+            Ok(change) => {
+                audit_texts.push((user.clone(), Ok(change.audit_text())));
+                changes.push(Box::new(move |image: &Image| decide(image, &user, change)));
+            }
+            Err(refusal) => audit_texts.push((user, Err(refusal))),
+        }
     }
-    let mut outcomes = broker.change(changes, false).await.into_iter();
-    let results = users.into_iter().map(|(user, change)| {
-        let outcome = change.and_then(|deed| {
-            let outcome = outcomes.next().expect("every change is answered");
-            outcome.map(|()| caller.log_change(&deed, &format_args!("User:{user}")))
+
+    // The controller returns one outcome for each user whose change has passed the checks.
+    let is_trial = false;
+    let mut outcomes = broker.change(changes, is_trial).await.into_iter();
+    let results = audit_texts.into_iter().map(|(user, audit_text)| {
+        let outcome = audit_text.and_then(|audit_text| {
+            outcomes.next().expect("every change is answered")?;
+            caller.log_change(&audit_text, &format_args!("User:{user}"));
+            Ok(())
         });
         let result = AlterUserScramCredentialsResult::default().with_user(text(&user));
         match outcome {
@@ -75,15 +67,40 @@ pub async fn respond(
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// What becomes of one user's credential.
+/// Checks the deletions and upsertions of a request. A user who is named twice is refused.
+fn changes_by_user(
+    request: &AlterUserScramCredentialsRequest,
+) -> BTreeMap<String, Result<Change, Refusal>> {
+    let deletions = request.deletions.iter().map(|deletion| {
+        let check = check_user_and_mechanism(&deletion.name, deletion.mechanism);
+        (deletion.name.to_string(), check.map(|_| Change::Delete(deletion.mechanism)))
+    });
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|credential| (credential.name.to_string(), upsertion(credential)));
+
+    let mut changes = BTreeMap::new();
+    for (user, mut change) in deletions.chain(upsertions) {
+        if changes.contains_key(&user) {
+            let message = "A user credential cannot be altered twice in the same request";
+            change = Err(Refusal::new(ErrorCode::DuplicateResource, message));
+        }
+        changes.insert(user, change);
+    }
+    changes
+}
+
+/// A change of one user's credential.
 enum Change {
+    /// Deletes the credential for the mechanism with this code.
     Delete(i8),
     Set(ScramRecord),
 }
 
 impl Change {
-    /// For the audit log: whoever sets a password can log in as that user.
-    fn deed(&self) -> String {
+    /// Describes the change for the audit log: whoever sets a password can log in as that user.
+    fn audit_text(&self) -> String {
         let (verb, code) = match self {
             Change::Delete(code) => ("deleted", *code),
             Change::Set(record) => ("set", record.mechanism),
@@ -97,7 +114,7 @@ fn unacceptable(message: &str) -> Refusal {
     Refusal::new(ErrorCode::UnacceptableCredential, message)
 }
 
-fn check_name(name: &str, mechanism: i8) -> Result<Scram, Refusal> {
+fn check_user_and_mechanism(name: &str, mechanism: i8) -> Result<Scram, Refusal> {
     if name.is_empty() {
         return Err(unacceptable("Username must not be empty"));
     }
@@ -108,25 +125,25 @@ fn check_name(name: &str, mechanism: i8) -> Result<Scram, Refusal> {
         .ok_or_else(|| Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
 }
 
-fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
-    let scram = check_name(&wanted.name, wanted.mechanism)?;
-    if wanted.iterations < *ITERATIONS.start() {
+fn upsertion(credential: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
+    let scram = check_user_and_mechanism(&credential.name, credential.mechanism)?;
+    if credential.iterations < *ITERATIONS.start() {
         return Err(unacceptable("Too few iterations"));
     }
-    if *ITERATIONS.end() < wanted.iterations {
+    if *ITERATIONS.end() < credential.iterations {
         return Err(unacceptable("Too many iterations"));
     }
-    if BYTES_MAX < wanted.salt.len().max(wanted.salted_password.len()) {
+    if BYTES_MAX < credential.salt.len().max(credential.salted_password.len()) {
         return Err(unacceptable("Salt or salted password is too long"));
     }
-    let (stored_key, server_key) = scram.keys(&wanted.salted_password);
+    let (stored_key, server_key) = scram.keys(&credential.salted_password);
     Ok(Change::Set(ScramRecord {
-        user: wanted.name.to_string(),
-        mechanism: wanted.mechanism,
-        salt: wanted.salt.to_vec(),
+        user: credential.name.to_string(),
+        mechanism: credential.mechanism,
+        salt: credential.salt.to_vec(),
         stored_key,
         server_key,
-        iterations: wanted.iterations,
+        iterations: credential.iterations,
     }))
 }
 
@@ -161,8 +178,8 @@ mod tests {
         hex.as_bytes().chunks(2).map(byte).collect()
     }
 
-    /// RFC 7677's exchange: the user's password is "pencil", salted 4,096 times; with the server's
-    /// key that follows from it the signature that the RFC prints is made.
+    /// In the exchange of RFC 7677 the user's password is "pencil", salted 4,096 times. The server
+    /// key derived from it produces the signature that the RFC prints.
     #[test]
     fn keys_are_those_of_rfc_7677() {
         let salted = "c4a49510323ab4f952cac1fa99441939e78ea74d6be81ddf7096e87513dc615d";
@@ -195,7 +212,7 @@ mod tests {
     #[test]
     fn only_what_is_there_can_be_deleted() {
         let mut image = Image::default();
-        let gone = decide(&image, "bob", Change::Delete(1)).map_err(|it| it.code);
+        let gone = decide(&image, "bob", Change::Delete(1)).map_err(|refusal| refusal.code);
         assert_eq!(gone, Err(ErrorCode::ResourceNotFound));
         let wanted = ScramCredentialUpsertion::default()
             .with_name(text("bob"))

@@ -1,12 +1,13 @@
-//! ApiVersions (18), versions 0 to 4. Any other version is answered with version 0 and error 35,
-//! from which the client takes its next try (KIP-511); 4.4 clients begin with 5.
+//! ApiVersions (18), versions 0 to 4. Any other version gets a response of version 0 with
+//! UNSUPPORTED_VERSION, from which the client chooses the version of its next try (KIP-511).
+//! Clients of Kafka 4.4 begin with version 5.
 //!
-//! - A client that names its software wrongly (version 3 on) gets error 42.
-//! - The features are those that this broker knows of Kafka's. `transaction.version` 2 makes Java
-//!   clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients use
-//!   the consumer protocol, and `share.version` 1 lets them use share groups.
-//! - In a cluster the features are those of its registration, and a forwarded API has only the
-//!   versions that the controller has too.
+//! - From version 3 on, an invalid software name or version gets INVALID_REQUEST.
+//! - The response lists the Kafka features that this broker knows. `transaction.version` 2 makes
+//!   Java clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients
+//!   use the consumer protocol, and `share.version` 1 lets them use share groups.
+//! - In a cluster the features are those of the broker's registration, and a forwarded API has only
+//!   the versions that the controller supports too.
 
 use kafka_protocol::messages::api_versions_request::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::{
@@ -43,43 +44,50 @@ pub fn respond(
     version: i16,
 ) -> ApiVersionsResponse {
     let software = [&request.client_software_name, &request.client_software_version];
-    let is_named = software.iter().all(|name| control::is_software_name(name.as_str()));
-    if version >= SOFTWARE_FROM && !is_named {
+    let is_software_valid = software.iter().all(|name| control::is_software_name(name.as_str()));
+    if version >= SOFTWARE_FROM && !is_software_valid {
         let error = ErrorCode::InvalidRequest.to_wire();
         return ApiVersionsResponse::default().with_error_code(error);
     }
+
     let image = broker.image();
     let mut response = control::api_versions();
-    let mut known = &SUPPORTED[..];
-    let mut epoch = image.version;
+    let mut known_features = &SUPPORTED[..];
+    let mut features_epoch = image.version;
     if let Some(cluster) = &broker.shared.cluster {
+        known_features = &features::SUPPORTED[..];
         // Kafka's epoch is the offset of the last record.
-        known = &features::SUPPORTED[..];
-        epoch = image.version.saturating_sub(1);
-        if let Some(apis) = cluster.controllers.apis() {
-            forwarded::narrow(&mut response.api_keys, &apis);
+        features_epoch = image.version.saturating_sub(1);
+        if let Some(controller_apis) = cluster.controllers.apis() {
+            forwarded::narrow_to_controller(&mut response.api_keys, &controller_apis);
         }
     }
-    let supported = known.iter().copied().map(|(name, min, max)| {
+
+    let supported = known_features.iter().map(|&(name, min, max)| {
         SupportedFeatureKey::default()
             .with_name(text(name))
             .with_min_version(min)
             .with_max_version(max)
     });
-    let level = |(name, _, _)| Some((name, image.feature(name).filter(|level| *level > 0)?));
-    let finalized = known.iter().copied().filter_map(level).map(|(name, level)| {
-        FinalizedFeatureKey::default()
-            .with_name(text(name))
-            .with_min_version_level(level)
-            .with_max_version_level(level)
-    });
+    let mut finalized = Vec::new();
+    for &(name, ..) in known_features {
+        if let Some(level) = image.feature(name)
+            && level > 0
+        {
+            let feature = FinalizedFeatureKey::default()
+                .with_name(text(name))
+                .with_min_version_level(level)
+                .with_max_version_level(level);
+            finalized.push(feature);
+        }
+    }
     response
         .with_supported_features(supported.collect())
-        .with_finalized_features_epoch(i64::try_from(epoch).unwrap_or(i64::MAX))
-        .with_finalized_features(finalized.collect())
+        .with_finalized_features_epoch(i64::try_from(features_epoch).unwrap_or(i64::MAX))
+        .with_finalized_features(finalized)
 }
 
-/// Features with the levels that this broker understands.
+/// The features that this broker understands, each with its lowest and highest level.
 pub fn supported() -> Vec<(&'static str, i16, i16)> {
     SUPPORTED.to_vec()
 }

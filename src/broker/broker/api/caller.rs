@@ -1,4 +1,4 @@
-//! Who sends a request, and the questions that APIs ask about it.
+//! The sender of a request, and the checks of its rights.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -17,24 +17,24 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 use crate::wire::versions;
 
-/// The sender of one request. Every question is decided by the image that its shard shows at that
-/// moment; without an authorizer the response is yes, for one comparison.
+/// The sender of one request. Each check uses the ACLs that the shard has at that moment. Without
+/// an authorizer everything is allowed, and a check costs one comparison.
 #[derive(Clone, Copy)]
 pub struct Caller<'a> {
     broker: &'a BrokerShard,
-    /// What the request came by.
+    /// The connection on which the request arrived.
     pub connection: &'a ConnectionInfo,
     api_key: i16,
 }
 
-/// What a no means, and so how it is logged.
+/// The reason for a check, which decides how its result is logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// The client is refused.
+    /// Without the right, the client is refused.
     Requirement,
-    /// Another right may do as well.
+    /// Without the right, another right may still be enough.
     Alternative,
-    /// Something that the client didn't name is left out.
+    /// Without the right, the response leaves out something that the client didn't name.
     Probe,
 }
 
@@ -56,15 +56,18 @@ impl<'a> Caller<'a> {
     /// Requires a right.
     ///
     /// # Errors
-    /// The resource's AUTHORIZATION_FAILED. Clients give up after that, so Produce and Fetch, which
-    /// don't wait for the ACLs to be loaded, hear NOT_LEADER_OR_FOLLOWER until then.
+    /// The AUTHORIZATION_FAILED error of the resource's type. Clients give up after that error, so
+    /// it is NOT_LEADER_OR_FOLLOWER until the ACLs are loaded. That concerns Produce and Fetch,
+    /// which don't wait for the ACLs.
     #[inline]
     pub fn check(self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         if !self.is_checked() || self.decide(operation, resource, Purpose::Requirement) {
             return Ok(());
         }
+        if !self.broker.is_serving() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         Err(match resource {
-            _ if !self.broker.is_serving() => ErrorCode::NotLeaderOrFollower,
             Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
             Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
             Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
@@ -72,34 +75,34 @@ impl<'a> Caller<'a> {
         })
     }
 
-    /// Requires one of two rights, the first on the cluster.
+    /// Requires either the right `on_cluster` on the cluster, or `operation` on `resource`.
     ///
     /// # Errors
-    /// As [`Caller::check`] for the second.
+    /// As [`Caller::check`] for the right on `resource`.
     pub fn check_either(
         self,
         on_cluster: Operation,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        match self.decide(on_cluster, Resource::Cluster, Purpose::Alternative) {
-            true => Ok(()),
-            false => self.check(operation, resource),
+        if self.decide(on_cluster, Resource::Cluster, Purpose::Alternative) {
+            return Ok(());
         }
+        self.check(operation, resource)
     }
 
-    /// Asks for a right whose lack only shortens the response.
+    /// Whether the caller has a right. Use this where a denial only shortens the response.
     pub fn may(self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, Purpose::Probe)
     }
 
-    /// Whether there could be a topic that it may write to.
+    /// Whether the ACLs let the caller write to at least one topic name.
     pub fn may_write_some_topic(self) -> bool {
-        self.ask(|rights| self.broker.decisions.borrow_mut().may_write_some_topic(rights))
+        self.with_rights(|rights| self.broker.decisions.borrow_mut().may_write_some_topic(rights))
     }
 
-    /// The topic that a request names, for an operation. A name is looked up only once the right is
-    /// known, so that a refusal doesn't tell whether it exists.
+    /// Looks up a topic that a request names, and requires a right on it. For a name the right is
+    /// checked first, so that a refusal doesn't reveal whether the topic exists.
     ///
     /// # Errors
     /// As [`Caller::check`] and [`BrokerShard::topic`].
@@ -118,38 +121,52 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The authorized operations of a response.
-    pub fn operations(self, is_asked: bool, resource: Resource<'_>) -> i32 {
-        if !is_asked {
+    /// The "authorized operations" field of a response: a bit for each operation that the caller
+    /// may perform on the resource. `is_requested` says whether the request asks for that field.
+    pub fn authorized_operations(self, is_requested: bool, resource: Resource<'_>) -> i32 {
+        if !is_requested {
             return NO_AUTHORIZED_OPERATIONS;
         }
         if resource == Resource::Cluster && !self.may(Operation::Describe, resource) {
             return 0;
         }
-        let all = resource.parts().0.operations().iter();
-        all.filter(|it| self.may(**it, resource)).map(|it| i32::from(it.bit())).sum()
+        let (resource_type, _) = resource.parts();
+        let mut bits = 0;
+        for &operation in resource_type.operations() {
+            if self.may(operation, resource) {
+                bits += i32::from(operation.bit());
+            }
+        }
+        bits
     }
 
-    /// Logs that it has changed something, such as an ACL or a user.
+    /// Writes to the audit log that the caller has changed something, such as an ACL or a user.
     pub fn log_change(self, verb: &str, what: &impl Display) {
         Author::of(self.connection).log(verb, what);
     }
 
-    fn ask(self, question: impl FnOnce(Rights<'_>) -> bool) -> bool {
+    /// Evaluates `is_allowed` on the caller's rights. Without an authorizer the result is `true`.
+    fn with_rights(self, is_allowed: impl FnOnce(Rights<'_>) -> bool) -> bool {
         let Some(config) = &self.broker.shared.config.authorizer else { return true };
         let principal = &self.connection.principal();
         let address = self.connection.peer.ip();
-        // The image of a broker that is starting has no ACLs, which may mean "open to all".
-        self.broker.is_serving()
-            && question(Rights { config, acls: &self.broker.acls(), principal, address })
+        // A broker that is starting has no ACLs yet, which could be taken for "open to all".
+        if !self.broker.is_serving() {
+            return false;
+        }
+        is_allowed(Rights { config, acls: &self.broker.acls(), principal, address })
     }
 
+    /// Decides whether the caller has a right, and logs the decision.
     fn decide(self, operation: Operation, resource: Resource<'_>, purpose: Purpose) -> bool {
-        self.ask(|rights| {
+        self.with_rights(|rights| {
             let mut cache = self.broker.decisions.borrow_mut();
             let is_allowed = cache.allows(rights, operation, resource);
-            let api = || versions::find(self.api_key).map_or("", |api| api.name);
-            let line = || audit::line(rights, operation, resource, api());
+
+            let line = || {
+                let api_name = versions::find(self.api_key).map_or("", |api| api.name);
+                audit::line(rights, operation, resource, api_name)
+            };
             match (is_allowed, purpose) {
                 (false, Purpose::Requirement) => {
                     let mut denials = self.broker.denials.borrow_mut();

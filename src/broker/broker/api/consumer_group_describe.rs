@@ -1,8 +1,8 @@
-//! ConsumerGroupDescribe (69), versions 0 and 1: groups with the consumer protocol, their members,
-//! what those have and what they are to have.
+//! ConsumerGroupDescribe (69), versions 0 and 1: groups with the consumer protocol, with each
+//! member's current and target assignment.
 //!
 //! - Version 1 says which members speak the classic protocol.
-//! - A group that is named again is described once. Kafka: as often as it is named.
+//! - A group that is named again is described once. Kafka describes it each time.
 
 use kafka_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::consumer_group_describe_response::{
@@ -12,8 +12,8 @@ use kafka_protocol::messages::{GroupId, TopicName};
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{all_of, ask_named};
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
+use crate::broker::api::groups::{ask_named, join_in_order};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, text, topic_name, without_duplicates};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
@@ -22,9 +22,9 @@ use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
-/// A member with the classic protocol.
+/// The member type for the classic protocol.
 const CLASSIC: i8 = 0;
-/// One with the consumer protocol.
+/// The member type for the consumer protocol.
 const CONSUMER: i8 = 1;
 
 /// Answers a request.
@@ -33,8 +33,8 @@ pub async fn respond(
     caller: Caller<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let asked = request.include_authorized_operations;
-    let one = async |group: GroupId| {
+    let include_operations = request.include_authorized_operations;
+    let describe_group = async |group: GroupId| {
         let name = group.0.to_string();
         let described = DescribedGroup::default()
             .with_group_id(group)
@@ -43,21 +43,22 @@ pub async fn respond(
             return described.with_error_code(code.to_wire());
         }
         match ask_named(broker, &name, Request::ConsumerDescribe(name.clone())).await {
-            Ok(GroupResponse::ConsumerDescribe(Some(found)))
-                if !is_visible(broker, caller, &found) =>
-            {
-                let message = "The group has topics that the client may not describe.";
-                described
-                    .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
-                    .with_error_message(Some(text(message)))
-            }
-            Ok(GroupResponse::ConsumerDescribe(Some(found))) => {
-                describe(described, found, &broker.image())
-                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
+            Ok(GroupResponse::ConsumerDescribe(Some(group))) => {
+                if !may_describe_topics(broker, caller, &group) {
+                    let message = "The group has topics that the client may not describe.";
+                    return described
+                        .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
+                        .with_error_message(Some(text(message)));
+                }
+                let described = describe(described, group, &broker.image());
+                let operations =
+                    caller.authorized_operations(include_operations, Resource::Group(&name));
+                described.with_authorized_operations(operations)
             }
             Ok(GroupResponse::ConsumerDescribe(None)) => {
-                let is_there = ask_named(broker, &name, Request::Describe(name.clone())).await;
-                let message = match is_there {
+                // A classic group may have this name.
+                let classic = ask_named(broker, &name, Request::Describe(name.clone())).await;
+                let message = match classic {
                     Ok(GroupResponse::Describe(Some(_))) => {
                         format!("Group {name} is not a consumer group.")
                     }
@@ -71,16 +72,27 @@ pub async fn respond(
             Err(code) => described.with_error_code(code.to_wire()),
         }
     };
-    let groups = all_of(once(request.group_ids).into_iter().map(&one)).await;
+    let group_ids = without_duplicates(request.group_ids);
+    let groups = join_in_order(group_ids.into_iter().map(&describe_group)).await;
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-/// Whether the caller may know of all topics that members have or are to have.
-fn is_visible(broker: &BrokerShard, caller: Caller<'_>, group: &DescribedConsumerGroup) -> bool {
+/// Whether the caller may describe every topic in the members' current and target assignments.
+fn may_describe_topics(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    group: &DescribedConsumerGroup,
+) -> bool {
     let image = broker.image();
-    let assigned = group.members.iter().flat_map(|it| it.assignment.iter().chain(&it.target));
-    let mut topics = assigned.filter_map(|(id, _)| image.topic_by_id(*id));
-    topics.all(|it| caller.check(Operation::Describe, Resource::Topic(it.name.as_str())).is_ok())
+    for member in &group.members {
+        for (id, _) in member.assignment.iter().chain(&member.target) {
+            let Some(topic) = image.topic_by_id(*id) else { continue };
+            if caller.check(Operation::Describe, Resource::Topic(topic.name.as_str())).is_err() {
+                return false;
+            }
+        }
+    }
+    true
 }
 
 fn describe(
@@ -88,7 +100,7 @@ fn describe(
     group: DescribedConsumerGroup,
     image: &Image,
 ) -> DescribedGroup {
-    let members = group.members.into_iter().map(|it| member(it, image));
+    let members = group.members.into_iter().map(|member| describe_member(member, image));
     described
         .with_group_state(text(group.state))
         .with_group_epoch(group.epoch)
@@ -97,32 +109,32 @@ fn describe(
         .with_members(members.collect())
 }
 
-fn member(member: DescribedConsumer, image: &Image) -> Member {
-    let said = member.said;
-    let optional = |it: Option<String>| it.as_deref().map(text);
+fn describe_member(member: DescribedConsumer, image: &Image) -> Member {
+    let metadata = member.said;
+    let topic_names = metadata.topics.iter().map(|name| TopicName(text(name)));
     Member::default()
         .with_member_id(text(&member.id))
-        .with_instance_id(optional(said.instance))
-        .with_rack_id(optional(said.rack))
+        .with_instance_id(metadata.instance.as_deref().map(text))
+        .with_rack_id(metadata.rack.as_deref().map(text))
         .with_member_epoch(member.epoch)
-        .with_client_id(text(&said.client_id))
-        .with_client_host(text(&said.client_host))
-        .with_subscribed_topic_names(said.topics.iter().map(|it| TopicName(text(it))).collect())
-        .with_subscribed_topic_regex(optional(said.regex))
+        .with_client_id(text(&metadata.client_id))
+        .with_client_host(text(&metadata.client_host))
+        .with_subscribed_topic_names(topic_names.collect())
+        .with_subscribed_topic_regex(metadata.regex.as_deref().map(text))
         .with_assignment(assignment(member.assignment, image))
         .with_target_assignment(assignment(member.target, image))
-        .with_member_type(if said.classic.is_some() { CLASSIC } else { CONSUMER })
+        .with_member_type(if metadata.classic.is_some() { CLASSIC } else { CONSUMER })
 }
 
-/// Topics that are gone are left out.
+/// Converts an assignment for the response. Deleted topics are left out.
 fn assignment(topics: response::TopicPartitions, image: &Image) -> Assignment {
     let topics = topics.into_iter().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(id)?;
-        let listed = TopicPartitions::default()
+        let assigned = TopicPartitions::default()
             .with_topic_id(Uuid::from_bytes(id.0))
             .with_topic_name(topic_name(&topic.name))
             .with_partitions(partitions);
-        Some(listed)
+        Some(assigned)
     });
     Assignment::default().with_topic_partitions(topics.collect())
 }

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (68), versions 0 and 1: members of groups with the consumer protocol
-//! join, say what they subscribe to and have, learn what they are to have, and leave.
+//! join, report their subscription and their partitions, learn their assignment, and leave.
 //!
-//! - From version 1 on members bring their ids, and may subscribe by a regular expression.
+//! - From version 1 on, members choose their own ids, and may subscribe by a regular expression.
 
 use kafka_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{
@@ -9,7 +9,7 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{
 };
 use uuid::Uuid;
 
-use crate::broker::api::groups::{ask, code, kept};
+use crate::broker::api::groups::{ask, error_code, owned_string};
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
@@ -17,7 +17,7 @@ use crate::coordinator::group::response::Beat;
 use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::units::TopicId;
 
-/// First version whose members bring their ids.
+/// First version whose members choose their own ids.
 const IDS_FROM: i16 = 1;
 
 /// Answers a request.
@@ -28,9 +28,9 @@ pub async fn respond(
     client: Client,
 ) -> ConsumerGroupHeartbeatResponse {
     let pattern = request.subscribed_topic_regex.clone();
-    let beat = beat(request, version, client);
-    let group = beat.group.clone();
-    match ask(broker, &group, Request::ConsumerHeartbeat(beat)).await {
+    let heartbeat = coordinator_request(request, version, client);
+    let group = heartbeat.group.clone();
+    match ask(broker, &group, Request::ConsumerHeartbeat(heartbeat)).await {
         Ok(GroupResponse::ConsumerHeartbeat(Ok(beat))) => describe(beat),
         Ok(GroupResponse::ConsumerHeartbeat(Err(error))) => {
             if let GroupError::InvalidRegularExpression(why) = error {
@@ -40,7 +40,7 @@ pub async fn respond(
                 });
             }
             ConsumerGroupHeartbeatResponse::default()
-                .with_error_code(code(error).to_wire())
+                .with_error_code(error_code(error).to_wire())
                 .with_error_message(Some(text(&error.to_string())))
         }
         Ok(_) => unreachable!("a heartbeat is answered as one"),
@@ -48,22 +48,26 @@ pub async fn respond(
     }
 }
 
-fn beat(request: ConsumerGroupHeartbeatRequest, version: i16, client: Client) -> ConsumerHeartbeat {
+fn coordinator_request(
+    request: ConsumerGroupHeartbeatRequest,
+    version: i16,
+    client: Client,
+) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.map(|topics| {
         let topics = topics.into_iter();
-        topics.map(|it| (TopicId(it.topic_id.into_bytes()), it.partitions)).collect()
+        topics.map(|topic| (TopicId(topic.topic_id.into_bytes()), topic.partitions)).collect()
     });
     let names = request.subscribed_topic_names;
     ConsumerHeartbeat {
         group: request.group_id.0.to_string(),
         member: request.member_id.to_string(),
         epoch: request.member_epoch,
-        instance: kept(request.instance_id),
-        rack: kept(request.rack_id),
+        instance: owned_string(request.instance_id),
+        rack: owned_string(request.rack_id),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
-        topics: names.map(|names| names.into_iter().map(|it| it.0.to_string()).collect()),
-        regex: kept(request.subscribed_topic_regex),
-        assignor: kept(request.server_assignor),
+        topics: names.map(|names| names.into_iter().map(|name| name.0.to_string()).collect()),
+        regex: owned_string(request.subscribed_topic_regex),
+        assignor: owned_string(request.server_assignor),
         owned,
         client,
         fresh_id: Uuid::from_bytes(TopicId::random().0).to_string(),

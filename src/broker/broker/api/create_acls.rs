@@ -1,9 +1,11 @@
 //! CreateAcls (30), versions 1 to 3.
 //!
-//! - The valid ACLs of a request are one batch: an ALLOW never counts without the DENY beside it.
-//!   They are in force on every shard before the response leaves.
-//! - One that exists is a success. Whether operation and resource fit is the tool's to check.
-//! - Beyond a limit none is created (error 44). Without an authorizer: error 54 for each.
+//! - The valid ACLs of a request are written as one batch, so an ALLOW never takes effect without
+//!   the DENY beside it. They are in force on every shard before the response leaves.
+//! - Creating an ACL that already exists succeeds. The broker does not check whether the operation
+//!   applies to the resource type: that is left to the tool.
+//! - If a limit would be exceeded, no ACL is created (POLICY_VIOLATION).
+//! - Without an authorizer, each ACL gets SECURITY_DISABLED.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +26,7 @@ use crate::wire::error::ErrorCode;
 /// Most ACLs that a request creates or deletes (`QuorumController.MAX_RECORDS_PER_USER_OP`).
 pub(super) const CHANGES_MAX: usize = 10_000;
 
-/// Most bytes of their texts: they fit a batch of the metadata log.
+/// Most bytes of text in the new ACLs of a request. That many fit a batch of the metadata log.
 const CHANGES_TEXT_BYTES_MAX: usize = 7 << 20;
 
 /// Longest text that Kafka reads in a record.
@@ -39,68 +41,81 @@ pub async fn respond(
     if !caller.is_checked() {
         return refuse(&request, ErrorCode::SecurityDisabled.to_wire(), NO_AUTHORIZER);
     }
-    let checked: Vec<_> = request.creations.iter().map(check).collect();
-    let wanted = checked.iter().flatten().cloned().collect();
-    let created = broker.change_and_tell(|image| decide(image.acls(), wanted)).await;
-    created.iter().flatten().for_each(|acl| caller.log_change("created", acl));
-    let results = checked.iter().map(|checked| match checked.as_ref().and(created.as_ref()) {
-        Ok(_) => AclCreationResult::default(),
-        Err(refusal) => refused(refusal.code.to_wire(), &refusal.message),
+    let checks: Vec<_> = request.creations.iter().map(check).collect();
+    let valid_acls = checks.iter().flatten().cloned().collect();
+    let outcome = broker.change_and_tell(|image| decide(image.acls(), valid_acls)).await;
+    if let Ok(created_acls) = &outcome {
+        for acl in created_acls {
+            caller.log_change("created", acl);
+        }
+    }
+
+    let results = checks.iter().map(|check| match (check, &outcome) {
+        (Err(refusal), _) | (Ok(_), Err(refusal)) => {
+            error_result(refusal.code.to_wire(), &refusal.message)
+        }
+        (Ok(_), Ok(_)) => AclCreationResult::default(),
     });
     CreateAclsResponse::default().with_results(results.collect())
 }
 
+/// Builds a response that refuses every ACL of the request.
 pub(super) fn refuse(request: &CreateAclsRequest, code: i16, message: &str) -> CreateAclsResponse {
     CreateAclsResponse::default()
-        .with_results(vec![refused(code, message); request.creations.len()])
+        .with_results(vec![error_result(code, message); request.creations.len()])
 }
 
-fn refused(code: i16, message: &str) -> AclCreationResult {
+fn error_result(code: i16, message: &str) -> AclCreationResult {
     AclCreationResult::default().with_error_code(code).with_error_message(Some(text(message)))
 }
 
-fn check(wanted: &AclCreation) -> Result<Acl, Refusal> {
+fn check(creation: &AclCreation) -> Result<Acl, Refusal> {
     let acl = Acl {
-        resource_type: wanted.resource_type.try_into()?,
-        name: wanted.resource_name.to_string(),
-        pattern: wanted.resource_pattern_type.try_into()?,
-        principal: wanted.principal.to_string(),
-        host: wanted.host.to_string(),
-        operation: wanted.operation.try_into()?,
-        permission: wanted.permission_type.try_into()?,
+        resource_type: creation.resource_type.try_into()?,
+        name: creation.resource_name.to_string(),
+        pattern: creation.resource_pattern_type.try_into()?,
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: creation.operation.try_into()?,
+        permission: creation.permission_type.try_into()?,
     };
-    let why = if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER_NAME {
-        format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}")
-    } else if acl.name.is_empty() {
-        "Invalid empty resource name".to_owned()
-    } else if !acl.principal.contains(':') {
-        "a principal is a type, a colon and a name, such as User:alice".to_owned()
-    } else if [&acl.name, &acl.principal, &acl.host].iter().any(|it| TEXT_BYTES_MAX < it.len()) {
-        format!("name, principal and host have at most {TEXT_BYTES_MAX} bytes each")
-    } else {
-        return Ok(acl);
-    };
-    Err(Refusal::new(ErrorCode::InvalidRequest, why))
+
+    let invalid = |message: &str| Refusal::new(ErrorCode::InvalidRequest, message);
+    if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER_NAME {
+        let message = format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}");
+        return Err(invalid(&message));
+    }
+    if acl.name.is_empty() {
+        return Err(invalid("Invalid empty resource name"));
+    }
+    if !acl.principal.contains(':') {
+        return Err(invalid("a principal is a type, a colon and a name, such as User:alice"));
+    }
+    if [&acl.name, &acl.principal, &acl.host].iter().any(|field| field.len() > TEXT_BYTES_MAX) {
+        let message = format!("name, principal and host have at most {TEXT_BYTES_MAX} bytes each");
+        return Err(invalid(&message));
+    }
+    Ok(acl)
 }
 
-/// The records, and the ACLs that are new.
+/// Returns the records to write, and those of the requested ACLs that did not exist yet.
 fn decide(
     acls: &Acls,
-    mut new: BTreeSet<Acl>,
+    mut new_acls: BTreeSet<Acl>,
 ) -> Result<(Vec<MetadataRecord>, BTreeSet<Acl>), Refusal> {
-    new.retain(|acl| !acls.contains(acl));
-    let bytes = new.iter().map(Acl::text_bytes).sum();
-    for (wanted, limit, what) in [
-        (new.len(), CHANGES_MAX, "new ACLs in one request"),
+    new_acls.retain(|acl| !acls.contains(acl));
+    let bytes = new_acls.iter().map(Acl::text_bytes).sum();
+    for (amount, limit, what) in [
+        (new_acls.len(), CHANGES_MAX, "new ACLs in one request"),
         (bytes, CHANGES_TEXT_BYTES_MAX, "bytes of new ACLs in one request"),
-        (acls.count() + new.len(), ACLS_MAX, "ACLs in all"),
+        (acls.count() + new_acls.len(), ACLS_MAX, "ACLs in all"),
         (acls.text_bytes() + bytes, ACLS_TEXT_BYTES_MAX, "bytes of ACLs in all"),
     ] {
-        if limit < wanted && !new.is_empty() {
-            let message = format!("{wanted} {what} would exceed the limit of {limit}");
+        if amount > limit && !new_acls.is_empty() {
+            let message = format!("{amount} {what} would exceed the limit of {limit}");
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
     }
     let record = |acl: &Acl| MetadataRecord::Acl { id: TopicId::random().0, acl: acl.clone() };
-    Ok((new.iter().map(record).collect(), new))
+    Ok((new_acls.iter().map(record).collect(), new_acls))
 }

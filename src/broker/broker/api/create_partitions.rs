@@ -1,11 +1,12 @@
 //! CreatePartitions (37), versions 0 to 3: topics get more partitions.
 //!
 //! - The response leaves when every shard has made its new partitions.
-//! - An assignment names this broker for each new partition; anything else is error 39.
-//! - The topics of coordinators stay as they are (error 37): which of their partitions has what a
-//!   group has committed follows from how many there are. Kafka makes more, and looks for the
-//!   offsets elsewhere from its next start on.
-//! - What would exceed `uringlog.partitions.max` is error 37.
+//! - An assignment must name this broker for each new partition. Any other assignment gets
+//!   INVALID_REPLICA_ASSIGNMENT.
+//! - The coordinators' internal topics cannot grow (INVALID_PARTITIONS), because the partition that
+//!   holds a group's offsets is computed from the number of partitions. Kafka does add partitions,
+//!   and looks for the offsets in the wrong ones after its next start.
+//! - A request that would exceed `uringlog.partitions.max` gets INVALID_PARTITIONS.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -38,25 +39,36 @@ pub async fn respond(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     broker.served().await;
-    let mut seen = HashSet::new();
-    let names = request.topics.iter().map(|topic| topic.name.clone());
-    let twice: HashSet<_> = names.filter(|name| !seen.insert(name.clone())).collect();
-    let mut results = Vec::with_capacity(request.topics.len());
+    let mut distinct_names = HashSet::new();
+    let mut duplicates = HashSet::new();
+    for topic in &request.topics {
+        if !distinct_names.insert(topic.name.clone()) {
+            duplicates.insert(topic.name.clone());
+        }
+    }
+
     let mut denied = Vec::new();
+    let mut submitted_names = Vec::with_capacity(request.topics.len());
     let mut changes: Vec<Decide> = Vec::new();
-    for topic in request.topics.into_iter().filter(|topic| !twice.contains(&topic.name)) {
+    for topic in request.topics {
+        if duplicates.contains(&topic.name) {
+            continue;
+        }
         if let Err(code) = caller.check(Operation::Alter, Resource::Topic(&topic.name)) {
             denied.push((topic.name, Err(Refusal::denied(code))));
             continue;
         }
-        results.push(topic.name.clone());
+        submitted_names.push(topic.name.clone());
         let shared = broker.shared.clone();
         changes.push(Box::new(move |image: &Image| decide(image, &shared, &topic)));
     }
     let outcomes = broker.change(changes, request.validate_only).await;
-    let repeated = || Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-    let refused = twice.into_iter().map(|name| (name, Err(repeated()))).chain(denied);
-    let results = refused.chain(results.into_iter().zip(outcomes)).map(|(name, outcome)| {
+
+    let repeated = duplicates
+        .into_iter()
+        .map(|name| (name, Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))));
+    let submitted = submitted_names.into_iter().zip(outcomes);
+    let results = repeated.chain(denied).chain(submitted).map(|(name, outcome)| {
         let result = CreatePartitionsTopicResult::default().with_name(name);
         match outcome {
             Ok(()) => result.with_error_message(None),
@@ -68,14 +80,14 @@ pub async fn respond(
     CreatePartitionsResponse::default().with_results(results.collect())
 }
 
-/// The records of the new partitions, in Kafka's order of checks
+/// Returns the records of the new partitions. The checks are made in Kafka's order
 /// (`ReplicationControlManager#createPartitions`).
 fn decide(
     image: &Image,
     shared: &Arc<Shared>,
-    wanted: &CreatePartitionsTopic,
+    request: &CreatePartitionsTopic,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    let topic = image.topic(wanted.name.as_str()).ok_or_else(|| {
+    let topic = image.topic(request.name.as_str()).ok_or_else(|| {
         let message = "This server does not host this topic-partition.";
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     })?;
@@ -86,46 +98,49 @@ fn decide(
         );
         return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     }
-    let before = topic.partition_count();
-    let count = check(wanted, before, &[shared.node.0])?;
-    new_topics::check_total(image, u64::from(count - before), &shared.config)?;
+
+    let old_count = topic.partition_count();
+    let new_count = check(request, old_count, &[shared.node.0])?;
+    new_topics::check_total(image, u64::from(new_count - old_count), &shared.config)?;
     memory::check_process(&shared.config.memory)?;
+
     let record = |number| {
         let partition = PartitionId(number);
         let id = shared.node;
         let directory = shared.log_dir().id();
         MetadataRecord::Partition(PartitionRecord::single(topic.id, partition, id, directory))
     };
-    Ok((before..count).map(record).collect())
+    Ok((old_count..new_count).map(record).collect())
 }
 
-/// Checks the request against how many partitions there are; returns how many there will be.
-fn check(wanted: &CreatePartitionsTopic, before: u32, ours: &[i32]) -> Result<u32, Refusal> {
+/// Checks the request against the topic's current number of partitions, and returns the new number.
+/// `brokers` has the ids that an assignment may name.
+fn check(request: &CreatePartitionsTopic, old_count: u32, brokers: &[i32]) -> Result<u32, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidPartitions, message);
-    let count = u32::try_from(wanted.count).unwrap_or(0);
-    if count == before {
-        return Err(invalid(format!("Topic already has {before} partition(s).")));
+    let new_count = u32::try_from(request.count).unwrap_or(0);
+    if new_count == old_count {
+        return Err(invalid(format!("Topic already has {old_count} partition(s).")));
     }
-    if count < before {
+    if new_count < old_count {
         return Err(invalid(format!(
-            "The topic {} currently has {before} partition(s); {} would not be an increase.",
-            wanted.name.as_str(),
-            wanted.count
+            "The topic {} currently has {old_count} partition(s); {} would not be an increase.",
+            request.name.as_str(),
+            request.count
         )));
     }
-    if let Some(assignments) = &wanted.assignments {
-        check_assignments(assignments, count - before, ours)?;
+    if let Some(assignments) = &request.assignments {
+        check_assignments(assignments, new_count - old_count, brokers)?;
     }
-    if TOPIC_PARTITIONS_MAX < count {
+    if new_count > TOPIC_PARTITIONS_MAX {
         return Err(invalid(format!("a topic has at most {TOPIC_PARTITIONS_MAX} partitions here")));
     }
-    Ok(count)
+    Ok(new_count)
 }
 
 fn check_assignments(
     assignments: &[CreatePartitionsAssignment],
     additional: u32,
-    ours: &[i32],
+    brokers: &[i32],
 ) -> Result<(), Refusal> {
     let count = assignments.len();
     if u64_of(count) != u64::from(additional) {
@@ -135,11 +150,11 @@ fn check_assignments(
         );
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }
-    let lists = assignments.iter().map(|assignment| &assignment.broker_ids);
-    lists.into_iter().try_for_each(|brokers| {
-        let brokers: Vec<i32> = brokers.iter().map(|id| id.0).collect();
-        new_topics::check_replicas(&brokers, ours)
-    })
+    for assignment in assignments {
+        let replicas: Vec<i32> = assignment.broker_ids.iter().map(|id| id.0).collect();
+        new_topics::check_replicas(&replicas, brokers)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -172,7 +187,7 @@ mod tests {
             );
             assert_eq!(outcome(less, None), Err((code, message)));
         }
-        assert_eq!(outcome(10_001, None).map_err(|it| it.0), Err(code));
+        assert_eq!(outcome(10_001, None).map_err(|(error, _)| error), Err(code));
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! CreateTopics (19), versions 2 to 7.
 //!
-//! - The response leaves when every shard has made its partitions. A topic that some shard can't
-//!   make is taken back and answered with error 56.
-//! - Only one replica: a factor above 1 is error 38 with the reason.
-//! - A request for more than 10,000 partitions is refused as a whole (error 44), and so is each of
-//!   its topics.
-//! - A name that a request has more than once is answered once, with error 42.
-//! - From version 5 on the response tells the topic's configs, from 7 on its id.
+//! - The response leaves when every shard has created its partitions. If a shard fails to do so,
+//!   the topic is removed again and gets KAFKA_STORAGE_ERROR.
+//! - A partition has one replica. A larger factor gets INVALID_REPLICATION_FACTOR with the reason.
+//! - A request for more than 10,000 partitions is refused as a whole: each of its topics gets
+//!   POLICY_VIOLATION.
+//! - A name that occurs more than once gets a single result, with INVALID_REQUEST.
+//! - From version 5 on the response has the topic's configs, and from version 7 on its id.
 
 use std::collections::HashSet;
 
@@ -37,98 +37,117 @@ pub async fn respond(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     broker.served().await;
-    let twice = new_topics::duplicates(&request.topics);
-    let once = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
-    let may_create = |topic: &&CreatableTopic| {
-        caller
-            .check_either(Operation::Create, Operation::Create, Resource::Topic(&topic.name))
-            .is_ok()
-    };
-    let allowed: Vec<_> = once.filter(may_create).collect();
-    let names: HashSet<_> = allowed.iter().map(|topic| &topic.name).collect();
+    let checks = check_topics(broker, caller, &request.topics);
+    let outcomes =
+        if request.validate_only { without_creating(checks) } else { create(broker, checks).await };
+
+    let mut reported_names = HashSet::new();
+    let mut results = Vec::new();
+    for (topic, outcome) in request.topics.iter().zip(outcomes) {
+        if !reported_names.insert(topic.name.as_str()) {
+            continue;
+        }
+        let result = CreatableTopicResult::default().with_name(topic.name.clone());
+        results.push(match outcome {
+            Ok(created) => describe(broker, caller, result, &created),
+            Err(refusal) => refuse(result, &refusal),
+        });
+    }
+    CreateTopicsResponse::default().with_topics(results)
+}
+
+/// Authorizes and validates each topic of a request.
+fn check_topics(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    topics: &[CreatableTopic],
+) -> Vec<Result<NewTopic, Refusal>> {
+    let duplicates = new_topics::duplicates(topics);
+    let mut authorized = Vec::new();
+    for topic in topics {
+        if duplicates.contains(topic.name.as_str()) {
+            continue;
+        }
+        let resource = Resource::Topic(&topic.name);
+        if caller.check_either(Operation::Create, Operation::Create, resource).is_ok() {
+            authorized.push(topic);
+        }
+    }
+    let authorized_names: HashSet<_> = authorized.iter().map(|topic| &topic.name).collect();
     let config = broker.config();
-    let fits = new_topics::check_request(allowed.into_iter(), config.partitions_default);
-    let mut more = 0;
+    let size_check = new_topics::check_request(authorized.into_iter(), config.partitions_default);
+
+    let mut accepted_partitions = 0;
     let check = |topic: &CreatableTopic| {
-        if twice.contains(topic.name.as_str()) {
+        if duplicates.contains(topic.name.as_str()) {
             let message = "the request names this topic more than once";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        if !names.contains(&topic.name) {
+        if !authorized_names.contains(&topic.name) {
             return Err(Refusal::denied(ErrorCode::TopicAuthorizationFailed));
         }
-        fits.clone()?;
-        let new = new_topics::check(topic, &config, broker.shared.node)?;
-        new_topics::admit(&new, &broker.image(), &broker.shared.config)?;
-        // Those before it in the request count, whether they are made or only looked at.
-        let total = more + u64::from(new.partitions);
+        size_check.clone()?;
+        let new_topic = new_topics::check(topic, &config, broker.shared.node)?;
+        new_topics::admit(&new_topic, &broker.image(), &broker.shared.config)?;
+
+        // The request's earlier topics count towards the limit, even if they are only validated.
+        let total = accepted_partitions + u64::from(new_topic.partitions);
         new_topics::check_total(&broker.image(), total, &broker.shared.config)?;
-        more = total;
-        Ok(new)
+        accepted_partitions = total;
+        Ok(new_topic)
     };
-    let checked: Vec<Result<NewTopic, Refusal>> = request.topics.iter().map(check).collect();
-    let made = if request.validate_only { validated(checked) } else { make(broker, checked).await };
-    let mut told = HashSet::new();
-    let responses = request.topics.iter().zip(made);
-    let once = responses.filter(|(wanted, _)| told.insert(wanted.name.as_str()));
-    let results = once.map(|(wanted, made)| {
-        let result = CreatableTopicResult::default().with_name(wanted.name.clone());
-        match made {
-            Ok(made) => describe(broker, caller, result, &made),
-            Err(refusal) => refuse(result, &refusal),
-        }
-    });
-    CreateTopicsResponse::default().with_topics(results.collect())
+    topics.iter().map(check).collect()
 }
 
-/// A topic that was made, or would have been.
-struct Made {
+/// A topic that was created, or that would have been created without `validate_only`.
+struct CreatedTopic {
     id: TopicId,
     partitions: u32,
     overrides: Overrides,
 }
 
-fn validated(checked: Vec<Result<NewTopic, Refusal>>) -> Vec<Result<Made, Refusal>> {
-    let made = |new: NewTopic| Made {
+/// The outcomes of a request with `validate_only`. The topics have no ids.
+fn without_creating(checks: Vec<Result<NewTopic, Refusal>>) -> Vec<Result<CreatedTopic, Refusal>> {
+    let as_created = |topic: NewTopic| CreatedTopic {
         id: TopicId::ZERO,
-        partitions: new.partitions,
-        overrides: new.overrides,
+        partitions: topic.partitions,
+        overrides: topic.overrides,
     };
-    checked.into_iter().map(|checked| checked.map(made)).collect()
+    checks.into_iter().map(|check| check.map(as_created)).collect()
 }
 
-/// Has the topics made that passed the checks; the refusals stay in their places.
-async fn make(
+/// Creates the topics that have passed the checks. Returns an outcome for each of the `checks`.
+async fn create(
     broker: &BrokerShard,
-    checked: Vec<Result<NewTopic, Refusal>>,
-) -> Vec<Result<Made, Refusal>> {
-    let topics: Vec<NewTopic> = checked.iter().filter_map(|it| it.as_ref().ok().cloned()).collect();
-    let mut outcomes = if topics.is_empty() {
-        Vec::new().into_iter()
-    } else {
-        broker.create_topics(topics).await.into_iter()
-    };
-    let outcome = |checked: Result<NewTopic, Refusal>| {
-        checked?;
+    checks: Vec<Result<NewTopic, Refusal>>,
+) -> Vec<Result<CreatedTopic, Refusal>> {
+    let topics: Vec<NewTopic> = checks.iter().flatten().cloned().collect();
+    let outcomes = if topics.is_empty() { Vec::new() } else { broker.create_topics(topics).await };
+
+    let mut outcomes = outcomes.into_iter();
+    let outcome_of = |check: Result<NewTopic, Refusal>| {
+        check?;
         let topic = outcomes.next().expect("every topic is answered")?;
-        let id = topic.id;
-        let partitions = topic.partition_count();
-        Ok(Made { id, partitions, overrides: topic.overrides.clone() })
+        Ok(CreatedTopic {
+            id: topic.id,
+            partitions: topic.partition_count(),
+            overrides: topic.overrides.clone(),
+        })
     };
-    checked.into_iter().map(outcome).collect()
+    checks.into_iter().map(outcome_of).collect()
 }
 
 fn describe(
     broker: &BrokerShard,
     caller: Caller<'_>,
     result: CreatableTopicResult,
-    made: &Made,
+    created: &CreatedTopic,
 ) -> CreatableTopicResult {
-    let result = result.with_error_message(None).with_topic_id(Uuid::from_bytes(made.id.0));
+    let result = result.with_error_message(None).with_topic_id(Uuid::from_bytes(created.id.0));
     if !caller.may(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
         return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.to_wire());
     }
-    let configs = config::describe_topic(&broker.config(), &made.overrides);
+    let configs = config::describe_topic(&broker.config(), &created.overrides);
     let configs = configs.into_iter().map(|entry| {
         CreatableTopicConfigs::default()
             .with_name(text(entry.name))
@@ -137,7 +156,7 @@ fn describe(
             .with_config_source(entry.source.code())
     });
     result
-        .with_num_partitions(i32::try_from(made.partitions).expect("checked"))
+        .with_num_partitions(i32::try_from(created.partitions).expect("checked"))
         .with_replication_factor(REPLICATION_FACTOR)
         .with_configs(Some(configs.collect()))
 }

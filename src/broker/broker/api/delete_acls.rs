@@ -1,8 +1,9 @@
 //! DeleteAcls (31), versions 1 to 3.
 //!
-//! - Each filter is answered with the ACLs that it matched. All go in one batch, and are gone on
-//!   every shard before the response leaves.
-//! - Beyond a limit none goes (error 42). Without an authorizer: error 54 for each filter.
+//! - The result of each filter lists the ACLs that it matched. All are deleted in one batch, and
+//!   are gone on every shard before the response leaves.
+//! - If a limit would be exceeded, no ACL is deleted (INVALID_REQUEST).
+//! - Without an authorizer, each filter gets SECURITY_DISABLED.
 
 use std::collections::BTreeSet;
 
@@ -14,22 +15,22 @@ use kafka_protocol::messages::delete_acls_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::create_acls::CHANGES_MAX;
 use crate::broker::api::describe_acls::NO_AUTHORIZER;
-use crate::broker::api::groups::kept;
+use crate::broker::api::groups::owned_string;
 use crate::broker::api::text;
 use crate::broker::metadata::acls::{Acls, Entry};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
-use crate::format::acl::{Acl, AclFilter, unless_any};
+use crate::format::acl::{AclFilter, unless_any};
 use crate::format::kraft::MetadataRecord;
 use crate::wire::error::ErrorCode;
 
-/// ACLs that the filters of a request look at; the controller's shard serves nobody meanwhile.
+/// Most ACLs that the filters of a request examine. The controller's shard serves nobody meanwhile.
 const LOOKS_MAX: usize = 2_000_000;
 
-/// Bytes that a response takes in memory, where many filters list the same ACLs.
+/// Most bytes that a response takes in memory. Many filters may list the same ACLs.
 const LISTED_BYTES_MAX: usize = 64 << 20;
 
-/// What each filter matched.
+/// For each filter, the ACLs that it matched.
 type Matches = Vec<Result<Vec<Entry>, Refusal>>;
 
 /// Answers a request.
@@ -41,76 +42,98 @@ pub async fn respond(
     if !caller.is_checked() {
         return refuse(&request, ErrorCode::SecurityDisabled.to_wire(), NO_AUTHORIZER);
     }
-    let filters = request.filters.iter().cloned().map(filter).collect();
+    let filters = request.filters.iter().cloned().map(parse_filter).collect();
     let matches = match broker.change_and_tell(|image| decide(image.acls(), filters)).await {
         Ok(matches) => matches,
         Err(refusal) => return refuse(&request, refusal.code.to_wire(), &refusal.message),
     };
-    for entry in BTreeSet::from_iter(matches.iter().flatten().flatten()) {
-        caller.log_change("deleted", &entry.1);
+
+    let mut deleted = BTreeSet::new();
+    for entries in matches.iter().flatten() {
+        deleted.extend(entries);
     }
+    for entry in deleted {
+        let (_id, acl) = &**entry;
+        caller.log_change("deleted", acl);
+    }
+
     let results = matches.iter().map(|matched| match matched {
         Ok(entries) => DeleteAclsFilterResult::default()
             .with_error_message(None)
-            .with_matching_acls(entries.iter().map(|entry| describe(&entry.1)).collect()),
-        Err(refusal) => refused(refusal.code.to_wire(), &refusal.message),
+            .with_matching_acls(entries.iter().map(describe).collect()),
+        Err(refusal) => error_result(refusal.code.to_wire(), &refusal.message),
     });
     DeleteAclsResponse::default().with_filter_results(results.collect())
 }
 
+/// Builds a response that refuses every filter of the request.
 pub(super) fn refuse(request: &DeleteAclsRequest, code: i16, message: &str) -> DeleteAclsResponse {
     DeleteAclsResponse::default()
-        .with_filter_results(vec![refused(code, message); request.filters.len()])
+        .with_filter_results(vec![error_result(code, message); request.filters.len()])
 }
 
-fn refused(code: i16, message: &str) -> DeleteAclsFilterResult {
+fn error_result(code: i16, message: &str) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult::default().with_error_code(code).with_error_message(Some(text(message)))
 }
 
-fn filter(wanted: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+fn parse_filter(filter: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
     Ok(AclFilter {
-        resource_type: unless_any(wanted.resource_type_filter)?,
-        name: kept(wanted.resource_name_filter),
-        pattern: wanted.pattern_type_filter.try_into()?,
-        principal: kept(wanted.principal_filter),
-        host: kept(wanted.host_filter),
-        operation: unless_any(wanted.operation)?,
-        permission: unless_any(wanted.permission_type)?,
+        resource_type: unless_any(filter.resource_type_filter)?,
+        name: owned_string(filter.resource_name_filter),
+        pattern: filter.pattern_type_filter.try_into()?,
+        principal: owned_string(filter.principal_filter),
+        host: owned_string(filter.host_filter),
+        operation: unless_any(filter.operation)?,
+        permission: unless_any(filter.permission_type)?,
     })
 }
 
+/// Returns the records that remove the matching ACLs, and the matches of each filter.
 fn decide(
     acls: &Acls,
     filters: Vec<Result<AclFilter, Refusal>>,
 ) -> Result<(Vec<MetadataRecord>, Matches), Refusal> {
-    let mut ids = BTreeSet::new();
+    let mut deleted_ids = BTreeSet::new();
     let mut matches = Matches::new();
-    let mut looks = 0;
-    let mut bytes = 0;
+    let mut examined_count = 0;
+    let mut response_bytes = 0;
     for filter in filters {
-        let matched = filter.map(|filter| {
-            let candidates = acls.candidates(&filter).inspect(|_| looks += 1);
-            Vec::from_iter(candidates.filter(|entry| filter.matches(&entry.1)).cloned())
-        });
-        for entry in matched.iter().flatten() {
-            ids.insert(entry.0);
-            bytes += size_of::<DeleteAclsMatchingAcl>() + entry.1.text_bytes();
+        let filter = match filter {
+            Ok(filter) => filter,
+            Err(refusal) => {
+                matches.push(Err(refusal));
+                continue;
+            }
+        };
+
+        let mut matching_entries = Vec::new();
+        for entry in acls.candidates(&filter) {
+            examined_count += 1;
+            let (id, acl) = &**entry;
+            if filter.matches(acl) {
+                deleted_ids.insert(*id);
+                response_bytes += size_of::<DeleteAclsMatchingAcl>() + acl.text_bytes();
+                matching_entries.push(entry.clone());
+            }
         }
-        if CHANGES_MAX < ids.len() {
-            let why =
+
+        if deleted_ids.len() > CHANGES_MAX {
+            let message =
                 format!("Cannot remove more than {CHANGES_MAX} acls in a single delete operation.");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        if LOOKS_MAX < looks || LISTED_BYTES_MAX < bytes {
-            let why = "too many broad filters; name a resource or a principal, or send fewer";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        if examined_count > LOOKS_MAX || response_bytes > LISTED_BYTES_MAX {
+            let message = "too many broad filters; name a resource or a principal, or send fewer";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        matches.push(matched);
+        matches.push(Ok(matching_entries));
     }
-    Ok((ids.into_iter().map(|id| MetadataRecord::RemoveAcl { id }).collect(), matches))
+    let records = deleted_ids.into_iter().map(|id| MetadataRecord::RemoveAcl { id }).collect();
+    Ok((records, matches))
 }
 
-fn describe(acl: &Acl) -> DeleteAclsMatchingAcl {
+fn describe(entry: &Entry) -> DeleteAclsMatchingAcl {
+    let (_id, acl) = &**entry;
     DeleteAclsMatchingAcl::default()
         .with_error_message(None)
         .with_resource_type(acl.resource_type.code())

@@ -1,4 +1,5 @@
-//! DeleteGroups (42), versions 0 to 2: groups without members, with their offsets or share state.
+//! DeleteGroups (42), versions 0 to 2: deletes groups that have no members, together with their
+//! offsets or share state.
 
 use kafka_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use kafka_protocol::messages::delete_groups_response::{
@@ -6,7 +7,7 @@ use kafka_protocol::messages::delete_groups_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{ask, wire};
+use crate::broker::api::groups::{ask, wire_code};
 use crate::broker::api::share_groups;
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
@@ -24,20 +25,26 @@ pub async fn respond(
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let name = group.0.to_string();
-        let response = async {
-            caller.check(Operation::Delete, Resource::Group(&name))?;
-            ask(broker, &name, Request::Delete(name.clone())).await
-        };
-        let error = match response.await {
-            Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {
-                let deleted = share_groups::ask(broker, &name, ShareRequest::Delete).await;
-                deleted.err().map_or(ErrorCode::None, |it| it.code).to_wire()
-            }
-            Ok(GroupResponse::Delete(outcome)) => wire(outcome),
-            Ok(_) => unreachable!("a deletion is answered as one"),
-            Err(code) => code.to_wire(),
-        };
+        let error = delete(broker, caller, &name).await;
         results.push(DeletableGroupResult::default().with_group_id(group).with_error_code(error));
     }
     DeleteGroupsResponse::default().with_results(results)
+}
+
+/// Deletes one group, and returns the error code for the response.
+async fn delete(broker: &BrokerShard, caller: Caller<'_>, name: &str) -> i16 {
+    if let Err(code) = caller.check(Operation::Delete, Resource::Group(name)) {
+        return code.to_wire();
+    }
+    match ask(broker, name, Request::Delete(name.to_owned())).await {
+        Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {
+            match share_groups::ask(broker, name, ShareRequest::Delete).await {
+                Ok(_) => ErrorCode::None.to_wire(),
+                Err(error) => error.code.to_wire(),
+            }
+        }
+        Ok(GroupResponse::Delete(outcome)) => wire_code(outcome),
+        Ok(_) => unreachable!("a deletion is answered as one"),
+        Err(code) => code.to_wire(),
+    }
 }

@@ -1,13 +1,15 @@
-//! DeleteRecords (21), versions 0 to 2: the log starts of partitions advance.
+//! DeleteRecords (21), versions 0 to 2: advances the log start offsets of partitions.
 //!
-//! - Offset -1 means the high watermark; what lies beyond it is error 1.
-//! - A topic that is only compacted is error 44, an internal one 17.
-//! - Whole segments before the new start go with the next look of retention; what is left of the
-//!   start is kept in `log-start-offset-checkpoint`.
-//! - The response waits for that file. Kafka's doesn't: it has other replicas to remember the
-//!   start.
-//! - In a cluster it also waits until every follower that is online starts there, and has the least
-//!   of all starts. After the request's timeout it is error 7, and the records stay deleted.
+//! - Offset -1 means the high watermark. An offset beyond it gets OFFSET_OUT_OF_RANGE.
+//! - A topic that is only compacted gets POLICY_VIOLATION, and an internal topic gets
+//!   INVALID_TOPIC_EXCEPTION.
+//! - The next retention check deletes the whole segments before the new log start. The log start
+//!   itself is stored in `log-start-offset-checkpoint`.
+//! - The response waits until that file is written. Kafka's response doesn't, because Kafka has
+//!   other replicas to remember the log start.
+//! - In a cluster the response also waits until every online follower has advanced its log start,
+//!   and reports the *low watermark*: the smallest log start of those replicas. After the request's
+//!   timeout it has REQUEST_TIMED_OUT, and the records stay deleted.
 
 use std::time::Duration;
 
@@ -42,7 +44,8 @@ struct Deletion {
 #[derive(Clone, Copy)]
 struct Advanced {
     location: Location,
-    wanted: Offset,
+    /// The offset before which the client wants records deleted.
+    target: Offset,
     log_start: Offset,
 }
 
@@ -55,81 +58,97 @@ pub async fn respond(
     broker.served().await;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = Instant::now() + timeout;
-    let wanted = request.topics.iter().flat_map(|wanted| {
-        let topic = match caller.topic(Operation::Delete, &TopicKey::Name(wanted.name.0.clone())) {
+    let deletions = request.topics.iter().flat_map(|requested_topic| {
+        let key = TopicKey::Name(requested_topic.name.0.clone());
+        let topic = match caller.topic(Operation::Delete, &key) {
             Ok(topic) if topic.name.is_internal() => Err(ErrorCode::InvalidTopicException),
             other => other,
         };
-        wanted.partitions.iter().map(move |it| {
-            let location = broker.location(topic.as_deref(), it.partition_index);
+        requested_topic.partitions.iter().map(move |partition| {
+            let location = broker.location(topic.as_deref(), partition.partition_index);
             let author = Author::of(caller.connection);
-            (location, Deletion { location, offset: it.offset, author })
+            (location, Deletion { location, offset: partition.offset, author })
         })
     });
-    let advanced =
-        broker.visit_led(wanted, async |_, partition, deletion| advance(&partition, &deletion));
-    let advanced = Vec::from_iter(advanced.await);
-    let has_deleted = advanced.iter().flatten().any(|it| Offset(0) < it.log_start);
-    let kept = if has_deleted { keep_starts(broker).await } else { Ok(()) };
-    let advanced = advanced.into_iter().map(|outcome| outcome.and_then(|it| kept.map(|()| it)));
-    let mut starts = low_watermarks(broker, advanced, deadline).await;
-    let topics = request.topics.into_iter().map(|wanted| {
-        let partitions = wanted.partitions.iter().zip(&mut starts).map(|(it, outcome)| {
-            let index = it.partition_index;
-            let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
-            match outcome {
-                Ok(log_start) => result.with_low_watermark(log_start.to_wire()),
-                Err(code) => result.with_low_watermark(-1).with_error_code(code.to_wire()),
+    let visits =
+        broker.visit_led(deletions, async |_, partition, deletion| advance(&partition, &deletion));
+    let mut outcomes: Vec<_> = visits.await.collect();
+
+    let has_deleted = outcomes.iter().flatten().any(|advanced| advanced.log_start > Offset(0));
+    if has_deleted && let Err(code) = checkpoint_log_starts(broker).await {
+        for outcome in &mut outcomes {
+            if outcome.is_ok() {
+                *outcome = Err(code);
             }
-        });
+        }
+    }
+
+    let mut watermarks = low_watermarks(broker, outcomes, deadline).await;
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions =
+            topic.partitions.iter().zip(&mut watermarks).map(|(partition, outcome)| {
+                let index = partition.partition_index;
+                let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
+                match outcome {
+                    Ok(log_start) => result.with_low_watermark(log_start.to_wire()),
+                    Err(code) => result.with_low_watermark(-1).with_error_code(code.to_wire()),
+                }
+            });
         let partitions = partitions.collect();
-        DeleteRecordsTopicResult::default().with_name(wanted.name).with_partitions(partitions)
+        DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
     });
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-async fn keep_starts(broker: &BrokerShard) -> Result<(), ErrorCode> {
+async fn checkpoint_log_starts(broker: &BrokerShard) -> Result<(), ErrorCode> {
     match broker.checkpoint().await {
-        // Deleting records is how a full disk is freed.
+        // Deleting records is how a full disk is freed, so a failed write must not prevent it.
         Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
             broker.log_client_fault(|| {
                 format!("a crash may bring deleted records back: {}", refusal.message)
             });
             Ok(())
         }
-        written => written.map_err(|refusal| refusal.code),
+        outcome => outcome.map_err(|refusal| refusal.code),
     }
 }
 
-/// The least log start of each partition's replicas, once all have followed.
+/// Returns the low watermark of each partition, once all its replicas have reached the target.
 async fn low_watermarks(
     broker: &BrokerShard,
-    advanced: impl Iterator<Item = Result<Advanced, ErrorCode>>,
+    outcomes: Vec<Result<Advanced, ErrorCode>>,
     deadline: Instant,
 ) -> std::vec::IntoIter<Result<Offset, ErrorCode>> {
     if !broker.is_member() {
-        return Vec::from_iter(advanced.map(|it| Ok(it?.log_start))).into_iter();
+        let log_starts = outcomes.iter().map(|outcome| outcome.map(|advanced| advanced.log_start));
+        return log_starts.collect::<Vec<_>>().into_iter();
     }
-    let wanted = advanced.map(|advanced| (advanced.map(|it| it.location), advanced));
-    let visited = broker.visit_led(wanted, async move |broker, partition, advanced| {
-        let followed = timeout_at(deadline, await_followers(broker, &partition, advanced?));
-        followed.await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+
+    let partitions = outcomes.into_iter().map(|outcome| {
+        let location = outcome.map(|advanced| advanced.location);
+        (location, outcome)
     });
-    visited.await
+    let visits = broker.visit_led(partitions, async move |broker, partition, advanced| {
+        let wait = timeout_at(deadline, await_followers(broker, &partition, advanced?));
+        wait.await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    });
+    visits.await
 }
 
 async fn await_followers(
     broker: &BrokerShard,
     partition: &Partition,
-    Advanced { location, wanted, .. }: Advanced,
+    advanced: Advanced,
 ) -> Result<Offset, ErrorCode> {
     loop {
-        let changed = broker.leaderships_changed();
+        let next_change = broker.leaderships_changed();
         let log_start = partition.cursors().log_start;
-        let least = broker.with_leadership(location, |it| it.low_watermark(log_start));
-        match least.ok_or(ErrorCode::NotLeaderOrFollower)? {
-            Some(least) if wanted <= least => return Ok(least),
-            _ => changed.await,
+        let low_watermark = broker
+            .with_leadership(advanced.location, |leadership| leadership.low_watermark(log_start))
+            .ok_or(ErrorCode::NotLeaderOrFollower)?;
+        match low_watermark {
+            Some(offset) if offset >= advanced.target => return Ok(offset),
+            _ => next_change.await,
         }
     }
 }
@@ -140,24 +159,26 @@ fn advance(partition: &Partition, deletion: &Deletion) -> Result<Advanced, Error
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
+
     let before = partition.cursors();
-    let to = target(deletion.offset, &before)?;
-    partition.advance_log_start(to).map_err(|_| ErrorCode::OffsetOutOfRange)?;
-    if before.log_start < to {
+    let target = target_offset(deletion.offset, &before)?;
+    partition.advance_log_start(target).map_err(|_| ErrorCode::OffsetOutOfRange)?;
+    if before.log_start < target {
         let name = partition.directory().file_name().unwrap_or_default().display();
-        let records = format!("{name} from offset {} to before offset {to}", before.log_start);
+        let records = format!("{name} from offset {} to before offset {target}", before.log_start);
         deletion.author.log("deleted the records of", &records);
     }
-    Ok(Advanced { location, wanted: to, log_start: partition.cursors().log_start })
+    Ok(Advanced { location, target, log_start: partition.cursors().log_start })
 }
 
-/// The offset that a request means.
-fn target(offset: i64, cursors: &Cursors) -> Result<Offset, ErrorCode> {
-    match offset {
-        HIGH_WATERMARK => Ok(cursors.high_watermark),
-        _ => Offset::from_wire(offset)
-            .filter(|to| *to <= cursors.high_watermark)
-            .ok_or(ErrorCode::OffsetOutOfRange),
+/// Resolves the offset in a request to the new log start.
+fn target_offset(offset: i64, cursors: &Cursors) -> Result<Offset, ErrorCode> {
+    if offset == HIGH_WATERMARK {
+        return Ok(cursors.high_watermark);
+    }
+    match Offset::from_wire(offset) {
+        Some(target) if target <= cursors.high_watermark => Ok(target),
+        _ => Err(ErrorCode::OffsetOutOfRange),
     }
 }
 
@@ -175,7 +196,7 @@ mod tests {
             durable_end: Offset(20),
             recovery_point: Offset(10),
         };
-        let of = |offset| target(offset, &cursors);
+        let of = |offset| target_offset(offset, &cursors);
         assert_eq!(of(-1), Ok(Offset(20)));
         assert_eq!(of(0), Ok(Offset(0)), "what is gone already is no error");
         assert_eq!(of(20), Ok(Offset(20)));

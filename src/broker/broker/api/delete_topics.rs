@@ -1,7 +1,7 @@
 //! DeleteTopics (20), versions 1 to 6: by name, and by name or id from version 6 on.
 //!
 //! The response leaves when the topic is gone from the metadata log and its directories have their
-//! `-delete` names; the files follow after `file.delete.delay.ms`.
+//! `-delete` names. The files are deleted after `file.delete.delay.ms`.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -35,34 +35,32 @@ pub async fn respond(
     version: i16,
 ) -> DeleteTopicsResponse {
     broker.served().await;
-    let mut wanted = wanted(request, version);
+    let mut requested = requested_topics(request, version);
     let image = broker.image();
-    let times = times(wanted.iter().map(key_of));
-    let mut found = Vec::from_iter(wanted.iter_mut().map(|state| match times[&key_of(state)] {
-        1 => deletable(&image, caller, state),
-        // Whether it exists or not, and whoever asks.
-        _ => Err(repeated()),
-    }));
-    refuse_repeated(&mut found);
-    let ids = found.iter().filter_map(|found| found.as_ref().ok()).map(|topic| topic.id);
-    let mut outcomes =
-        broker.delete_topics(ids.collect(), Author::of(caller.connection)).await.into_iter();
-    let results = wanted.into_iter().zip(found).map(|(state, found)| {
-        let (result, outcome) = match found {
-            Ok(topic) => {
-                let outcome = outcomes.next().expect("every topic is answered");
-                let result = DeletableTopicResult::default()
-                    .with_name(Some(topic_name(&topic.name)))
-                    .with_topic_id(Uuid::from_bytes(topic.id.0));
-                (result, outcome)
-            }
-            Err(refusal) => {
-                let result = DeletableTopicResult::default()
-                    .with_name(state.name)
-                    .with_topic_id(state.topic_id);
-                (result, Err(refusal))
+    let occurrences = count_occurrences(requested.iter().map(name_and_id));
+    let mut lookups = Vec::with_capacity(requested.len());
+    for state in &mut requested {
+        // A duplicate is refused before the topic's existence or the caller's rights are checked.
+        let is_duplicate = occurrences[&name_and_id(state)] > 1;
+        let lookup =
+            if is_duplicate { Err(repeated()) } else { find_deletable(&image, caller, state) };
+        lookups.push(lookup);
+    }
+    refuse_repeated(&mut lookups);
+
+    let ids = lookups.iter().flatten().map(|topic| topic.id).collect();
+    let mut outcomes = broker.delete_topics(ids, Author::of(caller.connection)).await.into_iter();
+
+    let results = requested.into_iter().zip(lookups).map(|(state, lookup)| {
+        let result = match &lookup {
+            Ok(topic) => DeletableTopicResult::default()
+                .with_name(Some(topic_name(&topic.name)))
+                .with_topic_id(Uuid::from_bytes(topic.id.0)),
+            Err(_) => {
+                DeletableTopicResult::default().with_name(state.name).with_topic_id(state.topic_id)
             }
         };
+        let outcome = lookup.and_then(|_| outcomes.next().expect("every topic is answered"));
         match outcome {
             Ok(()) => result,
             Err(refusal) => result
@@ -73,8 +71,11 @@ pub async fn respond(
     DeleteTopicsResponse::default().with_responses(results.collect())
 }
 
-/// The topics of a request, as version 6 names them.
-pub(super) fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTopicState> {
+/// The topics of a request of any version, in the form that version 6 uses.
+pub(super) fn requested_topics(
+    request: DeleteTopicsRequest,
+    version: i16,
+) -> Vec<DeleteTopicState> {
     if version >= STATES_FROM {
         return request.topics;
     }
@@ -82,15 +83,23 @@ pub(super) fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTo
     request.topic_names.into_iter().map(by_name).collect()
 }
 
-/// The topic, if the caller may delete it. Only who may describe it learns that a name exists, or
-/// which name an id has.
-fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> TopicToDelete {
+/// Looks up a topic and checks that the caller may delete it.
+///
+/// Only a caller who may describe the topic learns that a name exists, or which name an id has. If
+/// such a caller is refused, the name is written to `state` for the response.
+fn find_deletable(
+    image: &Image,
+    caller: Caller<'_>,
+    state: &mut DeleteTopicState,
+) -> TopicToDelete {
     let check = |operation, name: &str| {
         caller
             .check_either(Operation::Delete, operation, Resource::Topic(name))
             .map_err(Refusal::denied)
     };
-    if let Some(name) = state.name.as_ref().filter(|_| state.topic_id.is_nil()) {
+    if let Some(name) = &state.name
+        && state.topic_id.is_nil()
+    {
         check(Operation::Describe, name)?;
     }
     let topic = find(image, state)?;
@@ -101,16 +110,18 @@ fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) ->
     right.map(|()| topic)
 }
 
+/// Looks up a topic by its name or by its id. A request must give exactly one of the two.
 pub(super) fn find(image: &Image, state: &DeleteTopicState) -> TopicToDelete {
     let id = TopicId(state.topic_id.into_bytes());
-    match (&state.name, id == TopicId::ZERO) {
-        (Some(name), true) => image.topic(name.as_str()).cloned().ok_or_else(|| {
+    let has_id = id != TopicId::ZERO;
+    match (&state.name, has_id) {
+        (Some(name), false) => image.topic(name.as_str()).cloned().ok_or_else(|| {
             Refusal::new(ErrorCode::UnknownTopicOrPartition, "there is no topic of this name")
         }),
-        (None, false) => image.topic_by_id(id).cloned().ok_or_else(|| {
+        (None, true) => image.topic_by_id(id).cloned().ok_or_else(|| {
             Refusal::new(ErrorCode::UnknownTopicId, "there is no topic with this id")
         }),
-        (Some(_), false) | (None, true) => Err(Refusal::new(
+        (Some(_), true) | (None, false) => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             "a topic is named by its name or by its id, one of the two",
         )),
@@ -120,23 +131,25 @@ pub(super) fn find(image: &Image, state: &DeleteTopicState) -> TopicToDelete {
 type TopicToDelete = Result<std::sync::Arc<Topic>, Refusal>;
 
 /// A topic that a request names by its name and by its id is not deleted, as in Kafka.
-fn refuse_repeated(found: &mut [TopicToDelete]) {
-    let times = times(found.iter().flatten().map(|topic| topic.id));
-    for wanted in found {
-        if wanted.as_ref().is_ok_and(|topic| 1 < times[&topic.id]) {
-            *wanted = Err(repeated());
+fn refuse_repeated(lookups: &mut [TopicToDelete]) {
+    let occurrences = count_occurrences(lookups.iter().flatten().map(|topic| topic.id));
+    for lookup in lookups {
+        if lookup.as_ref().is_ok_and(|topic| occurrences[&topic.id] > 1) {
+            *lookup = Err(repeated());
         }
     }
 }
 
-fn key_of(state: &DeleteTopicState) -> (Option<TopicName>, Uuid) {
+fn name_and_id(state: &DeleteTopicState) -> (Option<TopicName>, Uuid) {
     (state.name.clone(), state.topic_id)
 }
 
-fn times<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMap<K, usize> {
-    let mut times = HashMap::new();
-    keys.for_each(|key| *times.entry(key).or_default() += 1);
-    times
+fn count_occurrences<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMap<K, usize> {
+    let mut counts = HashMap::new();
+    for key in keys {
+        *counts.entry(key).or_default() += 1;
+    }
+    counts
 }
 
 fn repeated() -> Refusal {
@@ -160,9 +173,10 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_named_twice_is_refused_both_times() {
-        let mut found = [topic(1), topic(2), topic(1)];
-        refuse_repeated(&mut found);
-        let codes = found.map(|wanted| wanted.map(|topic| topic.id).map_err(|it| it.code));
+        let mut lookups = [topic(1), topic(2), topic(1)];
+        refuse_repeated(&mut lookups);
+        let codes =
+            lookups.map(|lookup| lookup.map(|topic| topic.id).map_err(|refusal| refusal.code));
         let refused = Err(ErrorCode::InvalidRequest);
         assert_eq!(codes, [refused, Ok(TopicId([2; 16])), refused]);
     }

@@ -1,6 +1,6 @@
-//! Answers to requests that are refused as a whole, with the error where Kafka puts it
-//! (`AbstractRequest#getErrorResponse`). They are made of the request alone, so they give nothing
-//! away.
+//! Responses to requests that are refused as a whole, with the error where Kafka puts it
+//! (`AbstractRequest#getErrorResponse`). They are built from the request alone, so they reveal
+//! nothing about the broker's state.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +18,13 @@ type Frame = Result<Bytes, WireError>;
 
 /// A request that can be refused as a whole.
 pub(super) trait Deny {
+    /// Encodes a response that has the error `code` wherever Kafka's response has it.
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame;
 }
 
-/// Only refusals for a right on the cluster have words, and those of forwarded requests.
-fn words(code: i16) -> &'static str {
+/// The error message for a code. A response has one only if a right on the cluster is missing, or
+/// if the request was to be forwarded.
+fn error_text(code: i16) -> &'static str {
     match ErrorCode::from_wire(code) {
         Some(ErrorCode::RequestTimedOut) => "The controller has not answered in time.",
         Some(ErrorCode::UnknownServerError) => {
@@ -37,10 +39,11 @@ fn words(code: i16) -> &'static str {
 }
 
 fn message(code: i16) -> Option<StrBytes> {
-    Some(StrBytes::from_static_str(words(code)))
+    Some(StrBytes::from_static_str(error_text(code)))
 }
 
-/// Responses that have one error and repeat nothing of the request.
+/// Implements [`Deny`] for requests whose response has one error and repeats nothing of the
+/// request. The first argument names the variable through which the responses get the error code.
 macro_rules! with_one_error {
     ($code:ident; $($request:ident => $response:expr,)*) => {
         $(impl Deny for $request {
@@ -78,9 +81,9 @@ with_one_error! {
 
 impl Deny for CreateTopicsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        let topics = self.topics.iter().map(|it| {
+        let topics = self.topics.iter().map(|topic| {
             create_topics_response::CreatableTopicResult::default()
-                .with_name(it.name.clone())
+                .with_name(topic.name.clone())
                 .with_error_code(code)
                 .with_error_message(message(code))
         });
@@ -92,23 +95,21 @@ impl Deny for DeleteTopicsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         let refused =
             || delete_topics_response::DeletableTopicResult::default().with_error_code(code);
-        let by_name = self.topic_names.iter().map(|it| refused().with_name(Some(it.clone())));
-        let by_either = self
+        let by_name = self.topic_names.iter().map(|name| refused().with_name(Some(name.clone())));
+        let by_name_or_id = self
             .topics
             .iter()
-            .map(|it| refused().with_name(it.name.clone()).with_topic_id(it.topic_id));
-        encode(
-            header,
-            DeleteTopicsResponse::default().with_responses(by_name.chain(by_either).collect()),
-        )
+            .map(|topic| refused().with_name(topic.name.clone()).with_topic_id(topic.topic_id));
+        let results = by_name.chain(by_name_or_id).collect();
+        encode(header, DeleteTopicsResponse::default().with_responses(results))
     }
 }
 
 impl Deny for CreatePartitionsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        let topics = self.topics.iter().map(|it| {
+        let topics = self.topics.iter().map(|topic| {
             create_partitions_response::CreatePartitionsTopicResult::default()
-                .with_name(it.name.clone())
+                .with_name(topic.name.clone())
                 .with_error_code(code)
                 .with_error_message(message(code))
         });
@@ -118,23 +119,21 @@ impl Deny for CreatePartitionsRequest {
 
 impl Deny for CreateAclsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        encode(header, create_acls::refuse(self, code, words(code)))
+        encode(header, create_acls::refuse(self, code, error_text(code)))
     }
 }
 
 impl Deny for DeleteAclsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        encode(header, delete_acls::refuse(self, code, words(code)))
+        encode(header, delete_acls::refuse(self, code, error_text(code)))
     }
 }
 
 impl Deny for DescribeLogDirsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        admin::encode_log_dirs(
-            header,
-            DescribeLogDirsResponse::default().with_error_code(code),
-            false,
-        )
+        let response = DescribeLogDirsResponse::default().with_error_code(code);
+        let is_cordoned = false;
+        admin::encode_log_dirs(header, response, is_cordoned)
     }
 }
 
@@ -142,9 +141,9 @@ impl Deny for OffsetCommitRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use offset_commit_response::*;
         let topics = self.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+            let partitions = topic.partitions.iter().map(|partition| {
                 OffsetCommitResponsePartition::default()
-                    .with_partition_index(it.partition_index)
+                    .with_partition_index(partition.partition_index)
                     .with_error_code(code)
             });
             OffsetCommitResponseTopic::default()
@@ -160,9 +159,9 @@ impl Deny for TxnOffsetCommitRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use txn_offset_commit_response::*;
         let topics = self.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+            let partitions = topic.partitions.iter().map(|partition| {
                 TxnOffsetCommitResponsePartition::default()
-                    .with_partition_index(it.partition_index)
+                    .with_partition_index(partition.partition_index)
                     .with_error_code(code)
             });
             TxnOffsetCommitResponseTopic::default()
@@ -181,9 +180,9 @@ impl Deny for AddPartitionsToTxnRequest {
             return encode(header, response.with_error_code(code));
         }
         let topics = self.v3_and_below_topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+            let partitions = topic.partitions.iter().map(|index| {
                 AddPartitionsToTxnPartitionResult::default()
-                    .with_partition_index(*it)
+                    .with_partition_index(*index)
                     .with_partition_error_code(code)
             });
             AddPartitionsToTxnTopicResult::default()
@@ -199,9 +198,9 @@ impl Deny for txn_markers::WriteTxnMarkersRequest {
         use write_txn_markers_response::*;
         let markers = self.markers.iter().map(|marker| {
             let topics = marker.topics.iter().map(|(name, numbers)| {
-                let partitions = numbers.iter().map(|it| {
+                let partitions = numbers.iter().map(|index| {
                     WritableTxnMarkerPartitionResult::default()
-                        .with_partition_index(*it)
+                        .with_partition_index(*index)
                         .with_error_code(code)
                 });
                 WritableTxnMarkerTopicResult::default()
@@ -219,10 +218,10 @@ impl Deny for txn_markers::WriteTxnMarkersRequest {
 impl Deny for AlterReplicaLogDirsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use alter_replica_log_dirs_response::*;
-        let topics = self.dirs.iter().flat_map(|it| &it.topics).map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+        let topics = self.dirs.iter().flat_map(|directory| &directory.topics).map(|topic| {
+            let partitions = topic.partitions.iter().map(|index| {
                 AlterReplicaLogDirPartitionResult::default()
-                    .with_partition_index(*it)
+                    .with_partition_index(*index)
                     .with_error_code(code)
             });
             AlterReplicaLogDirTopicResult::default()
@@ -237,9 +236,9 @@ impl Deny for ElectLeadersRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use elect_leaders_response::*;
         let topics = self.topic_partitions.iter().flatten().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+            let partitions = topic.partitions.iter().map(|index| {
                 PartitionResult::default()
-                    .with_partition_id(*it)
+                    .with_partition_id(*index)
                     .with_error_code(code)
                     .with_error_message(message(code))
             });
@@ -256,9 +255,9 @@ impl Deny for AlterPartitionReassignmentsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use alter_partition_reassignments_response::*;
         let topics = self.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| {
+            let partitions = topic.partitions.iter().map(|partition| {
                 ReassignablePartitionResponse::default()
-                    .with_partition_index(it.partition_index)
+                    .with_partition_index(partition.partition_index)
                     .with_error_code(code)
                     .with_error_message(message(code))
             });
@@ -279,7 +278,7 @@ impl Deny for ListPartitionReassignmentsRequest {
             let partitions = topic
                 .partition_indexes
                 .iter()
-                .map(|it| OngoingPartitionReassignment::default().with_partition_index(*it));
+                .map(|index| OngoingPartitionReassignment::default().with_partition_index(*index));
             OngoingTopicReassignment::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
@@ -324,8 +323,8 @@ impl Deny for DescribeUserScramCredentialsRequest {
 impl Deny for AlterUserScramCredentialsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
         use alter_user_scram_credentials_response::*;
-        let mut users: BTreeSet<_> = self.deletions.iter().map(|it| &it.name).collect();
-        users.extend(self.upsertions.iter().map(|it| &it.name));
+        let mut users: BTreeSet<_> = self.deletions.iter().map(|deletion| &deletion.name).collect();
+        users.extend(self.upsertions.iter().map(|upsertion| &upsertion.name));
         let results = users.into_iter().map(|user| {
             AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())

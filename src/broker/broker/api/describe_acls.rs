@@ -1,5 +1,5 @@
-//! DescribeAcls (29), versions 1 to 3: the ACLs that a filter matches, by resource. Without an
-//! authorizer: error 54.
+//! DescribeAcls (29), versions 1 to 3: lists the ACLs that a filter matches, grouped by resource.
+//! Without an authorizer the response has SECURITY_DISABLED.
 
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::describe_acls_response::{
@@ -7,14 +7,14 @@ use kafka_protocol::messages::describe_acls_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::kept;
+use crate::broker::api::groups::owned_string;
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, AclFilter, UnknownCode, unless_any};
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
-/// Kafka's words for it.
+/// Kafka's message for CreateAcls and DeleteAcls on a broker without an authorizer.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a request.
@@ -26,17 +26,25 @@ pub fn respond(
     if !caller.is_checked() {
         return refuse(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker");
     }
-    let filter = match filter(request) {
+    let filter = match parse_filter(request) {
         Ok(filter) => filter,
         Err(unknown) => return refuse(ErrorCode::InvalidRequest, &unknown.to_string()),
     };
+
     let acls = broker.acls();
-    let candidates = acls.candidates(&filter).map(|entry| &entry.1);
-    let mut found: Vec<&Acl> = candidates.filter(|acl| filter.matches(acl)).collect();
-    found.dyn_sort();
-    let resources = found.chunk_by(|one, next| {
-        (one.resource_type, &one.name, one.pattern)
-            == (next.resource_type, &next.name, next.pattern)
+    let mut matching_acls: Vec<&Acl> = Vec::new();
+    for entry in acls.candidates(&filter) {
+        let (_id, acl) = &**entry;
+        if filter.matches(acl) {
+            matching_acls.push(acl);
+        }
+    }
+    matching_acls.dyn_sort();
+
+    let resources = matching_acls.chunk_by(|left, right| {
+        left.resource_type == right.resource_type
+            && left.name == right.name
+            && left.pattern == right.pattern
     });
     DescribeAclsResponse::default().with_resources(resources.map(describe).collect())
 }
@@ -47,20 +55,22 @@ fn refuse(code: ErrorCode, message: &str) -> DescribeAclsResponse {
         .with_error_message(Some(text(message)))
 }
 
-fn filter(wanted: DescribeAclsRequest) -> Result<AclFilter, UnknownCode> {
+fn parse_filter(request: DescribeAclsRequest) -> Result<AclFilter, UnknownCode> {
     Ok(AclFilter {
-        resource_type: unless_any(wanted.resource_type_filter)?,
-        name: kept(wanted.resource_name_filter),
-        pattern: wanted.pattern_type_filter.try_into()?,
-        principal: kept(wanted.principal_filter),
-        host: kept(wanted.host_filter),
-        operation: unless_any(wanted.operation)?,
-        permission: unless_any(wanted.permission_type)?,
+        resource_type: unless_any(request.resource_type_filter)?,
+        name: owned_string(request.resource_name_filter),
+        pattern: request.pattern_type_filter.try_into()?,
+        principal: owned_string(request.principal_filter),
+        host: owned_string(request.host_filter),
+        operation: unless_any(request.operation)?,
+        permission: unless_any(request.permission_type)?,
     })
 }
 
-fn describe(of_resource: &[&Acl]) -> DescribeAclsResource {
-    let acls = of_resource.iter().map(|acl| {
+/// Describes one resource. `resource_acls` has its ACLs, and is not empty.
+fn describe(resource_acls: &[&Acl]) -> DescribeAclsResource {
+    let first = resource_acls[0];
+    let acls = resource_acls.iter().map(|acl| {
         AclDescription::default()
             .with_principal(text(&acl.principal))
             .with_host(text(&acl.host))
@@ -68,8 +78,8 @@ fn describe(of_resource: &[&Acl]) -> DescribeAclsResource {
             .with_permission_type(acl.permission.code())
     });
     DescribeAclsResource::default()
-        .with_resource_type(of_resource[0].resource_type.code())
-        .with_resource_name(text(&of_resource[0].name))
-        .with_pattern_type(of_resource[0].pattern.code())
+        .with_resource_type(first.resource_type.code())
+        .with_resource_name(text(&first.name))
+        .with_pattern_type(first.pattern.code())
         .with_acls(acls.collect())
 }

@@ -1,7 +1,8 @@
 //! DescribeClientQuotas (48), versions 0 and 1: quotas whose entities match a filter.
 //!
-//! Each component of the filter wants one kind of part to be there: with a name, as the default, or
-//! with any name. A strict filter wants no other parts.
+//! An entity consists of parts, such as a user and a client id. Each component of the filter
+//! requires a part of one type: with a given name, as the default, or with any name. A strict
+//! filter also requires that the entity has no other parts.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ use crate::broker::state::BrokerShard;
 use crate::format::kraft_users::QuotaEntity;
 use crate::wire::error::ErrorCode;
 
+// The match types of a component.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
@@ -30,7 +32,7 @@ pub async fn respond(
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     broker.served().await;
-    let filter = match filter(&request.components) {
+    let filter = match parse_filter(&request.components) {
         Ok(filter) => filter,
         Err(refusal) => {
             return DescribeClientQuotasResponse::default()
@@ -59,18 +61,19 @@ fn describe(entity: &QuotaEntity, quotas: &Quotas) -> EntryData {
     EntryData::default().with_entity(parts.collect()).with_values(values.collect())
 }
 
-/// What one kind of part has to be.
+/// The condition on the part of one type.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Match {
-    /// This name, or the default.
-    Is(Option<String>),
-    /// Anything.
-    IsThere,
+    /// The part has this name. `None` stands for the default.
+    Name(Option<String>),
+    /// The part exists, with any name or as the default.
+    Any,
 }
 
+/// The conditions of a filter, by entity type.
 type Filter = BTreeMap<String, Match>;
 
-fn filter(components: &[ComponentData]) -> Result<Filter, Refusal> {
+fn parse_filter(components: &[ComponentData]) -> Result<Filter, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let mut filter = Filter::new();
     for component in components {
@@ -87,10 +90,10 @@ fn filter(components: &[ComponentData]) -> Result<Filter, Refusal> {
             let message = format!("Unsupported entity type {kind}");
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
         }
-        let wanted = match (component.match_type, &component._match) {
-            (EXACT, Some(name)) => Match::Is(Some(name.to_string())),
-            (DEFAULT, None) => Match::Is(None),
-            (SPECIFIED, None) => Match::IsThere,
+        let condition = match (component.match_type, &component._match) {
+            (EXACT, Some(name)) => Match::Name(Some(name.to_string())),
+            (DEFAULT, None) => Match::Name(None),
+            (SPECIFIED, None) => Match::Any,
             (EXACT, None) => {
                 return Err(invalid(
                     "Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned(),
@@ -104,9 +107,9 @@ fn filter(components: &[ComponentData]) -> Result<Filter, Refusal> {
             }
             (other, _) => return Err(invalid(format!("Unknown match type {other}"))),
         };
-        filter.insert(kind, wanted);
+        filter.insert(kind, condition);
     }
-    if filter.contains_key(part::IP) && 1 < filter.len() {
+    if filter.contains_key(part::IP) && filter.len() > 1 {
         return Err(invalid(
             "Invalid entity filter component combination. IP filter component should not be used \
              with user or clientId filter component."
@@ -117,12 +120,14 @@ fn filter(components: &[ComponentData]) -> Result<Filter, Refusal> {
 }
 
 fn matches(entity: &QuotaEntity, filter: &Filter, is_strict: bool) -> bool {
-    let is_met = |(kind, wanted): (&String, &Match)| match (entity.get(kind), wanted) {
+    if is_strict && entity.len() != filter.len() {
+        return false;
+    }
+    filter.iter().all(|(kind, condition)| match (entity.get(kind), condition) {
         (None, _) => false,
-        (Some(_), Match::IsThere) => true,
-        (Some(name), Match::Is(wanted)) => name == wanted,
-    };
-    filter.iter().all(is_met) && (!is_strict || entity.len() == filter.len())
+        (Some(_), Match::Any) => true,
+        (Some(name), Match::Name(required_name)) => name == required_name,
+    })
 }
 
 #[cfg(test)]
@@ -146,7 +151,7 @@ mod tests {
     fn components_want_their_part_and_strict_filters_no_other() {
         let both = entity(&[("user", Some("u")), ("client-id", None)]);
         let check = |components: &[ComponentData], is_strict, expected| {
-            let filter = filter(components).expect("a legal filter");
+            let filter = parse_filter(components).expect("a legal filter");
             assert_eq!(matches(&both, &filter, is_strict), expected, "{filter:?}");
         };
         check(&[], false, true);
@@ -162,7 +167,9 @@ mod tests {
 
     #[test]
     fn filters_that_make_no_sense_are_refused() {
-        let code = |components: &[ComponentData]| filter(components).map_err(|it| it.code).err();
+        let code = |components: &[ComponentData]| {
+            parse_filter(components).map_err(|refusal| refusal.code).err()
+        };
         let invalid = Some(ErrorCode::InvalidRequest);
         assert_eq!(code(&[component("", EXACT, Some("u"))]), invalid);
         assert_eq!(code(&[component("zz", EXACT, Some("u"))]), Some(ErrorCode::UnsupportedVersion));

@@ -1,6 +1,8 @@
-//! DescribeCluster (60), versions 0 to 2: the brokers, from version 2 on fenced ones on demand.
+//! DescribeCluster (60), versions 0 to 2: lists the brokers. From version 2 on, a request may ask
+//! for the fenced brokers too.
 //!
-//! Version 1 asks for brokers or controllers; the listener for controllers is not this one.
+//! From version 1 on, a request asks for either brokers or controllers. This listener is not one
+//! for controllers, so it refuses the latter.
 
 use kafka_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use kafka_protocol::messages::describe_cluster_response::{
@@ -14,6 +16,7 @@ use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
+// The endpoint types of a request.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
@@ -34,27 +37,30 @@ pub fn respond(
             return refuse(ErrorCode::UnsupportedEndpointType, message);
         }
     }
+
     let shared = &broker.shared;
     let image = broker.image();
     let topology = Topology::of(shared, &image, caller.connection.policy().number);
-    let listed = topology.brokers().into_iter();
-    let listed = listed.filter(|(_, is_fenced)| !is_fenced || request.include_fenced_brokers);
-    let brokers = listed.map(|(it, is_fenced)| {
-        DescribeClusterBroker::default()
-            .with_broker_id(broker_id(it.id))
-            .with_host(text(&it.host))
-            .with_port(i32::from(it.port))
-            .with_rack(it.rack.as_deref().map(text))
-            .with_is_fenced(is_fenced)
-    });
+    let brokers = topology
+        .brokers()
+        .into_iter()
+        .filter(|node| !node.is_fenced || request.include_fenced_brokers)
+        .map(|node| {
+            DescribeClusterBroker::default()
+                .with_broker_id(broker_id(node.endpoint.id))
+                .with_host(text(&node.endpoint.host))
+                .with_port(i32::from(node.endpoint.port))
+                .with_rack(node.endpoint.rack.as_deref().map(text))
+                .with_is_fenced(node.is_fenced)
+        });
+    let include_operations = request.include_cluster_authorized_operations;
+    let operations = caller.authorized_operations(include_operations, Resource::Cluster);
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)
         .with_cluster_id(text(&shared.cluster_id))
         .with_controller_id(broker_id(topology.controller_id()))
         .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(
-            caller.operations(request.include_cluster_authorized_operations, Resource::Cluster),
-        )
+        .with_cluster_authorized_operations(operations)
 }
 
 fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {

@@ -1,11 +1,11 @@
-//! DescribeConfigs (32), versions 1 to 4: settings of topics, of this broker, of groups and of
-//! subscriptions to clients' metrics; levels of what this broker logs.
+//! DescribeConfigs (32), versions 1 to 4: the configs of topics, of this broker, of groups and of
+//! client metrics subscriptions, and this broker's log levels.
 //!
-//! - A broker is named by its id. An empty
-//!   name asks for what was set for all brokers.
-//! - Synonyms (where a value comes from, in the order of precedence) and documentation on demand.
+//! - A broker is named by its id. An empty name asks for the configs that were set for all brokers.
+//! - A request may ask for documentation, and for *synonyms*: the places that a value can come
+//!   from, in the order of precedence.
 //! - Passwords and keys are marked as sensitive, and have no value.
-//! - A resource that is named again is described once. Kafka: as often as it is named.
+//! - A resource that is named again is described once. Kafka describes it each time.
 
 use std::collections::HashSet;
 
@@ -24,9 +24,7 @@ use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
-use crate::config::{
-    self, ConfigSource, Described, MemoryUse, RetentionPause, RetentionSurvey, Synonym,
-};
+use crate::config::{self, ConfigSource, Described, MemoryUse, RetentionPause, RetentionSurvey};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -34,9 +32,9 @@ use crate::units::u64_of;
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};
 
-/// Configs that one response may have in all: those of all topics that there may be. They take up
-/// to 400 bytes each, until they are encoded. A request may name more resources than there are,
-/// since groups that nobody knows have configs, too.
+/// Most configs in one response, which is enough for the largest possible number of topics. Each
+/// takes up to 400 bytes until it is encoded. The limit is needed because a request can name any
+/// number of resources: even a group that does not exist has configs.
 pub const DESCRIBED_CONFIGS_MAX: usize = 1_000_000;
 
 /// With a memory budget, a response has at most this many configs for each array element that a
@@ -53,31 +51,36 @@ pub async fn respond(
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, WireError> {
     broker.served().await;
-    let mut seen = HashSet::with_capacity(request.resources.len());
-    let elements =
+    let elements_max =
         broker.shared.config.memory.limit(MemoryUse::RequestElements, DESCRIBED_CONFIGS_MAX);
-    let most = DESCRIBED_CONFIGS_MAX.min(CONFIGS_PER_ELEMENT * elements);
-    let mut left = most;
+    let configs_max = DESCRIBED_CONFIGS_MAX.min(CONFIGS_PER_ELEMENT * elements_max);
+
+    let mut described_resources = HashSet::with_capacity(request.resources.len());
+    let mut config_count = 0;
     let mut results = Vec::new();
     for resource in &request.resources {
-        if !seen.insert((resource.resource_type, &resource.resource_name)) {
+        if !described_resources.insert((resource.resource_type, &resource.resource_name)) {
             continue;
         }
         let result = DescribeConfigsResult::default()
             .with_error_message(Some(text("")))
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        results.push(match entries(broker, caller, resource) {
+        let result = match entries(broker, caller, resource) {
             Ok(entries) => {
-                let wanted = entries.iter().filter(|entry| is_wanted(resource, entry.name));
-                let configs: Vec<_> = wanted.map(|entry| describe(entry, &request)).collect();
-                left = left.checked_sub(configs.len()).ok_or_else(|| too_many(most))?;
+                let requested = entries.iter().filter(|entry| is_requested(resource, entry.name));
+                let configs: Vec<_> = requested.map(|entry| describe(entry, &request)).collect();
+                config_count += configs.len();
+                if config_count > configs_max {
+                    return Err(too_many(configs_max));
+                }
                 result.with_configs(configs)
             }
             Err(refusal) => result
                 .with_error_code(refusal.code.to_wire())
                 .with_error_message(Some(text(&refusal.message))),
-        });
+        };
+        results.push(result);
     }
     Ok(DescribeConfigsResponse::default().with_results(results))
 }
@@ -87,15 +90,17 @@ fn too_many(limit: usize) -> WireError {
     WireError::TooMany { what: "the answer's configs", count: limit + 1, limit }
 }
 
-/// Null asks for all, and so does an empty list (as old clients send it).
-fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
+/// Whether the request asks for this config. A null list of keys asks for all configs, and so does
+/// an empty list, which old clients send.
+fn is_requested(resource: &DescribeConfigsResource, name: &str) -> bool {
     match resource.configuration_keys.as_deref() {
         None | Some([]) => true,
         Some(keys) => keys.iter().any(|key| key.as_str() == name),
     }
 }
 
-/// Requires a right on what has configs: those of brokers, loggers and metrics are the cluster's.
+/// Requires a right on a resource that has configs. For brokers, loggers and client metrics, the
+/// right is checked on the cluster.
 pub(super) fn authorize(
     caller: Caller<'_>,
     operation: Operation,
@@ -110,6 +115,7 @@ pub(super) fn authorize(
     caller.check(operation, resource).map_err(Refusal::denied)
 }
 
+/// Authorizes the caller, and returns all configs of one resource.
 fn entries(
     broker: &BrokerShard,
     caller: Caller<'_>,
@@ -117,56 +123,50 @@ fn entries(
 ) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
-    if let Some(entries) = for_survey(broker, caller, resource) {
+    if let Some(entries) = survey_entries(broker, caller, resource) {
         return Ok(entries);
     }
-    if is_own_with_key(broker, resource, RetentionPause::NAME) {
-        // `cluster health` asks for it, with the rights that it needs for the rest.
+    if asks_this_broker_for(broker, resource, RetentionPause::NAME) {
+        // `cluster health` asks for this key, and needs the same right for its other requests.
         caller.check(Operation::Describe, Resource::Cluster).map_err(Refusal::denied)?;
         let pause = broker.shared.retention_pause(&broker.image(), &broker.config());
         return Ok(vec![RetentionPause::describe(pause.as_ref())]);
     }
+
     authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
-    let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
+    let overrides_of = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
     match resource.resource_type {
         kind::TOPIC => {
             TopicName::new(name).map_err(|error| {
                 Refusal::new(ErrorCode::InvalidTopicException, error.to_string())
             })?;
-            let topic = image.topic(name);
-            let unknown = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "");
-            let topic = topic.ok_or_else(unknown)?;
+            let Some(topic) = image.topic(name) else {
+                return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, ""));
+            };
             let entries = config::describe_topic(&broker.config(), &topic.overrides);
-            Ok(entries.into_iter().map(as_kafka_cuts).collect())
+            Ok(entries.into_iter().map(trim_synonyms).collect())
         }
-        kind::BROKER if name.is_empty() => Ok(config::describe_common(
-            &broker.config(),
-            &set(ConfigResource::Broker(String::new())),
-        )),
+        kind::BROKER if name.is_empty() => {
+            let overrides = overrides_of(ConfigResource::Broker(String::new()));
+            Ok(config::describe_common(&broker.config(), &overrides))
+        }
         kind::BROKER => {
+            // This refuses the id of any other broker.
             alterations::resource(kind::BROKER, name, broker.shared.node)?;
-            let mut entries = config::describe_server(&broker.config());
-            let identity =
-                config::describe_identity(&broker.shared.config, broker.shared.log_dir().path());
-            entries.retain(|entry| identity.iter().all(|own| own.name != entry.name));
-            entries.extend(identity);
-            entries.extend(config::describe_listeners(
-                &broker.shared.config,
-                &broker.shared.endpoints,
-            ));
-            Ok(entries)
+            Ok(broker_entries(broker))
         }
         kind::CLIENT_METRICS if name.is_empty() => {
             Err(invalid("Client metrics subscription name must not be empty".to_owned()))
         }
         kind::CLIENT_METRICS => {
-            Ok(config::describe_metrics(&set(ConfigResource::ClientMetrics(name.to_owned()))))
+            let overrides = overrides_of(ConfigResource::ClientMetrics(name.to_owned()));
+            Ok(config::describe_metrics(&overrides))
         }
         kind::GROUP if name.is_empty() => Err(invalid("Group name must not be empty".to_owned())),
         kind::GROUP => {
-            let own = set(ConfigResource::Group(name.to_owned()));
-            Ok(config::describe_group(&broker.config(), &own))
+            let overrides = overrides_of(ConfigResource::Group(name.to_owned()));
+            Ok(config::describe_group(&broker.config(), &overrides))
         }
         kind::BROKER_LOGGER if name.is_empty() => {
             Err(invalid("Broker id must not be empty".to_owned()))
@@ -179,37 +179,58 @@ fn entries(
     }
 }
 
+/// The configs of this broker, with its identity and its listeners.
+fn broker_entries(broker: &BrokerShard) -> Vec<Described> {
+    let shared = &broker.shared;
+    let mut entries = config::describe_server(&broker.config());
+    let identity = config::describe_identity(&shared.config, shared.log_dir().path());
+    entries.retain(|entry| identity.iter().all(|replacement| replacement.name != entry.name));
+    entries.extend(identity);
+    entries.extend(config::describe_listeners(&shared.config, &shared.endpoints));
+    entries
+}
+
 /// Whether the resource is this broker, and the request names `key`.
-fn is_own_with_key(broker: &BrokerShard, resource: &DescribeConfigsResource, key: &str) -> bool {
+fn asks_this_broker_for(
+    broker: &BrokerShard,
+    resource: &DescribeConfigsResource,
+    key: &str,
+) -> bool {
     let mut keys = resource.configuration_keys.iter().flatten();
     resource.resource_type == kind::BROKER
         && resource.resource_name.parse() == Ok(broker.shared.node.0)
-        && keys.any(|named| named.as_str() == key)
+        && keys.any(|requested_key| requested_key.as_str() == key)
 }
 
-/// The response to another broker's retention survey, which needs only the right of a broker.
-fn for_survey(
+/// The configs for a retention survey, in which a broker collects the other brokers' retention
+/// settings. A survey needs only the right of a broker. Returns `None` for any other request.
+fn survey_entries(
     broker: &BrokerShard,
     caller: Caller<'_>,
     resource: &DescribeConfigsResource,
 ) -> Option<Vec<Described>> {
     let cluster = broker.shared.cluster.as_ref()?;
-    let is_survey = is_own_with_key(broker, resource, RetentionSurvey::NAME)
+    let is_survey = asks_this_broker_for(broker, resource, RetentionSurvey::NAME)
         && caller.check(Operation::ClusterAction, Resource::Cluster).is_ok();
-    is_survey.then(|| {
-        // Inherited values travel in the survey, which says whether they are to be passed on.
-        let (all, own) = broker.image().settings().of_brokers(broker.shared.node);
-        let mut entries = config::describe_server(&broker.shared.config.changed(&all, &own));
-        entries.retain(|entry| RetentionSurvey::names().any(|it| it == entry.name));
-        entries.push(RetentionSurvey::describe(cluster.retention_survey.borrow().as_ref()));
-        entries
-    })
+    if !is_survey {
+        return None;
+    }
+
+    // The entries have only this broker's own values. Those that it has inherited from other
+    // brokers travel in the survey, which says whether they are to be passed on.
+    let (cluster_wide, per_broker) = broker.image().settings().of_brokers(broker.shared.node);
+    let server = broker.shared.config.changed(&cluster_wide, &per_broker);
+    let mut entries = config::describe_server(&server);
+    entries.retain(|entry| RetentionSurvey::names().any(|name| name == entry.name));
+    entries.push(RetentionSurvey::describe(cluster.retention_survey.borrow().as_ref()));
+    Some(entries)
 }
 
-/// The levels of the broker of this name.
+/// Returns this broker's log levels, for a request that names the broker by `name`.
 ///
 /// # Errors
-/// INVALID_REQUEST: it is another broker's name or none; levels are the embedding program's.
+/// INVALID_REQUEST if `name` is not this broker's id, or if the program that embeds the server
+/// controls the log levels.
 pub(super) fn log_levels<'a>(
     broker: &'a BrokerShard,
     name: &str,
@@ -226,15 +247,16 @@ pub(super) fn log_levels<'a>(
     levels.ok_or_else(|| invalid("this server's program sets what it logs".to_owned()))
 }
 
-/// As Kafka cuts a topic config's synonyms: those that stand before the strongest of the server's
-/// names are left out, and with them the source that they would have told.
-fn as_kafka_cuts(mut entry: Described) -> Described {
-    let primary = config::server_name_of(entry.name);
-    let is_own = entry.source == ConfigSource::DynamicTopic;
-    let mut synonyms = entry.synonyms.into_iter();
-    let own: Vec<Synonym> = synonyms.by_ref().take(usize::from(is_own)).collect();
-    let rest = synonyms.skip_while(|synonym| Some(synonym.name) != primary);
-    entry.synonyms = own.into_iter().chain(rest).collect();
+/// Trims the synonyms of a topic config as Kafka does. The topic's own value stays. Of the others,
+/// those before the strongest of the server's names for the config are left out. The source of the
+/// config is then that of the first remaining synonym.
+fn trim_synonyms(mut entry: Described) -> Described {
+    let server_name = config::server_name_of(entry.name);
+    let mut synonyms = std::mem::take(&mut entry.synonyms).into_iter();
+    if entry.source == ConfigSource::DynamicTopic {
+        entry.synonyms.extend(synonyms.next());
+    }
+    entry.synonyms.extend(synonyms.skip_while(|synonym| Some(synonym.name) != server_name));
     entry.source = entry.synonyms.first().map_or(ConfigSource::Default, |first| first.source);
     entry
 }
@@ -271,8 +293,11 @@ mod tests {
         let overrides: Overrides = own.into_iter().collect();
         let entries = config::describe_topic(server, &overrides);
         let found = entries.into_iter().find(|entry| entry.name == "retention.ms");
-        let entry = as_kafka_cuts(found.expect("described"));
-        (entry.source.code(), entry.synonyms.iter().map(|it| (it.name, it.source.code())).collect())
+        let entry = trim_synonyms(found.expect("described"));
+        (
+            entry.source.code(),
+            entry.synonyms.iter().map(|synonym| (synonym.name, synonym.source.code())).collect(),
+        )
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! DescribeGroups (15), versions 0 to 6.
 //!
-//! - A group that isn't there is "Dead" without an error up to version 5, and GROUP_ID_NOT_FOUND
-//!   from 6 on.
-//! - What members have is shown of stable groups only.
-//! - A group that is named again is described once. Kafka: as often as it is named.
+//! - Up to version 5, a group that does not exist is "Dead" and has no error. From version 6 on it
+//!   gets GROUP_ID_NOT_FOUND.
+//! - The members' assignments are shown only for stable groups.
+//! - A group that is named again is described once. Kafka describes it each time.
 
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -12,8 +12,8 @@ use kafka_protocol::messages::describe_groups_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{all_of, ask_named};
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
+use crate::broker::api::groups::{ask_named, join_in_order};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, text, without_duplicates};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::response;
@@ -34,8 +34,8 @@ pub async fn respond(
     request: DescribeGroupsRequest,
     version: i16,
 ) -> DescribeGroupsResponse {
-    let asked = request.include_authorized_operations;
-    let one = async |group: GroupId| {
+    let include_operations = request.include_authorized_operations;
+    let describe_group = async |group: GroupId| {
         let name = group.0.to_string();
         let described = DescribedGroup::default()
             .with_group_id(group)
@@ -43,23 +43,28 @@ pub async fn respond(
         if let Err(code) = caller.check(Operation::Describe, Resource::Group(&name)) {
             return described.with_error_code(code.to_wire());
         }
+        let resource = Resource::Group(&name);
         match ask_named(broker, &name, Request::Describe(name.clone())).await {
-            Ok(GroupResponse::Describe(Some(found))) => describe(described, found)
-                .with_authorized_operations(caller.operations(asked, Resource::Group(&name))),
+            Ok(GroupResponse::Describe(Some(group))) => {
+                let operations = caller.authorized_operations(include_operations, resource);
+                describe(described, group).with_authorized_operations(operations)
+            }
             Ok(GroupResponse::Describe(None)) => {
-                let asked = asked && version < NOT_FOUND_FROM;
-                missing(described, &name, version)
-                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
+                let has_error = version >= NOT_FOUND_FROM;
+                let operations =
+                    caller.authorized_operations(include_operations && !has_error, resource);
+                describe_missing(described, &name, version).with_authorized_operations(operations)
             }
             Ok(_) => unreachable!("a description is answered as one"),
             Err(code) => described.with_error_code(code.to_wire()),
         }
     };
-    let groups = all_of(once(request.groups).into_iter().map(&one)).await;
+    let group_ids = without_duplicates(request.groups);
+    let groups = join_in_order(group_ids.into_iter().map(&describe_group)).await;
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-fn missing(described: DescribedGroup, name: &str, version: i16) -> DescribedGroup {
+fn describe_missing(described: DescribedGroup, name: &str, version: i16) -> DescribedGroup {
     let described = described.with_group_state(text(DEAD));
     if version < NOT_FOUND_FROM {
         return described;

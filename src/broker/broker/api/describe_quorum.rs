@@ -1,6 +1,7 @@
-//! DescribeQuorum (55), versions 0 to 2: the metadata log with its one voter, which leads it.
+//! DescribeQuorum (55), versions 0 to 2: describes the metadata log of a standalone server.
 //!
-//! The voter is this broker; it is reached where clients reach it.
+//! This broker is the log's only voter and its leader. The response gives the address at which
+//! clients reach it.
 
 use kafka_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_response::{
@@ -25,17 +26,11 @@ pub async fn respond(
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     broker.served().await;
-    let is_ours = |name: &str, index: i32| name == CLUSTER_METADATA && index == 0;
-    let all_ours = request.topics.len() == 1
-        && request.topics.iter().all(|topic| {
-            let name = topic.topic_name.as_str();
-            topic.partitions.len() == 1
-                && topic.partitions.iter().all(|it| is_ours(name, it.partition_index))
-        });
+    let is_valid = names_only_metadata_log(&request);
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let data = PartitionData::default().with_partition_index(partition.partition_index);
-            if all_ours { describe(broker, data) } else { refuse(data) }
+            if is_valid { describe(broker, data) } else { refuse(data) }
         });
         let partitions = partitions.collect();
         TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
@@ -43,7 +38,14 @@ pub async fn respond(
     let topics = topics.collect();
     let response =
         DescribeQuorumResponse::default().with_error_message(Some(text(""))).with_topics(topics);
-    if all_ours { response.with_nodes(voters(broker, connection)) } else { response }
+    if is_valid { response.with_nodes(voters(broker, connection)) } else { response }
+}
+
+/// Whether the request names exactly one partition, which is that of the metadata log.
+fn names_only_metadata_log(request: &DescribeQuorumRequest) -> bool {
+    let [topic] = request.topics.as_slice() else { return false };
+    let [partition] = topic.partitions.as_slice() else { return false };
+    topic.topic_name.as_str() == CLUSTER_METADATA && partition.partition_index == 0
 }
 
 fn refuse(data: PartitionData) -> PartitionData {
@@ -52,17 +54,17 @@ fn refuse(data: PartitionData) -> PartitionData {
 }
 
 fn describe(broker: &BrokerShard, data: PartitionData) -> PartitionData {
-    let end = broker.image().log_end.to_wire();
+    let log_end = broker.image().log_end.to_wire();
     let voter = ReplicaState::default()
         .with_replica_id(broker_id(broker.shared.node))
         .with_replica_directory_id(Uuid::from_bytes(broker.shared.log_dir().id().0))
-        .with_log_end_offset(end)
+        .with_log_end_offset(log_end)
         .with_last_fetch_timestamp(now().0)
         .with_last_caught_up_timestamp(now().0);
     data.with_error_message(Some(text("")))
         .with_leader_id(broker_id(broker.shared.node))
         .with_leader_epoch(LEADER_EPOCH)
-        .with_high_watermark(end)
+        .with_high_watermark(log_end)
         .with_current_voters(vec![voter])
 }
 

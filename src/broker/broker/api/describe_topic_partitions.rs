@@ -1,11 +1,13 @@
-//! DescribeTopicPartitions (75), version 0: topics by name, so many partitions at a time.
+//! DescribeTopicPartitions (75), version 0: describes topics by name, in pages of partitions.
 //!
-//! - No topics means all of them. They come in the order of their names, from the cursor on; the
-//!   response's cursor says where to go on.
-//! - At most `PARTITIONS_MAX` partitions a page, whatever the client wants
-//!   (`max.request.partition.size.limit`).
+//! - An empty list of topics asks for all topics. They come in the order of their names, from the
+//!   request's cursor on. The response's cursor says where the next page begins.
+//! - A page has at most `PARTITIONS_MAX` partitions, even if the client asks for more (Kafka's
+//!   `max.request.partition.size.limit`).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
 
 use kafka_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -39,78 +41,98 @@ pub async fn respond(
     let limit = request.response_partition_limit.clamp(1, PARTITIONS_MAX);
     let limit = u32::try_from(limit).expect("it is positive");
     let wants_all = request.topics.is_empty();
-    let is_visible = |name: &String| caller.may(Operation::Describe, Resource::Topic(name));
-    let wanted: BTreeSet<String> = match wants_all {
-        true => image.topics().map(|topic| topic.name.to_string()).filter(is_visible).collect(),
-        false => request.topics.iter().map(|topic| topic.name.to_string()).collect(),
+    let names: BTreeSet<String> = if wants_all {
+        let all_names = image.topics().map(|topic| topic.name.to_string());
+        all_names.filter(|name| caller.may(Operation::Describe, Resource::Topic(name))).collect()
+    } else {
+        request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
-    let cursor = match request.cursor {
-        None => None,
-        Some(cursor) => {
-            let name = cursor.topic_name.to_string();
-            match u32::try_from(cursor.partition_index) {
-                Ok(from) if wants_all || wanted.contains(&name) => Some((name, from)),
-                _ => {
-                    return DescribeTopicPartitionsResponse::default()
-                        .with_topics(refuse(&wanted, ErrorCode::InvalidRequest));
-                }
+
+    let mut start = None;
+    if let Some(cursor) = request.cursor {
+        let topic = cursor.topic_name.to_string();
+        match u32::try_from(cursor.partition_index) {
+            Ok(partition) if wants_all || names.contains(&topic) => {
+                start = Some(PageStart { topic, partition });
+            }
+            _ => {
+                let topics = refuse(&names, ErrorCode::InvalidRequest);
+                return DescribeTopicPartitionsResponse::default().with_topics(topics);
             }
         }
-    };
-    let start = cursor.as_ref().map_or("", |(name, _)| name);
-    let (wanted, denied): (BTreeSet<_>, _) = wanted
+    }
+
+    let first_name = start.as_ref().map_or("", |start| start.topic.as_str());
+    let (allowed, denied): (BTreeSet<_>, _) = names
         .into_iter()
-        .filter(|name| start <= name.as_str())
+        .filter(|name| name.as_str() >= first_name)
         .partition(|name| caller.check(Operation::Describe, Resource::Topic(name)).is_ok());
-    let page = page(&image, &wanted, wants_all, cursor, limit);
+    let page = page(&image, &allowed, wants_all, start, limit);
+
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    let topics = page.topics.iter().map(|(name, found)| {
-        describe(topology, name, found.as_ref())
-            .with_topic_authorized_operations(caller.operations(true, Resource::Topic(name)))
+    // This API always reports the authorized operations.
+    let include_operations = true;
+    let topics = page.topics.iter().map(|(name, paged_topic)| {
+        let operations = caller.authorized_operations(include_operations, Resource::Topic(name));
+        describe(topology, name, paged_topic.as_ref()).with_topic_authorized_operations(operations)
     });
     let topics = topics.chain(refuse(&denied, ErrorCode::TopicAuthorizationFailed)).collect();
-    let next = page.next.map(|(name, index)| {
+    let next_cursor = page.next.map(|next| {
         Cursor::default()
-            .with_topic_name(kafka_protocol::messages::TopicName(text(&name)))
-            .with_partition_index(i32::try_from(index).expect("31 bits"))
+            .with_topic_name(kafka_protocol::messages::TopicName(text(&next.topic)))
+            .with_partition_index(i32::try_from(next.partition).expect("31 bits"))
     });
-    DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next)
+    DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next_cursor)
 }
 
-/// The only place for an error is every topic's, also where the cursor makes no sense.
-fn refuse(wanted: &BTreeSet<String>, code: ErrorCode) -> Vec<DescribeTopicPartitionsResponseTopic> {
-    let topic = |name: &String| {
+/// Gives each topic this error. The response has no top-level error, so an invalid cursor is
+/// reported in this way too.
+fn refuse(names: &BTreeSet<String>, code: ErrorCode) -> Vec<DescribeTopicPartitionsResponseTopic> {
+    let refused_topic = |name: &String| {
         DescribeTopicPartitionsResponseTopic::default()
             .with_name(Some(kafka_protocol::messages::TopicName(text(name))))
             .with_error_code(code.to_wire())
             .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
     };
-    wanted.iter().map(topic).collect()
+    names.iter().map(refused_topic).collect()
 }
 
-/// A topic with the partitions of it that come in this page; `None` when there is no such topic.
-type PagedTopic = Option<(std::sync::Arc<Topic>, std::ops::Range<u32>)>;
+/// The first partition of a page.
+#[derive(PartialEq, Debug)]
+struct PageStart {
+    topic: String,
+    partition: u32,
+}
 
-/// What one response tells.
+/// A topic, and those of its partitions that are in a page.
+#[derive(PartialEq, Debug)]
+struct PagedTopic {
+    topic: Arc<Topic>,
+    partitions: Range<u32>,
+}
+
+/// The contents of one response.
 #[derive(PartialEq, Debug)]
 struct Page {
-    topics: Vec<(String, PagedTopic)>,
-    next: Option<(String, u32)>,
+    /// The topics with their names. A requested topic that does not exist has `None`.
+    topics: Vec<(String, Option<PagedTopic>)>,
+    next: Option<PageStart>,
 }
 
+/// Selects up to `limit` partitions of the named topics, beginning at `start`.
 fn page(
     image: &Image,
-    wanted: &BTreeSet<String>,
+    names: &BTreeSet<String>,
     wants_all: bool,
-    cursor: Option<(String, u32)>,
+    start: Option<PageStart>,
     limit: u32,
 ) -> Page {
-    let start = cursor.as_ref().map_or("", |(name, _)| name.as_str()).to_owned();
-    let mut left = limit;
+    let start = start.unwrap_or(PageStart { topic: String::new(), partition: 0 });
+    let mut partitions_left = limit;
     let mut page = Page { topics: Vec::new(), next: None };
-    for name in wanted.range(start..) {
-        if left == 0 {
-            page.next = Some((name.clone(), 0));
+    for name in names.range(start.topic.clone()..) {
+        if partitions_left == 0 {
+            page.next = Some(PageStart { topic: name.clone(), partition: 0 });
             break;
         }
         let Some(topic) = image.topic(name) else {
@@ -119,15 +141,17 @@ fn page(
             }
             continue;
         };
-        let own = cursor.as_ref().filter(|(cursor, _)| cursor == name);
-        let from = own.map_or(0, |(_, from)| *from).min(topic.partition_count());
-        let to = topic.partition_count().min(from.saturating_add(left));
-        page.topics.push((name.clone(), Some((topic.clone(), from..to))));
-        if to < topic.partition_count() {
-            page.next = Some((name.clone(), to));
+
+        let count = topic.partition_count();
+        let first = if *name == start.topic { start.partition.min(count) } else { 0 };
+        let end = count.min(first.saturating_add(partitions_left));
+        let paged_topic = PagedTopic { topic: topic.clone(), partitions: first..end };
+        page.topics.push((name.clone(), Some(paged_topic)));
+        if end < count {
+            page.next = Some(PageStart { topic: name.clone(), partition: end });
             break;
         }
-        left -= to - from;
+        partitions_left -= end - first;
     }
     page
 }
@@ -135,17 +159,18 @@ fn page(
 fn describe(
     topology: Topology<'_>,
     name: &str,
-    found: Option<&(std::sync::Arc<Topic>, std::ops::Range<u32>)>,
+    paged_topic: Option<&PagedTopic>,
 ) -> DescribeTopicPartitionsResponseTopic {
     let response = DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(kafka_protocol::messages::TopicName(text(name))));
-    let Some((topic, range)) = found else {
+    let Some(PagedTopic { topic, partitions: range }) = paged_topic else {
         let error = match TopicName::new(name) {
             Ok(_) => ErrorCode::UnknownTopicOrPartition,
             Err(_) => ErrorCode::InvalidTopicException,
         };
         return response.with_error_code(error.to_wire());
     };
+
     let mut partitions = Vec::with_capacity(usize_of(u64_of(range.len())));
     for number in range.clone() {
         let partition = topic.registration(PartitionId(number)).expect("a partition of the topic");
@@ -198,11 +223,10 @@ mod tests {
         let mut cursor = None;
         loop {
             let Page { topics, next } = page(&image, &wanted, true, cursor, limit);
-            let shown = topics.into_iter().map(|(name, found)| {
-                let (_, range) = found.expect("all of them exist");
-                (name, range)
+            let ranges = topics.into_iter().map(|(name, paged_topic)| {
+                (name, paged_topic.expect("all of them exist").partitions)
             });
-            pages.push(shown.collect());
+            pages.push(ranges.collect());
             match next {
                 Some(next) => cursor = Some(next),
                 None => return pages,
@@ -226,7 +250,8 @@ mod tests {
         let named = page(&image(), &wanted, false, None, 10);
         assert_eq!(named.topics.len(), 2);
         assert_eq!(named.topics[1], ("x".to_owned(), None));
-        let all = page(&image(), &wanted, true, Some(("c".to_owned(), 0)), 10);
+        let start = PageStart { topic: "c".to_owned(), partition: 0 };
+        let all = page(&image(), &wanted, true, Some(start), 10);
         assert_eq!(all.topics.len(), 0);
     }
 }

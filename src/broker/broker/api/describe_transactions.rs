@@ -1,5 +1,5 @@
-//! DescribeTransactions (65), version 0: transactional ids, each
-//! once however often it is named.
+//! DescribeTransactions (65), version 0: the state of transactional ids. An id that is named again
+//! is described once.
 
 use kafka_protocol::messages::TransactionalId;
 use kafka_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -8,7 +8,7 @@ use kafka_protocol::messages::describe_transactions_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::{once, text, topic_name};
+use crate::broker::api::{text, topic_name, without_duplicates};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::of_transaction;
 use crate::broker::state::BrokerShard;
@@ -25,18 +25,18 @@ pub async fn respond(
 ) -> DescribeTransactionsResponse {
     broker.served().await;
     let mut states = Vec::new();
-    for id in once(request.transactional_ids) {
-        let mut state = match describe(broker, caller, &id).await {
-            Ok(transaction) => state(&transaction),
+    for id in without_duplicates(request.transactional_ids) {
+        let mut state = match look_up(broker, caller, &id).await {
+            Ok(transaction) => describe(&transaction),
             Err(code) => TransactionState::default().with_error_code(code.to_wire()),
         };
-        state.topics.retain(|it| caller.may(Operation::Describe, Resource::Topic(&it.topic)));
+        state.topics.retain(|data| caller.may(Operation::Describe, Resource::Topic(&data.topic)));
         states.push(state.with_transactional_id(id));
     }
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
-async fn describe(
+async fn look_up(
     broker: &BrokerShard,
     caller: Caller<'_>,
     id: &TransactionalId,
@@ -53,9 +53,9 @@ async fn describe(
     }
 }
 
-fn state(it: &Transaction) -> TransactionState {
+fn describe(transaction: &Transaction) -> TransactionState {
     let mut topics: Vec<TopicData> = Vec::new();
-    for partition in &it.partitions {
+    for partition in &transaction.partitions {
         let name = topic_name(&partition.topic);
         let number = i32::try_from(partition.partition.0).expect("partitions have 31 bits");
         match topics.last_mut() {
@@ -64,10 +64,10 @@ fn state(it: &Transaction) -> TransactionState {
         }
     }
     TransactionState::default()
-        .with_producer_id(it.producer_id.0.into())
-        .with_producer_epoch(it.epoch.0)
-        .with_transaction_state(text(it.state.name()))
-        .with_transaction_timeout_ms(it.timeout_ms)
-        .with_transaction_start_time_ms(it.started.0)
+        .with_producer_id(transaction.producer_id.0.into())
+        .with_producer_epoch(transaction.epoch.0)
+        .with_transaction_state(text(transaction.state.name()))
+        .with_transaction_timeout_ms(transaction.timeout_ms)
+        .with_transaction_start_time_ms(transaction.started.0)
         .with_topics(topics)
 }

@@ -1,5 +1,5 @@
-//! DescribeUserScramCredentials (50), version 0: which users have which mechanisms, never their
-//! keys. Null or no names ask for all users.
+//! DescribeUserScramCredentials (50), version 0: lists each user's mechanisms, but never the keys.
+//! A null or empty list of names asks for all users.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,18 @@ pub async fn respond(
     broker.served().await;
     let image = broker.image();
     let credentials = image.settings().credentials();
-    // How often each user is named.
-    let mut users: BTreeMap<String, u32> = BTreeMap::new();
+
+    let mut occurrences: BTreeMap<String, u32> = BTreeMap::new();
     for user in request.users.iter().flatten() {
-        *users.entry(user.name.to_string()).or_default() += 1;
+        *occurrences.entry(user.name.to_string()).or_default() += 1;
     }
-    if users.is_empty() {
-        users.extend(credentials.keys().map(|(user, _)| (user.clone(), 1)));
+    if occurrences.is_empty() {
+        occurrences.extend(credentials.keys().map(|(user, _)| (user.clone(), 1)));
     }
-    let results = users.into_iter().map(|(user, times)| {
+
+    let results = occurrences.into_iter().map(|(user, count)| {
         let result = DescribeUserScramCredentialsResult::default().with_user(text(&user));
-        if 1 < times {
+        if count > 1 {
             let message = format!(
                 "Cannot describe SCRAM credentials for the same user twice in a single request: \
                  {user}"
@@ -38,8 +39,8 @@ pub async fn respond(
             let error = ErrorCode::DuplicateResource.to_wire();
             return result.with_error_code(error).with_error_message(Some(text(&message)));
         }
-        let own = credentials.iter().filter(|((name, _), _)| *name == user);
-        let infos = own.map(|((_, mechanism), credential)| {
+        let user_credentials = credentials.iter().filter(|((name, _), _)| *name == user);
+        let infos = user_credentials.map(|((_, mechanism), credential)| {
             CredentialInfo::default()
                 .with_mechanism(*mechanism)
                 .with_iterations(credential.iterations)

@@ -1,33 +1,34 @@
-//! ElectLeaders (43), versions 0 to 2. A standalone partition has one replica, which leads it:
-//! there is nothing to elect (error 84). Null asks for all partitions and is told of none.
+//! ElectLeaders (43), versions 0 to 2. A standalone partition has one replica, which leads it, so
+//! every partition gets ELECTION_NOT_NEEDED. A null list of topics asks for all partitions. The
+//! response then lists the topics without any partitions.
 
 use kafka_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use crate::broker::api::{shown, text};
+use crate::broker::api::{text, truncated_name};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
-/// Preferred and unclean elections.
-const TYPES: [i8; 2] = [0, 1];
+/// The valid election types: preferred and unclean.
+const ELECTION_TYPES: [i8; 2] = [0, 1];
 
 /// Answers a request.
 pub async fn respond(broker: &BrokerShard, request: ElectLeadersRequest) -> ElectLeadersResponse {
     broker.served().await;
-    if !TYPES.contains(&request.election_type) {
+    if !ELECTION_TYPES.contains(&request.election_type) {
         let error = ErrorCode::InvalidRequest.to_wire();
         return ElectLeadersResponse::default().with_error_code(error);
     }
     let image = broker.image();
     let Some(topics) = request.topic_partitions else {
-        let all = image.topics().map(|topic| {
+        let results = image.topics().map(|topic| {
             ReplicaElectionResult::default().with_topic(super::topic_name(&topic.name))
         });
-        return ElectLeadersResponse::default().with_replica_election_results(all.collect());
+        return ElectLeadersResponse::default().with_replica_election_results(results.collect());
     };
     let results = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|index| {
@@ -46,14 +47,11 @@ pub async fn respond(broker: &BrokerShard, request: ElectLeadersRequest) -> Elec
 
 fn refusal(image: &Image, topic: &str, index: i32) -> Refusal {
     let unknown = |message| Refusal::new(ErrorCode::UnknownTopicOrPartition, message);
-    match image.topic(topic) {
-        None => unknown(format!("No such topic as {}", shown(topic))),
-        Some(found) if !found.has(index) => {
-            unknown(format!("No such partition as {topic}-{index}"))
-        }
-        Some(_) => Refusal::new(
-            ErrorCode::ElectionNotNeeded,
-            "Leader election not needed for topic partition.",
-        ),
+    let Some(known_topic) = image.topic(topic) else {
+        return unknown(format!("No such topic as {}", truncated_name(topic)));
+    };
+    if !known_topic.has(index) {
+        return unknown(format!("No such partition as {topic}-{index}"));
     }
+    Refusal::new(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.")
 }

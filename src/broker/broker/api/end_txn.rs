@@ -1,14 +1,14 @@
-//! EndTxn (26), versions 0 to 5: commit or abort.
+//! EndTxn (26), versions 0 to 5: commits or aborts a transaction.
 //!
-//! - The response leaves when the decision is durable; the markers follow.
-//! - Version 5 speaks transaction version 2: every end raises the producer's epoch, and the
-//!   response says what the producer is from here on.
-//! - PRODUCER_FENCED from version 2 on, INVALID_PRODUCER_EPOCH before.
+//! - The response leaves when the decision is durable. The markers are written afterwards.
+//! - Version 5 speaks transaction version 2: the end of each transaction raises the producer's
+//!   epoch, and the response has the id and epoch that the producer must use next.
+//! - A fenced producer gets PRODUCER_FENCED from version 2 on, and INVALID_PRODUCER_EPOCH before.
 
 use kafka_protocol::messages::end_txn_request::EndTxnRequest;
 use kafka_protocol::messages::end_txn_response::EndTxnResponse;
 
-use crate::broker::api::transactions::{fenced_as, log_refusal, producer, refusal};
+use crate::broker::api::transactions::{log_refusal, producer, refusal, translate_fenced};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
@@ -23,20 +23,20 @@ const FENCED_FROM: i16 = 2;
 /// Answers a request.
 pub async fn respond(broker: &BrokerShard, request: EndTxnRequest, version: i16) -> EndTxnResponse {
     broker.served().await;
-    match end(broker, &request, version).await {
+    match end_transaction(broker, &request, version).await {
         Ok(Producer { id, epoch }) => {
             EndTxnResponse::default().with_producer_id(id.0.into()).with_producer_epoch(epoch.0)
         }
         Err(refusal) => {
             let id = request.transactional_id.0.as_str();
             log_refusal(broker, refusal.code, || format!("EndTxn for {id:?}: {refusal}"));
-            let code = fenced_as(refusal.code, version >= FENCED_FROM);
+            let code = translate_fenced(refusal.code, version >= FENCED_FROM);
             EndTxnResponse::default().with_error_code(code.to_wire())
         }
     }
 }
 
-async fn end(
+async fn end_transaction(
     broker: &BrokerShard,
     request: &EndTxnRequest,
     version: i16,
@@ -51,8 +51,8 @@ async fn end(
             RAISES_FROM.. => TransactionVersion::Two,
         },
     };
-    let asked = |fresh| Request::End { request: end.clone(), fresh };
-    match transactions::ask_with_producer_id(broker, id, asked).await? {
+    let make_request = |fresh_id| Request::End { request: end.clone(), fresh: fresh_id };
+    match transactions::ask_with_producer_id(broker, id, make_request).await? {
         TxnResponse::Producer(producer) => Ok(producer),
         TxnResponse::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

@@ -1,11 +1,12 @@
 //! FindCoordinator (10), versions 0 to 6.
 //!
-//! - A key belongs to a partition of an internal topic, whose leader coordinates it. The topic is
-//!   made when somebody first asks. In a cluster the response is COORDINATOR_NOT_AVAILABLE until it
-//!   has leaders, as Kafka's is; a standalone broker names itself at once.
+//! - A key belongs to a partition of an internal topic, whose leader is the key's coordinator. The
+//!   topic is created when a client first asks. In a cluster the response is
+//!   COORDINATOR_NOT_AVAILABLE until the topic has leaders, as in Kafka. A standalone broker names
+//!   itself at once.
 //! - A key may be empty, as in Kafka.
 //! - Keys of share partitions are looked up from version 6 on, and only for brokers.
-//!   Any other kind is INVALID_REQUEST.
+//! - A key that is not for a group, a transaction or a share partition gets INVALID_REQUEST.
 //!
 //! From version 4 on a request has many keys, each with a response of its own.
 
@@ -33,6 +34,7 @@ use crate::wire::topics::NodeEndpoint;
 /// First version with a list of keys.
 const KEYS_FROM: i16 = 4;
 
+// The types of keys.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
@@ -55,29 +57,31 @@ pub async fn respond(
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, caller, request.key_type, version, request.key).await;
-    // Before there were several keys Kafka named the lack of an error, too.
-    let message = match found.error_code {
-        0 => Some(text("NONE")),
-        code if code == ErrorCode::CoordinatorNotAvailable.to_wire()
-            && broker.shared.cluster.is_some() =>
-        {
-            Some(text("The coordinator is not available."))
-        }
-        _ if request.key_type == SHARE => Some(text("share keys need version 6")),
-        _ if found.error_message.as_deref() == Some("") => Some(text("Authorization failed.")),
-        _ => found.error_message,
+
+    let coordinator = coordinator(broker, caller, request.key_type, version, request.key).await;
+    let is_unavailable = coordinator.error_code == ErrorCode::CoordinatorNotAvailable.to_wire();
+    let message = if coordinator.error_code == ErrorCode::None.to_wire() {
+        // In the versions with a single key, Kafka sends a message even without an error.
+        Some(text("NONE"))
+    } else if is_unavailable && broker.shared.cluster.is_some() {
+        Some(text("The coordinator is not available."))
+    } else if request.key_type == SHARE {
+        Some(text("share keys need version 6"))
+    } else if coordinator.error_message.as_deref() == Some("") {
+        Some(text("Authorization failed."))
+    } else {
+        coordinator.error_message
     };
     FindCoordinatorResponse::default()
-        .with_error_code(found.error_code)
+        .with_error_code(coordinator.error_code)
         .with_error_message(message)
-        .with_node_id(found.node_id)
-        .with_host(found.host)
-        .with_port(found.port)
+        .with_node_id(coordinator.node_id)
+        .with_host(coordinator.host)
+        .with_port(coordinator.port)
 }
 
-fn kind(wire: i8) -> Result<Kind, Refusal> {
-    match wire {
+fn coordinator_kind(key_type: i8) -> Result<Kind, Refusal> {
+    match key_type {
         GROUP => Ok(Kind::Groups),
         TRANSACTION => Ok(Kind::Transactions),
         SHARE => Ok(Kind::ShareState),
@@ -88,6 +92,7 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
     }
 }
 
+/// Builds the response for one key.
 async fn coordinator(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
@@ -95,43 +100,51 @@ async fn coordinator(
     version: i16,
     key: StrBytes,
 ) -> Coordinator {
-    let is_member = broker.shared.cluster.is_some();
-    let right = match key_type {
-        GROUP => caller.check(Operation::Describe, Resource::Group(&key)),
-        TRANSACTION => caller.check(Operation::Describe, Resource::TransactionalId(&key)),
-        SHARE if version < SHARE_FROM => Err(ErrorCode::InvalidRequest),
-        SHARE => caller
-            .check(Operation::ClusterAction, Resource::Cluster)
-            .and(is_share_key(&key).then_some(()).ok_or(ErrorCode::InvalidRequest)),
-        _ => Ok(()),
-    };
-    if let Err(code) = right {
-        return nobody(key, &Refusal::new(code, ""));
+    if let Err(code) = check_key(caller, key_type, version, &key) {
+        return no_coordinator(key, &Refusal::new(code, ""));
     }
-    let found = match kind(key_type) {
-        Ok(kind) if is_member => match leader(broker, caller, kind, &key) {
-            Ok(leader) => Ok(leader),
-            Err(unavailable) => return nobody(key, &unavailable),
-        },
-        Ok(kind) => endpoint(broker, caller, kind).await,
+
+    let endpoint = match coordinator_kind(key_type) {
+        Ok(kind) if broker.shared.cluster.is_some() => {
+            match leader_endpoint(broker, caller, kind, &key) {
+                Ok(endpoint) => Ok(endpoint),
+                // Unlike the refusals below, this one is not logged.
+                Err(unavailable) => return no_coordinator(key, &unavailable),
+            }
+        }
+        Ok(kind) => standalone_endpoint(broker, caller, kind).await,
         Err(refusal) => Err(refusal),
     };
-    match found {
+    match endpoint {
         Ok(NodeEndpoint { id, host, port, .. }) => Coordinator::default()
             .with_key(key)
             .with_node_id(broker_id(id))
             .with_host(text(&host))
             .with_port(i32::from(port))
             .with_error_message(Some(text(""))),
-        Err(refused) => {
+        Err(refusal) => {
             broker
-                .log_client_fault(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
-            nobody(key, &refused)
+                .log_client_fault(|| format!("FindCoordinator for {:?}: {refusal}", key.as_str()));
+            no_coordinator(key, &refusal)
         }
     }
 }
 
-/// `GROUP:TOPIC_ID:PARTITION`, where the group may have colons too.
+/// Checks the caller's right to look up a key, and the form of a share partition's key.
+fn check_key(caller: Caller<'_>, key_type: i8, version: i16, key: &str) -> Result<(), ErrorCode> {
+    match key_type {
+        GROUP => caller.check(Operation::Describe, Resource::Group(key)),
+        TRANSACTION => caller.check(Operation::Describe, Resource::TransactionalId(key)),
+        SHARE if version < SHARE_FROM => Err(ErrorCode::InvalidRequest),
+        SHARE => {
+            caller.check(Operation::ClusterAction, Resource::Cluster)?;
+            if is_share_key(key) { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the key has the form `GROUP:TOPIC_ID:PARTITION`. The group may contain colons.
 fn is_share_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     parts.next().is_some_and(|number| number.parse::<i32>().is_ok())
@@ -140,7 +153,7 @@ fn is_share_key(key: &str) -> bool {
 }
 
 /// The broker that leads the key's partition of an internal topic.
-fn leader(
+fn leader_endpoint(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     kind: Kind,
@@ -148,31 +161,34 @@ fn leader(
 ) -> Result<NodeEndpoint, Refusal> {
     let unavailable = |why: String| Refusal::new(ErrorCode::CoordinatorNotAvailable, why);
     let image = broker.image_for_clients();
-    let Some(found) = image.topic(kind.topic_name()).filter(|it| 0 < it.partition_count()) else {
+    let topic = image.topic(kind.topic_name());
+    let Some(topic) = topic.filter(|topic| topic.partition_count() > 0) else {
         automatic_topics::create_internal(broker, kind);
-        return Err(unavailable(
-            automatic_topics::lack_of_brokers(broker, kind).unwrap_or_default(),
-        ));
+        let reason = automatic_topics::lack_of_brokers(broker, kind).unwrap_or_default();
+        return Err(unavailable(reason));
     };
-    let partition = partition_for(key, found.partition_count());
+
+    let partition = partition_for(key, topic.partition_count());
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    let leader = found.registration(partition).and_then(|state| topology.alive(state.leader));
+    let leader =
+        topic.registration(partition).and_then(|state| topology.live_endpoint(state.leader));
     leader.ok_or_else(|| {
         let name = kind.topic_name();
         unavailable(format!("{name}-{partition} has no leader; start the brokers that have it"))
     })
 }
 
-fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {
+fn no_coordinator(key: StrBytes, refusal: &Refusal) -> Coordinator {
     Coordinator::default()
         .with_key(key)
         .with_node_id((-1).into())
         .with_port(-1)
-        .with_error_code(refused.code.to_wire())
-        .with_error_message(Some(text(&refused.message)))
+        .with_error_code(refusal.code.to_wire())
+        .with_error_message(Some(text(&refusal.message)))
 }
 
-async fn endpoint(
+/// A standalone broker is the coordinator of every key, once the internal topic exists.
+async fn standalone_endpoint(
     broker: &BrokerShard,
     caller: Caller<'_>,
     kind: Kind,
@@ -187,7 +203,7 @@ mod tests {
 
     #[test]
     fn kinds_of_keys() {
-        let code = |wire| kind(wire).map_err(|refusal| refusal.code);
+        let code = |key_type| coordinator_kind(key_type).map_err(|refusal| refusal.code);
         assert_eq!(code(0), Ok(Kind::Groups));
         assert_eq!(code(1), Ok(Kind::Transactions));
         assert_eq!(code(2), Ok(Kind::ShareState));

@@ -14,12 +14,12 @@ use crate::wire::control::{self, Request};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame;
 
-/// A request on its way. The controller may carry it out although no response comes, so dropping
-/// this logs the topics whose outcome is unknown.
+/// A request that is being forwarded. The controller may carry it out although no response comes
+/// back, so dropping this value logs the topics whose outcome is unknown.
 pub(super) struct ForwardedDeletion {
     author: Author,
     version: i16,
-    /// The names of the existing topics that the request means, and that have no outcome yet.
+    /// The names of the existing topics that the request refers to, and that have no outcome yet.
     unanswered: BTreeSet<String>,
 }
 
@@ -35,8 +35,8 @@ impl ForwardedDeletion {
             unreachable!("the caller has checked the API key");
         };
         let image = broker.image();
-        let wanted = delete_topics::wanted(request, header.version);
-        let existing = wanted.iter().filter_map(|state| delete_topics::find(&image, state).ok());
+        let requested = delete_topics::requested_topics(request, header.version);
+        let existing = requested.iter().filter_map(|state| delete_topics::find(&image, state).ok());
         Ok(ForwardedDeletion {
             author: Author::of(connection),
             version: header.version,
@@ -59,7 +59,8 @@ impl ForwardedDeletion {
                 self.author.log("deleted topic", &name);
             }
         }
-        // The refusal of a topic id may lack the name.
+        // Only a timeout leaves an outcome unknown. Any other name that remains belongs to a topic
+        // that was refused by id, since such a refusal may lack the name.
         if !has_timed_out {
             self.unanswered.clear();
         }

@@ -1,4 +1,4 @@
-//! What the APIs of groups have in common.
+//! Helpers that the APIs of groups share.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -16,31 +16,33 @@ use crate::net::ConnectionInfo;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
-/// Groups of one request that are asked for at a time.
+/// Most futures of one request that run at the same time.
 const GROUPS_AT_ONCE_MAX: usize = 512;
 
-/// The responses for the groups of a request, in their order. One after the other, each would cost
-/// a round trip to its shard, and wait for a sync whenever its coordinator has just taken a commit.
-pub(super) async fn all_of<F: Future>(responses: impl Iterator<Item = F>) -> Vec<F::Output> {
+/// Runs the futures for the groups of a request concurrently, and returns their outputs in order.
+///
+/// One after the other, each would cost a round trip to its shard, and would wait for a sync
+/// whenever its coordinator has just taken a commit.
+pub(super) async fn join_in_order<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let outputs = &RefCell::new(Vec::new());
-    let mut tasks = responses.enumerate().map(|(at, response)| {
+    let mut tasks = futures.enumerate().map(|(index, future)| {
         outputs.borrow_mut().push(None);
-        response.map(move |output| outputs.borrow_mut()[at] = Some(output)).boxed_local()
+        let store_output = move |output| outputs.borrow_mut()[index] = Some(output);
+        future.map(store_output).boxed_local()
     });
     run_buffered(&mut tasks).await;
-    outputs.take().into_iter().map(|it| it.expect("every task has ended")).collect()
+    outputs.take().into_iter().map(|output| output.expect("every task has ended")).collect()
 }
 
-/// Takes boxed futures, so that their queue is compiled once and not for each API.
+/// Runs the tasks. They are boxed, so that their queue is compiled once and not for each API.
 async fn run_buffered(tasks: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
     stream::iter(tasks).buffered(GROUPS_AT_ONCE_MAX).collect().await
 }
 
-/// Puts a request to the coordinator of a group.
+/// Sends a request to the coordinator of a group.
 ///
 /// # Errors
-/// As [`Router::ask`](crate::broker::coordinator_routing::Router::ask); INVALID_GROUP_ID for no
-/// name, where one must be.
+/// As [`Router::ask`](crate::broker::coordinator_routing::Router::ask).
 pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
@@ -50,10 +52,10 @@ pub(super) async fn ask(
     GROUPS.ask(broker, group, request).await
 }
 
-/// Like [`ask`], for requests that need a group's name.
+/// Like [`ask`], for requests in which the group's name must not be empty.
 ///
 /// # Errors
-/// As [`ask`], and INVALID_GROUP_ID.
+/// As [`ask`], and INVALID_GROUP_ID for an empty name.
 pub(super) async fn ask_named(
     broker: &BrokerShard,
     group: &str,
@@ -78,8 +80,8 @@ pub(super) async fn ask_and_await_members(
     response.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 
-/// The code of what a group coordinator refuses.
-pub(super) fn code(error: GroupError) -> ErrorCode {
+/// The error code for a group coordinator's refusal.
+pub(super) fn error_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::CoordinatorNotAvailable | GroupError::ShareStateFailed(_) => {
             ErrorCode::CoordinatorNotAvailable
@@ -114,18 +116,21 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
     }
 }
 
-/// The number of an outcome on the wire.
-pub(super) fn wire(outcome: Result<(), GroupError>) -> i16 {
-    outcome.err().map_or(ErrorCode::None, code).to_wire()
+/// The error code of an outcome, as a response carries it.
+pub(super) fn wire_code(outcome: Result<(), GroupError>) -> i16 {
+    match outcome {
+        Ok(()) => ErrorCode::None.to_wire(),
+        Err(error) => error_code(error).to_wire(),
+    }
 }
 
-/// A null, or a text that is kept.
-pub(super) fn kept(text: Option<StrBytes>) -> Option<String> {
+/// Copies a nullable string out of a request.
+pub(super) fn owned_string(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
 }
 
-/// Bytes that a group keeps: a copy, since a slice would keep the request's whole frame.
-pub(super) fn own(bytes: &[u8]) -> Bytes {
+/// Copies bytes that a group keeps. A slice would keep the request's whole frame in memory.
+pub(super) fn copy_bytes(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -139,18 +144,18 @@ pub(super) fn identity(
     Identity {
         group: group.to_owned(),
         member: member.to_string(),
-        instance: kept(instance),
+        instance: owned_string(instance),
         generation,
     }
 }
 
-/// Who sends a request.
+/// Describes the sender of a request for the group coordinator.
 pub fn client(id: Option<&StrBytes>, connection: &ConnectionInfo) -> Client {
     let id = id.map(|id| id.to_string()).unwrap_or_default();
     Client { id, host: host(connection.peer.ip()), principal: connection.principal() }
 }
 
-/// An address as Java prints one: a slash before it, and no part of it left out.
+/// Formats an address as Java does: with a leading slash, and without abbreviating it.
 fn host(address: IpAddr) -> String {
     format!("/{}", java_address(address))
 }

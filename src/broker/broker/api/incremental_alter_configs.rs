@@ -1,5 +1,5 @@
-//! IncrementalAlterConfigs (44), versions 0 and 1: single configs of a resource are set, deleted,
-//! or their lists get more or fewer items. Otherwise as AlterConfigs.
+//! IncrementalAlterConfigs (44), versions 0 and 1: sets or deletes single configs of a resource, or
+//! adds items to their lists and removes them. The other rules are those of AlterConfigs.
 
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -8,7 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use crate::broker::api::alter_configs::{alter, null_values, repeated_keys};
+use crate::broker::api::alter_configs::{ResourceName, alter, null_values, repeated_keys};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
 use crate::broker::metadata::alterations::{self, Alteration, Operation};
@@ -17,6 +17,7 @@ use crate::broker::state::BrokerShard;
 use crate::wire::cluster::ConfigChange;
 use crate::wire::error::ErrorCode;
 
+// The operations on a config.
 const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -29,14 +30,17 @@ pub async fn respond(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     broker.served().await;
-    let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
-    let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
-    let wanted = request.resources.iter().map(alteration).collect();
-    let outcomes = alter(broker, caller, names, wanted, request.validate_only).await;
-    let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
+    let names = request.resources.iter().map(|resource| ResourceName {
+        kind: resource.resource_type,
+        name: resource.resource_name.to_string(),
+    });
+    let requested = request.resources.iter().map(alteration).collect();
+    let outcomes = alter(broker, caller, names.collect(), requested, request.validate_only).await;
+
+    let responses = outcomes.into_iter().map(|(resource, outcome)| {
         let response = AlterConfigsResourceResponse::default()
-            .with_resource_type(kind)
-            .with_resource_name(text(&name));
+            .with_resource_type(resource.kind)
+            .with_resource_name(text(&resource.name));
         match outcome {
             Ok(()) => response.with_error_message(None),
             Err(refusal) => response
@@ -48,16 +52,20 @@ pub async fn respond(
 }
 
 fn alteration(resource: &AlterConfigsResource) -> Result<Alteration, Refusal> {
-    if alterations::repeated(resource.configs.iter().map(|it| it.name.as_str())) {
+    if alterations::repeated(resource.configs.iter().map(|config| config.name.as_str())) {
         return Err(repeated_keys());
     }
-    let is_null = |it: &&AlterableConfig| it.config_operation != DELETE && it.value.is_none();
-    let nulls: Vec<&str> =
-        resource.configs.iter().filter(is_null).map(|it| it.name.as_str()).collect();
-    if !nulls.is_empty() {
-        return Err(null_values(&nulls));
+    let null_names: Vec<&str> = resource
+        .configs
+        .iter()
+        .filter(|config| config.config_operation != DELETE && config.value.is_none())
+        .map(|config| config.name.as_str())
+        .collect();
+    if !null_names.is_empty() {
+        return Err(null_values(&null_names));
     }
-    resource.configs.iter().map(operation).collect::<Result<_, _>>().map(Alteration::Some)
+    let operations = resource.configs.iter().map(operation).collect::<Result<_, _>>()?;
+    Ok(Alteration::Some(operations))
 }
 
 fn operation(config: &AlterableConfig) -> Result<(String, Operation), Refusal> {
@@ -75,8 +83,8 @@ fn operation(config: &AlterableConfig) -> Result<(String, Operation), Refusal> {
     Ok((config.name.to_string(), operation))
 }
 
-/// The changes as a request has them.
-pub(super) fn on_the_wire(alteration: Alteration) -> Vec<ConfigChange> {
+/// Converts an alteration back to the operations of a request.
+pub(super) fn to_wire(alteration: Alteration) -> Vec<ConfigChange> {
     let change = |(name, operation)| match operation {
         Operation::Set(value) => (name, SET, Some(value)),
         Operation::Delete => (name, DELETE, None),
@@ -85,7 +93,9 @@ pub(super) fn on_the_wire(alteration: Alteration) -> Vec<ConfigChange> {
     };
     match alteration {
         Alteration::Some(changes) => changes.into_iter().map(change).collect(),
-        Alteration::All(all) => all.into_iter().map(|(name, it)| (name, SET, Some(it))).collect(),
+        Alteration::All(overrides) => {
+            overrides.into_iter().map(|(name, value)| (name, SET, Some(value))).collect()
+        }
     }
 }
 
@@ -104,7 +114,7 @@ mod tests {
     fn only_a_deletion_needs_no_value_and_each_name_comes_once() {
         let outcome = |configs: Vec<AlterableConfig>| {
             alteration(&AlterConfigsResource::default().with_configs(configs))
-                .map_err(|it| it.message)
+                .map_err(|refusal| refusal.message)
         };
         let deletion = vec![("a".to_owned(), Operation::Delete)];
         assert_eq!(outcome(vec![config("a", DELETE, None)]), Ok(Alteration::Some(deletion)));

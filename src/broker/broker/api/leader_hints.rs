@@ -1,6 +1,9 @@
-//! In a cluster, answers to Produce and Fetch tell a client that has come to the wrong broker
-//! which one leads, and where that is (KIP-951).
+//! Leader hints (KIP-951). In a cluster, a response to Produce or Fetch tells a client that has
+//! come to the wrong broker which broker leads the partition, and gives that broker's address.
 
+use std::collections::BTreeSet;
+
+use super::key_per_partition;
 use super::topology::Topology;
 use crate::broker::state::BrokerShard;
 use crate::net::ConnectionInfo;
@@ -13,33 +16,45 @@ use crate::wire::{fetch, produce};
 /// First version of Fetch that gets hints.
 const FETCH_FROM: i16 = 16;
 
-/// The listener whose addresses a client is told; `None` where there is no other broker.
+/// Adds leader hints to the responses of one connection.
 #[derive(Clone, Copy)]
-pub struct Hints(Option<usize>);
+pub struct Hints {
+    /// The listener whose addresses the client gets. A standalone broker has `None`.
+    listener: Option<usize>,
+}
 
-/// A partition's number, its error, and the place for its leader, if that is to be told.
-type Misdirected<'a> = Option<(i32, ErrorCode, &'a mut Option<CurrentLeader>)>;
+/// A partition whose response should name the leader.
+struct Misdirected<'a> {
+    index: i32,
+    error: ErrorCode,
+    /// The response's field for the leader.
+    hint: &'a mut Option<CurrentLeader>,
+}
 
 impl Hints {
     pub fn of(broker: &BrokerShard, connection: &ConnectionInfo) -> Hints {
-        Hints(broker.shared.cluster.as_ref().map(|_| connection.policy().number))
+        let is_in_cluster = broker.shared.cluster.is_some();
+        Hints { listener: is_in_cluster.then(|| connection.policy().number) }
     }
 
-    /// Names leaders in the responses, and gives their addresses.
+    /// Names the current leaders in a Produce response, and returns their endpoints.
     pub fn for_produce(
         self,
         broker: &BrokerShard,
         topics: &[TopicGroup],
         responses: &mut [produce::PartitionResponse],
     ) -> Vec<NodeEndpoint> {
-        let responses = responses.iter_mut().map(|it| {
-            (it.error == ErrorCode::NotLeaderOrFollower).then_some((
-                it.index,
-                it.error,
-                &mut it.leader,
-            ))
+        let partitions = responses.iter_mut().map(|response| {
+            if response.error != ErrorCode::NotLeaderOrFollower {
+                return None;
+            }
+            Some(Misdirected {
+                index: response.index,
+                error: response.error,
+                hint: &mut response.leader,
+            })
         });
-        self.add(broker, topics, responses)
+        self.add(broker, topics, partitions)
     }
 
     /// Names the current leaders in a Fetch response of this version, and returns their endpoints.
@@ -50,63 +65,65 @@ impl Hints {
         version: i16,
         responses: &mut [fetch::PartitionResponse],
     ) -> Vec<NodeEndpoint> {
-        let responses = responses.iter_mut().map(|it| {
-            let is_misdirected =
-                matches!(it.error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
-            (is_misdirected && FETCH_FROM <= version).then_some((
-                it.index,
-                it.error,
-                &mut it.leader,
-            ))
+        if version < FETCH_FROM {
+            return Vec::new();
+        }
+        let partitions = responses.iter_mut().map(|response| match response.error {
+            error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) => {
+                Some(Misdirected { index: response.index, error, hint: &mut response.leader })
+            }
+            _ => None,
         });
-        self.add(broker, topics, responses)
+        self.add(broker, topics, partitions)
     }
 
     /// Names the current leaders in a response to a share consumer, or -1 where none is known.
     pub fn for_shares(self, broker: &BrokerShard, response: &mut ShareResponse) {
-        const ERROR: ErrorCode = ErrorCode::NotLeaderOrFollower;
+        let error = ErrorCode::NotLeaderOrFollower;
         let mut topics = Vec::new();
-        let mut responses = Vec::new();
-        for ((topic, index), it) in &mut response.partitions {
-            if [it.error, it.acknowledge_error].contains(&Some(ERROR)) {
-                it.leader = Some(CurrentLeader { id: BrokerId(-1), epoch: LeaderEpoch::NONE });
-                topics.push(TopicGroup { key: TopicKey::Id(*topic), partitions: 1 });
-                responses.push(Some((*index, ERROR, &mut it.leader)));
+        let mut partitions = Vec::new();
+        for (&(topic, index), partition) in &mut response.partitions {
+            if partition.error == Some(error) || partition.acknowledge_error == Some(error) {
+                partition.leader =
+                    Some(CurrentLeader { id: BrokerId(-1), epoch: LeaderEpoch::NONE });
+                topics.push(TopicGroup { key: TopicKey::Id(topic), partitions: 1 });
+                partitions.push(Some(Misdirected { index, error, hint: &mut partition.leader }));
             }
         }
-        response.nodes = self.add(broker, &topics, responses.into_iter());
+        response.nodes = self.add(broker, &topics, partitions.into_iter());
     }
 
+    /// Fills in the hints, and returns the endpoints of the leaders that they name. `partitions`
+    /// has an item for each partition of `topics`, which is `None` if that partition needs no hint.
     fn add<'a>(
         self,
         broker: &BrokerShard,
         topics: &[TopicGroup],
-        responses: impl Iterator<Item = Misdirected<'a>>,
+        partitions: impl Iterator<Item = Option<Misdirected<'a>>>,
     ) -> Vec<NodeEndpoint> {
-        let Hints(Some(listener)) = self else { return Vec::new() };
-        let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
-        let mut leaders = std::collections::BTreeSet::new();
+        let Some(listener) = self.listener else { return Vec::new() };
+        let mut leaders = BTreeSet::new();
+        // Most responses need no hint, so the image is only taken for the first one that does.
         let mut image = None;
-        for (key, (index, error, hint)) in
-            keys.zip(responses).filter_map(|(key, it)| Some((key, it?)))
-        {
+        for (key, misdirected) in key_per_partition(topics).zip(partitions) {
+            let Some(Misdirected { index, error, hint }) = misdirected else { continue };
             let Ok(topic) = broker.topic(key) else { continue };
             let image = image.get_or_insert_with(|| broker.newest_image());
+            let Some(newest_topic) = image.topic_by_id(topic.id) else { continue };
             let number = PartitionId(index.cast_unsigned());
-            let partition = image.topic_by_id(topic.id).and_then(|it| it.registration(number));
+            let Some(partition) = newest_topic.registration(number) else { continue };
+
             // A client that is sent back to this broker would come at once, and be refused again,
-            // unless it lacked only the epoch.
-            let is_fenced = error == ErrorCode::FencedLeaderEpoch;
-            let Some(partition) =
-                partition.filter(|it| is_fenced || it.leader != broker.shared.node)
-            else {
+            // unless only its epoch was out of date.
+            if partition.leader == broker.shared.node && error != ErrorCode::FencedLeaderEpoch {
                 continue;
-            };
+            }
             *hint = Some(CurrentLeader { id: partition.leader, epoch: partition.leader_epoch });
             leaders.insert(partition.leader);
         }
+
         let Some(image) = image else { return Vec::new() };
         let topology = Topology::of(&broker.shared, &image, listener);
-        leaders.into_iter().filter_map(|it| topology.alive(it)).collect()
+        leaders.into_iter().filter_map(|leader| topology.live_endpoint(leader)).collect()
     }
 }

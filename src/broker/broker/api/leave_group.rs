@@ -1,12 +1,13 @@
 //! LeaveGroup (13), versions 0 to 5.
 //!
-//! - Up to version 2 one member leaves, and its error is the response's. From 3 on many may, each
-//!   with its own; a static member may be named by its instance id alone.
+//! - Up to version 2, one member leaves, and its error is the error of the response.
+//! - From version 3 on, many members may leave, and each gets its own error. A static member may be
+//!   named by its instance id alone.
 
 use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
-use crate::broker::api::groups::{ask_named, kept, wire};
+use crate::broker::api::groups::{ask_named, owned_string, wire_code};
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Leave;
 use crate::coordinator::group::{GroupResponse, Request};
@@ -25,8 +26,9 @@ pub async fn respond(
         MEMBERS_FROM.. => request.members,
         _ => vec![MemberIdentity::default().with_member_id(request.member_id)],
     };
-    let names = members.iter();
-    let names = names.map(|it| (it.member_id.to_string(), kept(it.group_instance_id.clone())));
+    let names = members.iter().map(|member| {
+        (member.member_id.to_string(), owned_string(member.group_instance_id.clone()))
+    });
     let leave = Leave { group: group.clone(), members: names.collect() };
     match ask_named(broker, &group, Request::Leave(leave)).await {
         Ok(GroupResponse::Leave(outcomes)) => {
@@ -34,7 +36,7 @@ pub async fn respond(
                 MemberResponse::default()
                     .with_member_id(member.member_id)
                     .with_group_instance_id(member.group_instance_id)
-                    .with_error_code(wire(outcome))
+                    .with_error_code(wire_code(outcome))
             });
             LeaveGroupResponse::default().with_members(members.collect())
         }

@@ -1,7 +1,7 @@
 //! ListGroups (16), versions 0 to 5: the groups that this broker coordinates.
 //!
-//! - By state from version 4 on and by type from 5 on, both without regard to case. A state or a
-//!   type that doesn't exist matches nothing.
+//! A request may filter by state from version 4 on, and by type from version 5 on. Both filters
+//! ignore case. A state or a type that doesn't exist matches nothing.
 
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::list_groups_request::ListGroupsRequest;
@@ -28,17 +28,17 @@ pub async fn respond(
         Ok(responses) => responses,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };
-    let listed = responses.into_iter().flat_map(|response| match response {
-        GroupResponse::List(listed) => listed,
+    let groups = responses.into_iter().flat_map(|response| match response {
+        GroupResponse::List(groups) => groups,
         _ => unreachable!("a list is answered as one"),
     });
-    let sees_all = caller.may(Operation::Describe, Resource::Cluster);
-    let is_wanted = |group: &ListedGroup| {
-        matches(&request.states_filter, group.state)
-            && matches(&request.types_filter, group.kind.name())
-            && (sees_all || caller.may(Operation::Describe, Resource::Group(&group.group)))
+    let may_list_all = caller.may(Operation::Describe, Resource::Cluster);
+    let is_selected = |group: &ListedGroup| {
+        passes_filter(&request.states_filter, group.state)
+            && passes_filter(&request.types_filter, group.kind.name())
+            && (may_list_all || caller.may(Operation::Describe, Resource::Group(&group.group)))
     };
-    let groups = listed.filter(is_wanted).map(|group| {
+    let groups = groups.filter(is_selected).map(|group| {
         list_groups_response::ListedGroup::default()
             .with_group_id(GroupId(text(&group.group)))
             .with_protocol_type(text(&group.protocol_type))
@@ -48,6 +48,7 @@ pub async fn respond(
     ListGroupsResponse::default().with_groups(groups.collect())
 }
 
-fn matches(filter: &[StrBytes], word: &str) -> bool {
-    filter.is_empty() || filter.iter().any(|it| it.trim().eq_ignore_ascii_case(word))
+/// An empty filter passes every value.
+fn passes_filter(filter: &[StrBytes], value: &str) -> bool {
+    filter.is_empty() || filter.iter().any(|entry| entry.trim().eq_ignore_ascii_case(value))
 }

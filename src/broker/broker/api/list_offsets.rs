@@ -1,19 +1,29 @@
 //! ListOffsets (2), versions 1 to 11.
 //!
-//! - -1 is the end: the high watermark, or the last stable offset for a client that reads committed
-//!   records. -2 is the log start, -3 the record with the largest timestamp, 0 and up the first
-//!   record at that time or later. -4 is the local start, -5 the last uploaded offset, and -6 the
-//!   first that is still to upload.
-//! - The searches in the bucket run at the same time. One that fails or takes too long is error 56.
-//! - A record at or beyond the end is not shown: it isn't durable, or not committed. As in Kafka
-//!   there is then no response, even when one before it would do.
-//! - The leader epoch that the client believes in is checked from version 4 on.
-//! - A special time that the request's version doesn't have yet is error 35, a partition that is
-//!   asked for twice is error 42.
-//! - In a cluster a request with a replica id gets the end of what is stored for -1. A follower
-//!   answers only the replica id of debugging tools.
-//! - Until a new leader's high watermark has reached its epoch, consumers get error 78 (5 before
-//!   version 5) for the end, and for a search that finds nothing (KIP-207).
+//! The timestamp in a request selects the offset:
+//!
+//! | timestamp | offset |
+//! |---|---|
+//! | 0 and up | the first record at that time or later |
+//! | -1 | the end: the high watermark, or the last stable offset for `read_committed` |
+//! | -2 | the log start |
+//! | -3 | the record with the largest timestamp |
+//! | -4 | the local start |
+//! | -5 | the last uploaded offset |
+//! | -6 | the first offset that is still to be uploaded |
+//!
+//! - A request's searches in the bucket run at the same time. A search that fails or takes too long
+//!   gets KAFKA_STORAGE_ERROR.
+//! - A record at or beyond the end is not shown, because it isn't durable or isn't committed. As in
+//!   Kafka the response then has no offset, even if an earlier record would match.
+//! - The client's leader epoch is checked from version 4 on.
+//! - A special timestamp that the request's version doesn't have yet gets UNSUPPORTED_VERSION. A
+//!   partition that is named twice gets INVALID_REQUEST.
+//! - In a cluster, the end for a request with a replica id is the stored end. A follower answers
+//!   only the replica id of debugging tools.
+//! - Until a new leader's high watermark has reached its epoch, consumers get OFFSET_NOT_AVAILABLE
+//!   for the end, and for a search that finds nothing (KIP-207). Before version 5 they get
+//!   LEADER_NOT_AVAILABLE.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -43,14 +53,17 @@ use crate::wire::topics::TopicKey;
 
 const READ_COMMITTED: i8 = 1;
 
+/// The replica id that consumers send.
 const CONSUMER_REPLICA: i32 = -1;
-/// The time for a search in the bucket. Its downloads go on, and serve the client's next try.
+
+/// The longest wait for a search in the bucket. The search's downloads go on afterwards, and serve
+/// the client's next try.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const NOT_AVAILABLE_FROM: i16 = 5;
 
-/// Where a partition ends for whoever asks.
+/// The kind of offset at which a partition ends for the client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {
     LastStable,
@@ -75,7 +88,7 @@ impl End {
     }
 }
 
-/// Which record a request looks for.
+/// The offset that a request looks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Target {
     Earliest,
@@ -88,10 +101,10 @@ enum Target {
 }
 
 impl Target {
-    /// What a time means in a version of the request; `None` when it means nothing
+    /// Interprets a timestamp. Returns `None` if it has no meaning in this version of the request
     /// (`ReplicaManager#timestampMinSupportedVersion`).
     fn of(timestamp: i64, version: i16) -> Option<Target> {
-        let (target, from) = match timestamp {
+        let (target, first_version) = match timestamp {
             -1 => (Target::Latest, 1),
             -2 => (Target::Earliest, 1),
             -3 => (Target::LargestTimestamp, 7),
@@ -101,37 +114,50 @@ impl Target {
             0.. => (Target::At(Timestamp(timestamp)), 1),
             _ => return None,
         };
-        (from <= version).then_some(target)
+        (first_version <= version).then_some(target)
     }
 }
 
-/// The lookup for one partition, and what limits its response.
-struct Asked {
+/// The request for one partition, as it is sent to the partition's shard.
+struct PartitionQuery {
+    location: Result<Location, ErrorCode>,
+    /// This is `None` if the request's timestamp has no meaning.
+    target: Option<Target>,
+    client_epoch: LeaderEpoch,
+}
+
+/// The lookup for one partition, with the limits on what its response may show.
+struct PartitionLookup {
     target: Target,
     lookup: Lookup,
     end: Offset,
-    /// See [`check_end`].
-    known_end: Result<(), ErrorCode>,
+    /// The result of [`check_end`].
+    end_check: Result<(), ErrorCode>,
 }
 
 enum Lookup {
     Done(Option<FoundRecord>),
-    /// A search in the bucket, whose sender is dropped if it fails.
+    /// A search in the bucket. If it fails, it drops the sender.
     Running(oneshot::Receiver<Option<FoundRecord>>),
 }
 
-impl Asked {
+impl PartitionLookup {
     async fn outcome(self) -> Result<Option<FoundRecord>, ErrorCode> {
-        let found = match self.lookup {
-            Lookup::Done(found) => found,
-            Lookup::Running(found) => found.await.map_err(|_| ErrorCode::KafkaStorageError)?,
+        let record = match self.lookup {
+            Lookup::Done(record) => record,
+            Lookup::Running(search) => search.await.map_err(|_| ErrorCode::KafkaStorageError)?,
         };
-        match (self.target, found.filter(|it| is_shown(self.target, it.1, self.end))) {
-            (Target::Latest, found) | (Target::At(_) | Target::LargestTimestamp, found @ None) => {
-                self.known_end.map(|()| found)
-            }
-            (_, found) => Ok(found),
+        let record = record.filter(|&(_, offset, _)| is_shown(self.target, offset, self.end));
+
+        let depends_on_end = match self.target {
+            Target::Latest => true,
+            Target::At(_) | Target::LargestTimestamp => record.is_none(),
+            _ => false,
+        };
+        if depends_on_end {
+            self.end_check?;
         }
+        Ok(record)
     }
 }
 
@@ -143,45 +169,64 @@ pub async fn respond(
     version: i16,
 ) -> ListOffsetsResponse {
     broker.served().await;
-    let twice = repeated(&request);
+    let duplicates = duplicate_partitions(&request);
     let end = End::of(broker, &request);
-    let may_follow = request.replica_id.0 == DEBUGGING_REPLICA.0;
-    let wanted = request.topics.iter().flat_map(|wanted| {
-        let topic = caller.topic(Operation::Describe, &TopicKey::Name(wanted.name.0.clone()));
+    let may_read_follower = request.replica_id.0 == DEBUGGING_REPLICA.0;
+    let queries = request.topics.iter().flat_map(|requested_topic| {
+        let name = &requested_topic.name.0;
+        let topic = caller.topic(Operation::Describe, &TopicKey::Name(name.clone()));
         let is_denied = matches!(topic, Err(ErrorCode::TopicAuthorizationFailed));
-        let twice = &twice[&wanted.name.0];
-        wanted.partitions.iter().map(move |it| {
-            let location = match twice.contains(&it.partition_index) && !is_denied {
-                true => Err(ErrorCode::InvalidRequest),
-                false => broker.replica_location(topic.as_deref(), it.partition_index),
+        let topic_duplicates = &duplicates[name];
+        requested_topic.partitions.iter().map(move |partition| {
+            let index = partition.partition_index;
+            let location = if topic_duplicates.contains(&index) && !is_denied {
+                Err(ErrorCode::InvalidRequest)
+            } else {
+                broker.replica_location(topic.as_deref(), index)
             };
-            let believed = LeaderEpoch(it.current_leader_epoch);
-            (location, (location, Target::of(it.timestamp, version), believed))
+            let query = PartitionQuery {
+                location,
+                target: Target::of(partition.timestamp, version),
+                client_epoch: LeaderEpoch(partition.current_leader_epoch),
+            };
+            (location, query)
         })
     });
+
     let lookups = broker
-        .visit(wanted, async move |broker, it, (location, target, believed)| {
-            let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
-            check_epoch(believed, it.leader_epoch())?;
-            if it.leadership().is_none() && !may_follow {
+        .visit(queries, async move |broker, partition, query| {
+            let location = query.location?;
+            let target = query.target.ok_or(ErrorCode::UnsupportedVersion)?;
+            check_epoch(query.client_epoch, partition.leader_epoch())?;
+            if partition.leadership().is_none() && !may_read_follower {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
-            check_sound(broker, location?, &it)?;
-            let known_end = check_end(broker, location?, end, version);
-            let lookup = look(broker, location?, &it, end, target).await?;
-            Ok(Asked { target, lookup, end: end.offset_in(&it), known_end })
+            check_sound(broker, location, &partition)?;
+            let end_check = check_end(broker, location, end, version);
+            let lookup = begin_lookup(broker, location, &partition, end, target).await?;
+            Ok(PartitionLookup { target, lookup, end: end.offset_in(&partition), end_check })
         })
         .await;
-    let mut found = Vec::with_capacity(lookups.len());
-    for asked in lookups {
-        found.push(async { asked?.outcome().await }.await);
+
+    // All searches in the bucket have begun before the first is awaited.
+    let mut outcomes = Vec::with_capacity(lookups.len());
+    for lookup in lookups {
+        let outcome = match lookup {
+            Ok(lookup) => lookup.outcome().await,
+            Err(code) => Err(code),
+        };
+        outcomes.push(outcome);
     }
-    let mut found = found.into_iter();
-    let topics = request.topics.into_iter().map(|wanted| {
-        let partitions = wanted.partitions.iter().zip(&mut found);
-        let partitions =
-            partitions.map(|(it, found)| describe(it.partition_index, found)).collect();
-        ListOffsetsTopicResponse::default().with_name(wanted.name).with_partitions(partitions)
+
+    let mut outcomes = outcomes.into_iter();
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .zip(&mut outcomes)
+            .map(|(partition, outcome)| describe(partition.partition_index, outcome))
+            .collect();
+        ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
@@ -196,31 +241,40 @@ fn check_end(
     match broker.check_latest_offset(location) {
         Err(_) if end == End::Stored => Ok(()),
         Err(_) if version < NOT_AVAILABLE_FROM => Err(ErrorCode::LeaderNotAvailable),
-        checked => checked,
+        outcome => outcome,
     }
 }
 
-/// Partitions of each topic that the request names more than once.
-fn repeated(request: &ListOffsetsRequest) -> HashMap<StrBytes, HashSet<i32>> {
-    let mut by_topic: HashMap<StrBytes, (HashSet<i32>, HashSet<i32>)> = HashMap::new();
-    for topic in &request.topics {
-        let (seen, twice) = by_topic.entry(topic.name.0.clone()).or_default();
-        let indexes = topic.partitions.iter().map(|it| it.partition_index);
-        twice.extend(indexes.filter(|index| !seen.insert(*index)));
+/// For each topic of the request, the partitions that the request names more than once.
+fn duplicate_partitions(request: &ListOffsetsRequest) -> HashMap<StrBytes, HashSet<i32>> {
+    #[derive(Default)]
+    struct Indexes {
+        distinct: HashSet<i32>,
+        duplicates: HashSet<i32>,
     }
-    by_topic.into_iter().map(|(topic, (_, twice))| (topic, twice)).collect()
+
+    let mut by_topic: HashMap<StrBytes, Indexes> = HashMap::new();
+    for topic in &request.topics {
+        let indexes = by_topic.entry(topic.name.0.clone()).or_default();
+        for partition in &topic.partitions {
+            if !indexes.distinct.insert(partition.partition_index) {
+                indexes.duplicates.insert(partition.partition_index);
+            }
+        }
+    }
+    by_topic.into_iter().map(|(topic, indexes)| (topic, indexes.duplicates)).collect()
 }
 
 fn describe(
     index: i32,
-    found: Result<Option<FoundRecord>, ErrorCode>,
+    outcome: Result<Option<FoundRecord>, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default()
         .with_partition_index(index)
         .with_timestamp(-1)
         .with_offset(-1)
         .with_leader_epoch(-1);
-    match found {
+    match outcome {
         Ok(Some((timestamp, offset, epoch))) => response
             .with_timestamp(timestamp.0)
             .with_offset(offset.to_wire())
@@ -230,7 +284,7 @@ fn describe(
     }
 }
 
-async fn look(
+async fn begin_lookup(
     broker: &BrokerShard,
     location: Location,
     partition: &Partition,
@@ -239,27 +293,28 @@ async fn look(
 ) -> Result<Lookup, ErrorCode> {
     let log_start = partition.cursors().log_start;
     let local_start = partition.cell().log().local_start();
-    let uploaded_end = partition.cell().log().catalog().map(|it| it.end);
-    let at = |offset| (Timestamp::NONE, offset, partition.epoch_of(offset));
-    let found = match target {
+    let uploaded_end = partition.cell().log().catalog().map(|catalog| catalog.end);
+    let record_at = |offset| (Timestamp::NONE, offset, partition.epoch_of(offset));
+    let record = match target {
         Target::Latest => {
             Some((Timestamp::NONE, end.offset_in(partition), partition.leader_epoch()))
         }
-        Target::Earliest => Some(at(log_start)),
-        Target::EarliestLocal => Some(at(local_start)),
-        Target::LastUploaded => uploaded_end.map(|it| at(Offset(it.0 - 1))),
+        Target::Earliest => Some(record_at(log_start)),
+        Target::EarliestLocal => Some(record_at(local_start)),
+        Target::LastUploaded => uploaded_end.map(|offset| record_at(Offset(offset.0 - 1))),
         Target::FirstToUpload => {
             let tiering =
-                broker.image().topic_by_id(location.topic).map(|it| tiering_of(broker, it));
+                broker.image().topic_by_id(location.topic).map(|topic| tiering_of(broker, topic));
             let is_tiered = matches!(tiering, Some(Tiering::On(_) | Tiering::ReadOnly));
-            is_tiered.then(|| at(uploaded_end.unwrap_or(log_start)))
+            is_tiered.then(|| record_at(uploaded_end.unwrap_or(log_start)))
         }
         Target::LargestTimestamp | Target::At(_) => return search(broker, partition, target).await,
     };
-    Ok(Lookup::Done(found))
+    Ok(Lookup::Done(record))
 }
 
-/// The local search comes first, so that a segment that is evicted meanwhile is not passed over.
+/// Searches by timestamp, first in the local segments and then in the bucket. In this order, a
+/// segment that is evicted meanwhile is not missed.
 async fn search(
     broker: &BrokerShard,
     partition: &Partition,
@@ -274,30 +329,34 @@ async fn search(
         broker.log_client_fault(|| format!("{}: {error}", partition.directory().display()));
         errors::of_read(&error)
     })?;
-    let least = time.or(local.map(|it| it.0)).unwrap_or(Timestamp::NONE);
-    if !partition.cell().log().may_have_remote_time(least) {
+
+    // The bucket matters only if it may have a record with at least this timestamp.
+    let local_timestamp = local.map(|(timestamp, ..)| timestamp);
+    let timestamp_min = time.or(local_timestamp).unwrap_or(Timestamp::NONE);
+    if !partition.cell().log().may_have_remote_time(timestamp_min) {
         return Ok(Lookup::Done(local));
     }
+
     let tier = broker.shared.tier.clone().ok_or(ErrorCode::KafkaStorageError)?;
     let partition = partition.clone();
-    let (done, found) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     runtime::spawn(async move {
-        let remote = timeout(SEARCH_WAIT_MAX, async {
+        let remote_search = timeout(SEARCH_WAIT_MAX, async {
             match RemoteReader::new(&tier, &partition) {
-                Some(reader) if time.is_some() => reader.first_from(least).await,
-                Some(reader) => reader.first_of_largest(least).await,
+                Some(reader) if time.is_some() => reader.first_from(timestamp_min).await,
+                Some(reader) => reader.first_of_largest(timestamp_min).await,
                 None => Ok(None),
             }
         });
-        if let Ok(Ok(remote)) = remote.await {
+        if let Ok(Ok(remote)) = remote_search.await {
             // The request's connection may have ended.
-            let _ = done.send(remote.or(local));
+            let _ = sender.send(remote.or(local));
         }
     });
-    Ok(Lookup::Running(found))
+    Ok(Lookup::Running(receiver))
 }
 
-/// Whether a client may see the offset: a record that is found lies before the end.
+/// Whether a client may see the offset. A record that a search has found must lie before the end.
 fn is_shown(target: Target, offset: Offset, end: Offset) -> bool {
     match target {
         Target::Earliest

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments (46), version 0: nothing is ever moving.
+//! ListPartitionReassignments (46), version 0. A standalone server never has a reassignment in
+//! progress, so the list is empty.
 
 use kafka_protocol::messages::ListPartitionReassignmentsResponse;
 

@@ -1,9 +1,9 @@
 //! ListTransactions (66), versions 0 to 2: the transactional ids of all shards.
 //!
-//! - States that nobody knows are named in the response.
-//! - Only transactions that have been open for longer than `duration_filter` (version 1 on).
-//! - Only ids that a pattern matches as a whole (version 2 on); a pattern that is none is
-//!   INVALID_REGULAR_EXPRESSION. The syntax is RE2/J's.
+//! - The response lists the states in the request's filter that do not exist.
+//! - From version 1 on, `duration_filter` selects the transactions that have been open for longer.
+//! - From version 2 on, a pattern selects the ids that it matches as a whole. The syntax is that of
+//!   RE2/J, and an invalid pattern gets INVALID_REGULAR_EXPRESSION.
 
 use std::collections::BTreeSet;
 
@@ -32,23 +32,25 @@ pub async fn respond(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     broker.served().await;
-    let (filter, unknown) = filter(&request);
-    let ask = move || Request::List(filter.clone());
-    let responses = match TRANSACTIONS.list_all(broker, ask).await {
+    let (filter, unknown_states) = parse_filter(&request);
+    let make_request = move || Request::List(filter.clone());
+    let responses = match TRANSACTIONS.list_all(broker, make_request).await {
         Ok(responses) => responses,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };
-    let listed = responses.into_iter().flat_map(|response| match response {
-        TxnResponse::Listed(listed) => listed,
+
+    let transactions = responses.into_iter().flat_map(|response| match response {
+        TxnResponse::Listed(transactions) => transactions,
         other => unreachable!("no answer to this question: {other:?}"),
     });
-    let listed =
-        listed.filter(|it| caller.may(Operation::Describe, Resource::TransactionalId(&it.id)));
+    let visible = transactions.filter(|transaction| {
+        caller.may(Operation::Describe, Resource::TransactionalId(&transaction.id))
+    });
     let pattern = request.transactional_id_pattern.as_deref().unwrap_or_default();
-    match matching(listed.collect(), pattern) {
-        Ok(listed) => ListTransactionsResponse::default()
-            .with_unknown_state_filters(unknown)
-            .with_transaction_states(listed.iter().map(state).collect()),
+    match matching(visible.collect(), pattern) {
+        Ok(transactions) => ListTransactionsResponse::default()
+            .with_unknown_state_filters(unknown_states)
+            .with_transaction_states(transactions.iter().map(describe).collect()),
         Err(why) => {
             broker.log_client_fault(|| {
                 format!("ListTransactions: the pattern {pattern} is refused: {why}")
@@ -59,20 +61,22 @@ pub async fn respond(
     }
 }
 
-fn state(it: &Listed) -> TransactionState {
+fn describe(transaction: &Listed) -> TransactionState {
     TransactionState::default()
-        .with_transactional_id(TransactionalId(text(&it.id)))
-        .with_producer_id(it.producer_id.0.into())
-        .with_transaction_state(text(it.state.name()))
+        .with_transactional_id(TransactionalId(text(&transaction.id)))
+        .with_producer_id(transaction.producer_id.0.into())
+        .with_transaction_state(text(transaction.state.name()))
 }
 
-fn filter(request: &ListTransactionsRequest) -> (Filter, Vec<StrBytes>) {
+/// Returns the request's filter, and the names in it that are no state of a transaction.
+fn parse_filter(request: &ListTransactionsRequest) -> (Filter, Vec<StrBytes>) {
     let mut states = BTreeSet::new();
-    let mut unknown = Vec::new();
+    let mut unknown_states = Vec::new();
     for name in &request.state_filters {
-        match State::ALL.into_iter().find(|state| state.name() == name.as_str()) {
-            Some(state) => drop(states.insert(state)),
-            None => unknown.push(name.clone()),
+        if let Some(state) = State::ALL.into_iter().find(|state| state.name() == name.as_str()) {
+            states.insert(state);
+        } else {
+            unknown_states.push(name.clone());
         }
     }
     let filter = Filter {
@@ -80,17 +84,17 @@ fn filter(request: &ListTransactionsRequest) -> (Filter, Vec<StrBytes>) {
         states: (!request.state_filters.is_empty()).then_some(states),
         duration_ms: request.duration_filter,
     };
-    (filter, unknown)
+    (filter, unknown_states)
 }
 
-/// An empty pattern leaves no id out.
-fn matching(listed: Vec<Listed>, pattern: &str) -> Result<Vec<Listed>, PatternError> {
+/// Keeps the transactions whose id the pattern matches. An empty pattern matches every id.
+fn matching(transactions: Vec<Listed>, pattern: &str) -> Result<Vec<Listed>, PatternError> {
     if pattern.is_empty() {
-        return Ok(listed);
+        return Ok(transactions);
     }
     let mut pattern = Pattern::new(pattern, Subject::Text)?;
     let mut matching = Vec::new();
-    for transaction in listed {
+    for transaction in transactions {
         if pattern.matches(&transaction.id)? {
             matching.push(transaction);
         }
@@ -121,10 +125,10 @@ mod tests {
     fn states_that_nobody_knows_are_named() {
         let request = ListTransactionsRequest::default()
             .with_state_filters(vec![text("Ongoing"), text("Lost")]);
-        let (found, unknown) = filter(&request);
-        assert_eq!(found.states, Some([State::Ongoing].into()));
+        let (filter, unknown) = parse_filter(&request);
+        assert_eq!(filter.states, Some([State::Ongoing].into()));
         assert_eq!(unknown, [text("Lost")]);
-        let (found, _) = filter(&ListTransactionsRequest::default());
-        assert_eq!(found.states, None);
+        let (filter, _) = parse_filter(&ListTransactionsRequest::default());
+        assert_eq!(filter.states, None);
     }
 }

@@ -1,11 +1,14 @@
 //! Metadata (3), versions 0 to 13: brokers, topics, leaders.
 //!
-//! - Topics: null means all; an empty list means all in version 0 and none later. By id from
-//!   version 10 in the response and 12 in the request, where the name is then null.
-//! - Brokers and replicas are as `topology` has them for the request's listener.
-//! - A topic asked for by name that isn't there is made, when the broker allows it and the request
-//!   doesn't forbid it (version 4 on). A standalone broker's response already shows it, unlike
-//!   Kafka's. None is made of those that would have more than 10,000 partitions together.
+//! - A null list of topics asks for all topics. An empty list asks for all in version 0, and for
+//!   none in later versions.
+//! - The response has topic ids from version 10 on. From version 12 on, a request may name a topic
+//!   by id, with a null name.
+//! - Brokers and replicas are reported as `topology` has them for the request's listener.
+//! - A missing topic that is requested by name is created, if the broker allows that and the
+//!   request doesn't forbid it (from version 4 on). Unlike Kafka's, a standalone broker's response
+//!   already shows the new topic. If the missing topics would have more than 10,000 partitions
+//!   together, none is created.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -46,147 +49,176 @@ pub async fn respond(
     version: i16,
 ) -> MetadataResponse {
     broker.served().await;
-    let of_topics = request.include_topic_authorized_operations;
-    let of_cluster = request.include_cluster_authorized_operations;
-    let mut wanted = wanted(request.topics, version);
-    let creates = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
+    let mut selection = topic_selection(request.topics, version);
+    let may_create = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
-    if let TopicSelection::Listed(listed) = &mut wanted {
+    if let TopicSelection::Listed(requested) = &mut selection {
         let image = broker.image_for_clients();
-        denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
-        if creates {
-            create_missing(broker, caller, listed).await;
+        denied = requested
+            .extract_if(.., |topic| authorize(&image, caller, topic, may_create).is_err())
+            .collect();
+        if may_create {
+            create_missing(broker, caller, requested).await;
         }
     }
+
     let image = broker.image_for_clients();
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
     let view = View { topology, version };
-    let is_visible =
-        |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
-    let mut topics: Vec<_> = match wanted {
-        TopicSelection::All => {
-            image.topics().filter(is_visible).map(|topic| describe(view, topic)).collect()
-        }
-        TopicSelection::Listed(listed) => {
-            listed.into_iter().map(|topic| find(view, &image, topic)).collect()
+    let mut topics: Vec<_> = match selection {
+        TopicSelection::All => image
+            .topics()
+            .filter(|topic| caller.may(Operation::Describe, Resource::Topic(topic.name.as_str())))
+            .map(|topic| describe(view, topic))
+            .collect(),
+        TopicSelection::Listed(requested) => {
+            requested.into_iter().map(|topic| describe_requested(view, &image, topic)).collect()
         }
     };
+    let include_topic_operations = request.include_topic_authorized_operations;
     for topic in &mut topics {
         let Some(name) = &topic.name else { continue };
-        topic.topic_authorized_operations = caller.operations(of_topics, Resource::Topic(name));
+        topic.topic_authorized_operations =
+            caller.authorized_operations(include_topic_operations, Resource::Topic(name));
     }
     topics.extend(denied.into_iter().map(deny));
-    let alive = topology.brokers().into_iter().filter(|(_, is_fenced)| !is_fenced);
+
+    let live_brokers = topology.brokers().into_iter().filter(|node| !node.is_fenced);
+    let include_cluster_operations = request.include_cluster_authorized_operations;
+    let cluster_operations =
+        caller.authorized_operations(include_cluster_operations, Resource::Cluster);
     MetadataResponse::default()
-        .with_brokers(alive.map(|(it, _)| describe_broker(&it)).collect())
+        .with_brokers(live_brokers.map(|node| describe_broker(&node.endpoint)).collect())
         .with_cluster_id(Some(text(&broker.shared.cluster_id)))
         .with_controller_id(broker_id(topology.controller_id()))
         .with_topics(topics)
-        .with_cluster_authorized_operations(caller.operations(of_cluster, Resource::Cluster))
+        .with_cluster_authorized_operations(cluster_operations)
 }
 
-/// What the client sees of the brokers, and the version of its request.
+/// The brokers that the client sees, and the version of its request.
 #[derive(Clone, Copy)]
 struct View<'a> {
     topology: Topology<'a>,
     version: i16,
 }
 
-/// Which topics a request wants to see.
+/// The topics that a request asks for.
 enum TopicSelection {
     All,
     Listed(Vec<MetadataRequestTopic>),
 }
 
-fn wanted(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> TopicSelection {
+fn topic_selection(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> TopicSelection {
     match topics {
         None => TopicSelection::All,
-        Some(listed) if listed.is_empty() && version == 0 => TopicSelection::All,
-        Some(listed) => TopicSelection::Listed(once_each(listed)),
+        Some(topics) if topics.is_empty() && version == 0 => TopicSelection::All,
+        Some(topics) => TopicSelection::Listed(distinct_topics(topics)),
     }
 }
 
-/// As Kafka, which makes a set of them: a topic may have many partitions, and its name is short.
-fn once_each(mut listed: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
-    let mut seen = HashSet::with_capacity(listed.len());
-    listed.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
-    listed
+/// Removes duplicates, as Kafka does. A name is short, but its topic may have many partitions.
+fn distinct_topics(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+    let mut keys = HashSet::with_capacity(topics.len());
+    topics.retain(|topic| keys.insert((topic.name.clone(), topic.topic_id)));
+    topics
 }
 
-/// The right to know of a topic, and to make it if asking would.
+/// Requires the right to describe a topic, and the right to create it if the request would do so.
 fn authorize(
     image: &Image,
     caller: Caller<'_>,
-    wanted: &MetadataRequestTopic,
-    creates: bool,
+    requested: &MetadataRequestTopic,
+    may_create: bool,
 ) -> Result<(), ErrorCode> {
-    let by_id = || Some(image.topic_by_id(TopicId(wanted.topic_id.into_bytes()))?.name.as_str());
-    let Some(name) = wanted.name.as_ref().map(|it| it.as_str()).or_else(by_id) else {
-        return Ok(());
+    let name = match &requested.name {
+        Some(name) => name.as_str(),
+        None => match image.topic_by_id(TopicId(requested.topic_id.into_bytes())) {
+            Some(topic) => topic.name.as_str(),
+            None => return Ok(()),
+        },
     };
     caller.check(Operation::Describe, Resource::Topic(name))?;
-    if creates && image.topic(name).is_none() {
+    if may_create && image.topic(name).is_none() {
         caller.check_either(Operation::Create, Operation::Create, Resource::Topic(name))?;
     }
     Ok(())
 }
 
-/// Only what the request has said: no id for a name, no name for an id.
-fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
-    missing(ErrorCode::TopicAuthorizationFailed)
-        .with_name(wanted.name)
-        .with_topic_id(wanted.topic_id)
+/// The response for a denied topic. It repeats only what the request has said, and so reveals no id
+/// for a name and no name for an id.
+fn deny(requested: MetadataRequestTopic) -> MetadataResponseTopic {
+    topic_error(ErrorCode::TopicAuthorizationFailed)
+        .with_name(requested.name)
+        .with_topic_id(requested.topic_id)
 }
 
-/// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
-/// response, which looks again.
+/// Creates the missing topics that were requested by name. A failure needs no result, because the
+/// response looks the topics up again.
 async fn create_missing(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
-    listed: &[MetadataRequestTopic],
+    requested: &[MetadataRequestTopic],
 ) {
     let image = broker.image();
-    let missing = listed.iter().filter_map(|topic| topic.name.as_ref()).filter_map(|name| {
-        let is_missing = image.topic(name.as_str()).is_none();
-        is_missing.then(|| TopicName::new(name.as_str()).ok()).flatten()
-    });
-    let (internal, mut wanted): (Vec<_>, Vec<_>) = missing.partition(TopicName::is_internal);
-    wanted.dyn_sort();
-    wanted.dedup();
+    let mut internal_names = Vec::new();
+    let mut names = Vec::new();
+    for topic in requested {
+        let Some(name) = &topic.name else { continue };
+        if image.topic(name.as_str()).is_some() {
+            continue;
+        }
+        let Ok(name) = TopicName::new(name.as_str()) else { continue };
+        if name.is_internal() {
+            internal_names.push(name);
+        } else {
+            names.push(name);
+        }
+    }
+    names.dyn_sort();
+    names.dedup();
+
     if broker.shared.cluster.is_some() {
-        let kinds = internal.iter().filter_map(Kind::of_topic);
-        kinds.for_each(|kind| automatic_topics::create_internal(broker, kind));
-        return automatic_topics::create(broker, Requester::of(caller.connection), wanted);
-    }
-    if wanted.is_empty() {
+        for kind in internal_names.iter().filter_map(Kind::of_topic) {
+            automatic_topics::create_internal(broker, kind);
+        }
+        automatic_topics::create(broker, Requester::of(caller.connection), names);
         return;
     }
-    let partitions = u64_of(wanted.len()) * u64::from(broker.shared.config.partitions_default);
+
+    if names.is_empty() {
+        return;
+    }
+    let partitions = u64_of(names.len()) * u64::from(broker.shared.config.partitions_default);
     if let Err(refusal) = new_topics::check_at_once(partitions) {
-        broker.log_client_fault(|| format!("{} topics are not made: {refusal}", wanted.len()));
+        broker.log_client_fault(|| format!("{} topics are not made: {refusal}", names.len()));
         return;
     }
-    let topics = wanted.into_iter().map(|name| new_topics::automatic(name, &broker.shared.config));
-    for refusal in broker.create_topics(topics.collect()).await.into_iter().filter_map(Result::err)
-    {
-        // Of two clients that ask for one new topic at a time, one finds it made.
-        if refusal.code != ErrorCode::TopicAlreadyExists {
+    let topics = names.into_iter().map(|name| new_topics::automatic(name, &broker.shared.config));
+    for outcome in broker.create_topics(topics.collect()).await {
+        // If two clients ask for the same new topic at once, one of them finds that it exists.
+        if let Err(refusal) = outcome
+            && refusal.code != ErrorCode::TopicAlreadyExists
+        {
             broker.log_client_fault(|| format!("automatic creation of a topic failed: {refusal}"));
         }
     }
 }
 
-fn find(view: View<'_>, image: &Image, wanted: MetadataRequestTopic) -> MetadataResponseTopic {
-    match wanted.name {
+fn describe_requested(
+    view: View<'_>,
+    image: &Image,
+    requested: MetadataRequestTopic,
+) -> MetadataResponseTopic {
+    match requested.name {
         Some(name) => match image.topic(name.as_str()) {
             Some(topic) => describe(view, topic),
-            None => missing(unknown_name(name.as_str())).with_name(Some(name)),
+            None => topic_error(unknown_name(name.as_str())).with_name(Some(name)),
         },
-        None => match image.topic_by_id(TopicId(wanted.topic_id.into_bytes())) {
+        None => match image.topic_by_id(TopicId(requested.topic_id.into_bytes())) {
             Some(topic) => describe(view, topic),
-            None => {
-                missing(ErrorCode::UnknownTopicId).with_name(None).with_topic_id(wanted.topic_id)
-            }
+            None => topic_error(ErrorCode::UnknownTopicId)
+                .with_name(None)
+                .with_topic_id(requested.topic_id),
         },
     }
 }
@@ -198,7 +230,7 @@ fn unknown_name(name: &str) -> ErrorCode {
     }
 }
 
-fn missing(error: ErrorCode) -> MetadataResponseTopic {
+fn topic_error(error: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic::default()
         .with_error_code(error.to_wire())
         .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
@@ -206,8 +238,8 @@ fn missing(error: ErrorCode) -> MetadataResponseTopic {
 
 fn describe(view: View<'_>, topic: &Arc<Topic>) -> MetadataResponseTopic {
     let partitions = topic.registrations.iter().zip(0..);
-    let partitions =
-        partitions.map(|(it, index)| describe_partition(view, it).with_partition_index(index));
+    let partitions = partitions
+        .map(|(partition, index)| describe_partition(view, partition).with_partition_index(index));
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(Uuid::from_bytes(topic.id.0))
@@ -221,24 +253,24 @@ fn describe_partition<'a>(
     partition: &'a Registration,
 ) -> MetadataResponsePartition {
     let replicas = topology.replicas(partition);
-    let mut all = broker_ids(replicas.all);
+    let mut replica_ids = broker_ids(replicas.all);
     let mut isr = broker_ids(replicas.isr);
     // Clients of version 0 expect every replica among the brokers.
     if version == 0 {
-        all.retain(|it| topology.alive(BrokerId(it.0)).is_some());
-        isr.retain(|it| all.contains(it));
+        replica_ids.retain(|id| topology.live_endpoint(BrokerId(id.0)).is_some());
+        isr.retain(|id| replica_ids.contains(id));
     }
     let error = match replicas.leader {
         Err(code) if LISTENER_NOT_FOUND_FROM <= version => code,
         Err(_) => ErrorCode::LeaderNotAvailable,
-        Ok(_) if all.len() < replicas.all.len() => ErrorCode::ReplicaNotAvailable,
+        Ok(_) if replica_ids.len() < replicas.all.len() => ErrorCode::ReplicaNotAvailable,
         Ok(_) => ErrorCode::None,
     };
     MetadataResponsePartition::default()
         .with_error_code(error.to_wire())
         .with_leader_id(broker_id(replicas.leader.unwrap_or(BrokerId(-1))))
         .with_leader_epoch(partition.leader_epoch.0)
-        .with_replica_nodes(all)
+        .with_replica_nodes(replica_ids)
         .with_isr_nodes(isr)
         .with_offline_replicas(broker_ids(&replicas.offline))
 }
@@ -257,11 +289,10 @@ mod tests {
 
     #[test]
     fn null_means_all_and_an_empty_list_none_except_in_version_0() {
-        assert!(matches!(wanted(None, 1), TopicSelection::All));
-        assert!(matches!(wanted(Some(Vec::new()), 0), TopicSelection::All));
-        assert!(
-            matches!(wanted(Some(Vec::new()), 1), TopicSelection::Listed(list) if list.is_empty())
-        );
+        assert!(matches!(topic_selection(None, 1), TopicSelection::All));
+        assert!(matches!(topic_selection(Some(Vec::new()), 0), TopicSelection::All));
+        let selection = topic_selection(Some(Vec::new()), 1);
+        assert!(matches!(selection, TopicSelection::Listed(list) if list.is_empty()));
     }
 
     #[test]

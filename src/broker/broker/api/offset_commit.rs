@@ -1,9 +1,10 @@
 //! OffsetCommit (8), versions 2 to 10.
 //!
-//! - A topic or partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION (UNKNOWN_TOPIC_ID from
-//!   version 10 on, which names topics by id); the others are committed all the same.
+//! - A topic or partition that does not exist gets UNKNOWN_TOPIC_OR_PARTITION. From version 10 on,
+//!   topics are named by id, and an unknown one gets UNKNOWN_TOPIC_ID. The offsets of the other
+//!   partitions are still committed.
 //! - Versions 2 to 4 may say for how long offsets are kept.
-//! - From version 9 on an unknown group is GROUP_ID_NOT_FOUND, not ILLEGAL_GENERATION.
+//! - From version 9 on, an unknown group gets GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION.
 //! - The response waits until the offsets are as durable as `__consumer_offsets` promises.
 
 use kafka_protocol::messages::offset_commit_request::{
@@ -14,7 +15,7 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{ask, code, identity, kept, wire};
+use crate::broker::api::groups::{ask, error_code, identity, owned_string, wire_code};
 use crate::broker::api::topic_name;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -48,6 +49,7 @@ pub async fn respond(
     for topic in request.topics {
         topics.push(look_up(caller, topic, version, &mut offsets));
     }
+
     let outcomes = if offsets.is_empty() {
         Vec::new()
     } else {
@@ -62,12 +64,15 @@ pub async fn respond(
             offsets,
         };
         match ask(broker, &group, Request::Commit(commit)).await {
-            Ok(GroupResponse::Commit(Ok(outcomes))) => outcomes.into_iter().map(wire).collect(),
-            Ok(GroupResponse::Commit(Err(error))) => vec![code(error).to_wire(); count],
+            Ok(GroupResponse::Commit(Ok(outcomes))) => {
+                outcomes.into_iter().map(wire_code).collect()
+            }
+            Ok(GroupResponse::Commit(Err(error))) => vec![error_code(error).to_wire(); count],
             Ok(_) => unreachable!("a commit is answered as one"),
             Err(code) => vec![code.to_wire(); count],
         }
     };
+
     let mut outcomes = outcomes.into_iter();
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.error_code == PENDING {
@@ -77,27 +82,28 @@ pub async fn respond(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Stands for an outcome that the coordinator decides; no error has this number.
+/// The placeholder for an error code that the coordinator has yet to decide. No real error has it.
 const PENDING: i16 = i16::MAX;
 
-/// The response to a topic as far as the image decides it; what it doesn't goes to `offsets`.
+/// Builds the response for a topic as far as the metadata decides it. Each valid partition gets
+/// [`PENDING`], and its offset is added to `offsets` for the coordinator.
 fn look_up(
     caller: Caller<'_>,
-    wanted: OffsetCommitRequestTopic,
+    requested: OffsetCommitRequestTopic,
     version: i16,
     offsets: &mut Vec<NewOffset>,
 ) -> OffsetCommitResponseTopic {
     let key = match version {
-        IDS_FROM.. => TopicKey::Id(TopicId(wanted.topic_id.into_bytes())),
-        _ => TopicKey::Name(wanted.name.0.clone()),
+        IDS_FROM.. => TopicKey::Id(TopicId(requested.topic_id.into_bytes())),
+        _ => TopicKey::Name(requested.name.0.clone()),
     };
     let topic = caller.topic(Operation::Read, &key);
-    let name = topic.as_ref().map_or(wanted.name, |topic| topic_name(&topic.name));
-    let partitions = wanted.partitions.into_iter().map(|partition| {
+    let name = topic.as_ref().map_or(requested.name, |topic| topic_name(&topic.name));
+    let partitions = requested.partitions.into_iter().map(|partition| {
         let index = partition.partition_index;
         let error_code = match &topic {
             Err(code) => code.to_wire(),
-            Ok(topic) if has(topic, index) => {
+            Ok(topic) if has_partition(topic, index) => {
                 let topic_id = if version >= IDS_FROM { topic.id } else { TopicId::ZERO };
                 offsets.push(new_offset(topic, topic_id, partition));
                 PENDING
@@ -111,11 +117,11 @@ fn look_up(
     OffsetCommitResponseTopic::default()
         .with_partitions(partitions.collect())
         .with_name(name)
-        .with_topic_id(wanted.topic_id)
+        .with_topic_id(requested.topic_id)
 }
 
-fn has(topic: &Topic, partition: i32) -> bool {
-    u32::try_from(partition).is_ok_and(|it| topic.leader_epoch(PartitionId(it)).is_some())
+fn has_partition(topic: &Topic, partition: i32) -> bool {
+    u32::try_from(partition).is_ok_and(|number| topic.leader_epoch(PartitionId(number)).is_some())
 }
 
 fn new_offset(
@@ -129,6 +135,6 @@ fn new_offset(
         partition: partition.partition_index,
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
-        metadata: kept(partition.committed_metadata),
+        metadata: owned_string(partition.committed_metadata),
     }
 }

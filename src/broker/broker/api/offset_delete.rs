@@ -1,7 +1,8 @@
-//! OffsetDelete (47), version 0: offsets of topics that the group's members don't subscribe to.
+//! OffsetDelete (47), version 0: deletes a group's offsets in topics that its members don't
+//! subscribe to.
 //!
-//! A topic or partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION; what nobody has committed
-//! is deleted without an error.
+//! A topic or partition that does not exist gets UNKNOWN_TOPIC_OR_PARTITION. Deleting an offset
+//! that was never committed succeeds.
 
 use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_response::{
@@ -9,7 +10,7 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{ask_named, code, wire};
+use crate::broker::api::groups::{ask_named, error_code, wire_code};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::existing;
 use crate::coordinator::group::request::DeleteOffsets;
@@ -27,27 +28,32 @@ pub async fn respond(
     broker.served().await;
     let group = request.group_id.0.to_string();
     let keys = request.topics.iter().map(|topic| TopicKey::Name(topic.name.0.clone()));
-    let found: Vec<_> = keys.map(|key| caller.topic(Operation::Read, &key)).collect();
+    let lookups: Vec<_> = keys.map(|key| caller.topic(Operation::Read, &key)).collect();
     let mut partitions = Vec::new();
-    for (topic, found) in request.topics.iter().zip(&found) {
-        let name = topic.name.as_str();
-        let numbers = topic.partitions.iter().map(|it| it.partition_index);
-        let there = numbers.filter(|number| existing(found.as_deref(), *number).is_ok());
-        partitions.extend(there.map(|number| (name.to_owned(), number)));
+    for (topic, lookup) in request.topics.iter().zip(&lookups) {
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            if existing(lookup.as_deref(), index).is_ok() {
+                partitions.push((topic.name.as_str().to_owned(), index));
+            }
+        }
     }
+
     let delete = DeleteOffsets { group: group.clone(), partitions };
     let refused = |code: ErrorCode| OffsetDeleteResponse::default().with_error_code(code.to_wire());
     let mut outcomes = match ask_named(broker, &group, Request::DeleteOffsets(delete)).await {
         Ok(GroupResponse::DeleteOffsets(Ok(outcomes))) => outcomes.into_iter(),
-        Ok(GroupResponse::DeleteOffsets(Err(error))) => return refused(code(error)),
+        Ok(GroupResponse::DeleteOffsets(Err(error))) => return refused(error_code(error)),
         Ok(_) => unreachable!("a deletion is answered as one"),
         Err(code) => return refused(code),
     };
-    let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
+
+    // The coordinator has returned one outcome for each partition that exists.
+    let topics = request.topics.into_iter().zip(lookups).map(|(topic, lookup)| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let error = match existing(found.as_deref(), index) {
-                Ok(_) => wire(outcomes.next().expect("every offset has its outcome")),
+            let error = match existing(lookup.as_deref(), index) {
+                Ok(_) => wire_code(outcomes.next().expect("every offset has its outcome")),
                 Err(code) => code.to_wire(),
             };
             OffsetDeleteResponsePartition::default()

@@ -1,13 +1,14 @@
 //! OffsetFetch (9), versions 1 to 10.
 //!
-//! - One group up to version 7, many from 8 on. No list of topics means all, from version 2 on; an
-//!   empty one in version 1 is none.
-//! - What nobody has committed is offset -1 without an error.
-//! - From version 7 on a client may refuse offsets that an open transaction is about to change:
-//!   UNSTABLE_OFFSET_COMMIT.
-//! - Errors of a group stand at its partitions in version 1, and once from version 2 on.
+//! - A request names one group up to version 7, and many from version 8 on.
+//! - From version 2 on, a null list of topics asks for all topics. In version 1 an empty list asks
+//!   for none.
+//! - A partition without a committed offset gets offset -1 and no error.
+//! - From version 7 on, a client may ask for stable offsets. An offset that an open transaction is
+//!   about to change then gets UNSTABLE_OFFSET_COMMIT.
+//! - In version 1, a group's error is repeated for each partition. Later versions report it once.
 //! - Topics are named by id from version 10 on.
-//! - All offsets of a group are told once, however often a request asks for them.
+//! - If a request asks for all offsets of a group several times, the group is described once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,9 +20,10 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
+use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{all_of, ask, code};
+use crate::broker::api::groups::{ask, error_code, join_in_order};
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
@@ -34,12 +36,14 @@ use crate::format::group_records::CommittedOffset;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 use crate::wire::offsets::IDS_FROM;
-use uuid::Uuid;
+
+/// First version with an error for the whole group.
+const GROUP_ERROR_FROM: i16 = 2;
 
 /// First version with a list of groups.
 const GROUPS_FROM: i16 = 8;
 
-/// First version with the member that asks.
+/// First version in which a request names the member that sends it.
 const MEMBERS_FROM: i16 = 9;
 
 /// Answers a request.
@@ -50,14 +54,19 @@ pub async fn respond(
     version: i16,
 ) -> OffsetFetchResponse {
     broker.served().await;
-    let stable = request.require_stable;
+    let require_stable = request.require_stable;
     if version >= GROUPS_FROM {
-        let mut seen = HashSet::new();
-        let groups = request.groups.into_iter();
-        let groups = groups.filter(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
-        let responses = groups.map(|group| fetch(broker, caller, group, version, stable));
-        return OffsetFetchResponse::default().with_groups(all_of(responses).await);
+        let mut groups = request.groups;
+        let mut groups_with_all_topics = HashSet::new();
+        groups.retain(|group| {
+            group.topics.is_some() || groups_with_all_topics.insert(group.group_id.clone())
+        });
+        let responses =
+            groups.into_iter().map(|group| fetch(broker, caller, group, version, require_stable));
+        return OffsetFetchResponse::default().with_groups(join_in_order(responses).await);
     }
+
+    // An older request is converted to the new form, and its response is converted back.
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
             OffsetFetchRequestTopics::default()
@@ -68,11 +77,11 @@ pub async fn respond(
     });
     let group =
         OffsetFetchRequestGroup::default().with_group_id(request.group_id).with_topics(topics);
-    of_one_group(fetch(broker, caller, group, version, stable).await)
+    single_group_response(fetch(broker, caller, group, version, require_stable).await)
 }
 
-/// The response as versions up to 7 have it.
-fn of_one_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+/// Converts a group's response to the form of versions up to 7.
+fn single_group_response(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
             OffsetFetchResponsePartition::default()
@@ -102,78 +111,99 @@ async fn fetch(
     let image = broker.image();
     let name = group.group_id.0.to_string();
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-    let wanted =
+    let requested =
         group.topics.map(|topics| RequestedTopics::look_up(&image, caller, topics, version));
-    let offsets = wanted.as_ref().map(RequestedTopics::offsets);
-    // Version 8 on, where a member id that isn't sent is null.
-    let member = group.member_id.filter(|_| version >= MEMBERS_FROM);
-    let member = member.map(|member| (member.to_string(), group.member_epoch));
-    let fetch = Fetch { group: name.clone(), member, wanted: offsets, require_stable };
-    let fetched = async {
-        caller.check(Operation::Describe, Resource::Group(&name))?;
-        ask(broker, &name, Request::Fetch(fetch)).await
+    let member = match group.member_id {
+        Some(id) if version >= MEMBERS_FROM => Some((id.to_string(), group.member_epoch)),
+        _ => None,
     };
-    match fetched.await {
-        Ok(GroupResponse::Fetch(Err(error))) => response.with_error_code(code(error).to_wire()),
-        Ok(GroupResponse::Fetch(Ok(fetched))) => response.with_topics(match wanted {
-            None => all(&image, caller, fetched, version),
-            Some(wanted) => wanted.describe(fetched),
+    let fetch = Fetch {
+        group: name.clone(),
+        member,
+        wanted: requested.as_ref().map(RequestedTopics::offsets),
+        require_stable,
+    };
+
+    let outcome = match caller.check(Operation::Describe, Resource::Group(&name)) {
+        Ok(()) => ask(broker, &name, Request::Fetch(fetch)).await,
+        Err(code) => Err(code),
+    };
+    match outcome {
+        Ok(GroupResponse::Fetch(Err(error))) => {
+            response.with_error_code(error_code(error).to_wire())
+        }
+        Ok(GroupResponse::Fetch(Ok(offsets))) => response.with_topics(match requested {
+            None => describe_all(&image, caller, offsets, version),
+            Some(requested) => requested.describe(offsets),
         }),
         Ok(_) => unreachable!("a fetch is answered as one"),
         Err(code) => {
-            let failed = wanted.map(RequestedTopics::failed).unwrap_or_default();
-            // Version 1 has no other place for the error.
-            let topics = if version < 2 { failed } else { Vec::new() };
+            let topics = match requested {
+                // Version 1 has no other place for the error than the partitions.
+                Some(requested) if version < GROUP_ERROR_FROM => requested.without_offsets(),
+                _ => Vec::new(),
+            };
             response.with_error_code(code.to_wire()).with_topics(topics)
         }
     }
 }
 
-/// The topics asked for, each with why it is refused, if it is.
-struct RequestedTopics(Vec<(OffsetFetchRequestTopics, Result<(), ErrorCode>)>);
+/// The topics that a request names for one group.
+struct RequestedTopics {
+    topics: Vec<RequestedTopic>,
+}
+
+struct RequestedTopic {
+    topic: OffsetFetchRequestTopics,
+    /// The reason why the topic is refused, if it is.
+    error: Option<ErrorCode>,
+}
 
 impl RequestedTopics {
+    /// Resolves topic ids to names, and checks the caller's right on each topic.
     fn look_up(
         image: &Image,
         caller: Caller<'_>,
         topics: Vec<OffsetFetchRequestTopics>,
         version: i16,
     ) -> RequestedTopics {
-        let checked = |topic: OffsetFetchRequestTopics| {
-            let right = caller.check(Operation::Describe, Resource::Topic(&topic.name));
-            (topic, right)
-        };
-        let found = topics.into_iter().map(|topic| {
-            if version < IDS_FROM {
-                return checked(topic);
+        let topics = topics.into_iter().map(|mut topic| {
+            if version >= IDS_FROM {
+                let Some(known_topic) = image.topic_by_id(TopicId(topic.topic_id.into_bytes()))
+                else {
+                    return RequestedTopic { topic, error: Some(ErrorCode::UnknownTopicId) };
+                };
+                topic.name = topic_name(&known_topic.name);
             }
-            match image.topic_by_id(TopicId(topic.topic_id.into_bytes())) {
-                Some(known) => checked(topic.with_name(topic_name(&known.name))),
-                None => (topic, Err(ErrorCode::UnknownTopicId)),
-            }
+            let error = caller.check(Operation::Describe, Resource::Topic(&topic.name)).err();
+            RequestedTopic { topic, error }
         });
-        RequestedTopics(found.collect())
+        RequestedTopics { topics: topics.collect() }
     }
 
+    /// The offsets to ask the coordinator for: those of the topics that are not refused.
     fn offsets(&self) -> Vec<WantedOffset> {
-        let known = self.0.iter().filter(|(_, found)| found.is_ok());
-        let offsets = known.flat_map(|(topic, _)| {
+        let mut offsets = Vec::new();
+        for RequestedTopic { topic, error } in &self.topics {
+            if error.is_some() {
+                continue;
+            }
             let name: Arc<str> = topic.name.as_str().into();
-            topic.partition_indexes.iter().map(move |partition| WantedOffset {
-                topic: name.clone(),
-                topic_id: TopicId(topic.topic_id.into_bytes()),
-                partition: *partition,
-            })
-        });
-        offsets.collect()
+            let topic_id = TopicId(topic.topic_id.into_bytes());
+            for &partition in &topic.partition_indexes {
+                offsets.push(WantedOffset { topic: name.clone(), topic_id, partition });
+            }
+        }
+        offsets
     }
 
-    fn describe(self, fetched: Vec<FetchedOffset>) -> Vec<OffsetFetchResponseTopics> {
-        let mut fetched = fetched.into_iter();
-        let topics = self.0.into_iter().map(|(topic, found)| {
-            let partitions = topic.partition_indexes.iter().map(|index| match found {
-                Ok(()) => partition(fetched.next().expect("every offset is answered")),
-                Err(code) => nothing(*index).with_error_code(code.to_wire()),
+    /// Builds the response. `offsets` has the coordinator's result for each of [`Self::offsets`].
+    fn describe(self, offsets: Vec<FetchedOffset>) -> Vec<OffsetFetchResponseTopics> {
+        let mut offsets = offsets.into_iter();
+        let topics = self.topics.into_iter().map(|RequestedTopic { topic, error }| {
+            let partitions = topic.partition_indexes.iter().map(|index| match error {
+                None => describe_partition(offsets.next().expect("every offset is answered")),
+                Some(code) => no_offset(*index).with_error_code(code.to_wire()),
             });
             let partitions = partitions.collect();
             OffsetFetchResponseTopics::default()
@@ -184,9 +214,9 @@ impl RequestedTopics {
         topics.collect()
     }
 
-    fn failed(self) -> Vec<OffsetFetchResponseTopics> {
-        let topics = self.0.into_iter().map(|(topic, _)| {
-            let partitions = topic.partition_indexes.iter().map(|index| nothing(*index));
+    fn without_offsets(self) -> Vec<OffsetFetchResponseTopics> {
+        let topics = self.topics.into_iter().map(|RequestedTopic { topic, .. }| {
+            let partitions = topic.partition_indexes.iter().map(|index| no_offset(*index));
             OffsetFetchResponseTopics::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
@@ -195,15 +225,16 @@ impl RequestedTopics {
     }
 }
 
-/// All offsets of a group; a topic that is no more has no id to be named by.
-fn all(
+/// Describes all offsets of a group. Versions that name topics by id leave out deleted topics,
+/// which have no id.
+fn describe_all(
     image: &Image,
     caller: Caller<'_>,
-    fetched: Vec<FetchedOffset>,
+    offsets: Vec<FetchedOffset>,
     version: i16,
 ) -> Vec<OffsetFetchResponseTopics> {
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-    for offset in fetched {
+    for offset in offsets {
         let id = image.topic(&offset.topic).map(|topic| Uuid::from_bytes(topic.id.0));
         if version >= IDS_FROM && id.is_none() {
             continue;
@@ -213,25 +244,26 @@ fn all(
             let topic = OffsetFetchResponseTopics::default().with_name(name);
             topics.push(topic.with_topic_id(id.unwrap_or_default()));
         }
-        topics.last_mut().expect("pushed just now").partitions.push(partition(offset));
+        let topic = topics.last_mut().expect("pushed just now");
+        topic.partitions.push(describe_partition(offset));
     }
     topics.retain(|topic| caller.may(Operation::Describe, Resource::Topic(&topic.name)));
     topics
 }
 
-fn partition(fetched: FetchedOffset) -> OffsetFetchResponsePartitions {
+fn describe_partition(fetched: FetchedOffset) -> OffsetFetchResponsePartitions {
     let index = fetched.partition;
     match fetched.committed {
-        Ok(Some(CommittedOffset { offset, leader_epoch, metadata, .. })) => nothing(index)
+        Ok(Some(CommittedOffset { offset, leader_epoch, metadata, .. })) => no_offset(index)
             .with_committed_offset(offset)
             .with_committed_leader_epoch(leader_epoch)
             .with_metadata(Some(text(&metadata))),
-        Ok(None) => nothing(index),
-        Err(error) => nothing(index).with_error_code(code(error).to_wire()),
+        Ok(None) => no_offset(index),
+        Err(error) => no_offset(index).with_error_code(error_code(error).to_wire()),
     }
 }
 
-fn nothing(index: i32) -> OffsetFetchResponsePartitions {
+fn no_offset(index: i32) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions::default()
         .with_partition_index(index)
         .with_committed_offset(-1)

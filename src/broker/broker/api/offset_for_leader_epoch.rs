@@ -1,6 +1,6 @@
-//! OffsetForLeaderEpoch (23), versions 2 to 4: where a leader epoch ends in our log, so that a
-//! client finds out whether records that it has read were lost. As in Kafka only the leader
-//! answers: a follower that lags would have its client take records for lost.
+//! OffsetForLeaderEpoch (23), versions 2 to 4: the offset at which a leader epoch ends in this log.
+//! A client uses it to find out whether records that it has read were lost. As in Kafka, only the
+//! leader answers, because a lagging follower would make the client believe in a loss.
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
@@ -26,37 +26,39 @@ pub async fn respond(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     broker.served().await;
-    let wanted = request.topics.iter().flat_map(|wanted| {
+    let queries = request.topics.iter().flat_map(|requested_topic| {
+        let name = &requested_topic.topic;
         let right = caller.check_either(
             Operation::ClusterAction,
             Operation::Describe,
-            Resource::Topic(&wanted.topic),
+            Resource::Topic(name),
         );
-        let topic = right.and_then(|()| broker.topic(&TopicKey::Name(wanted.topic.0.clone())));
-        wanted
-            .partitions
-            .iter()
-            .map(move |it| (broker.replica_location(topic.as_deref(), it.partition), it.clone()))
+        let topic = right.and_then(|()| broker.topic(&TopicKey::Name(name.0.clone())));
+        requested_topic.partitions.iter().map(move |query| {
+            let location = broker.replica_location(topic.as_deref(), query.partition);
+            (location, query.clone())
+        })
     });
     let mut ends =
-        broker.visit(wanted, async |_, partition, wanted| look(&partition, &wanted)).await;
-    let topics = request.topics.into_iter().map(|wanted| {
-        let partitions = wanted.partitions.iter().zip(&mut ends);
-        let partitions = partitions.map(|(it, end)| describe(it.partition, end)).collect();
-        OffsetForLeaderTopicResult::default().with_topic(wanted.topic).with_partitions(partitions)
+        broker.visit(queries, async |_, partition, query| epoch_end(&partition, &query)).await;
+
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut ends);
+        let partitions = partitions.map(|(query, end)| describe(query.partition, end)).collect();
+        OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn look(
+fn epoch_end(
     partition: &Partition,
-    wanted: &OffsetForLeaderPartition,
+    query: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Option<Offset>), ErrorCode> {
-    check_epoch(LeaderEpoch(wanted.current_leader_epoch), partition.leader_epoch())?;
+    check_epoch(LeaderEpoch(query.current_leader_epoch), partition.leader_epoch())?;
     if partition.leadership().is_none() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    Ok(partition.end_offset_for_epoch(LeaderEpoch(wanted.leader_epoch)))
+    Ok(partition.end_offset_for_epoch(LeaderEpoch(query.leader_epoch)))
 }
 
 fn describe(

@@ -1,29 +1,28 @@
 //! Produce (0), versions 3 to 13 (advertised from 0, see the version table).
 //!
-//! - The batches are appended, or on their way to their shards, before the call returns; the
+//! - Before [`respond`] returns, the batches are appended or on their way to their shards. The
 //!   response waits until all of them are as durable as their partitions promise, and as `acks`
 //!   asks.
 //! - The request's timeout bounds the wait for followers. A stalled disk has a limit of its own.
-//! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
-//!   client then asks for metadata anew.
-//! - Topics by id from version 13. A partition whose shard is unresponsive is error 7.
-//! - Internal topics are INVALID_TOPIC_EXCEPTION to all but the client that calls itself
-//!   `__admin_client`, as in Kafka (`ReplicaManager#appendRecordsToLeader`).
-//! - zstd needs version 7, or it is error 76.
-//! - Batches of a transaction go by `txn_verification`: the first one for a partition waits for the
-//!   transaction's coordinator, and later ones on the connection wait with it. Without a
-//!   transactional id they are error 53.
-
-mod txn_verification;
-
-mod append;
-mod pending;
-mod shard_batches;
+//! - A request with acks=0 gets no response. If anything fails, the connection is closed, which
+//!   makes the client ask for metadata again.
+//! - Topics are named by id from version 13 on.
+//! - A partition whose shard is unresponsive gets REQUEST_TIMED_OUT.
+//! - An internal topic gets INVALID_TOPIC_EXCEPTION unless the client id is `__admin_client`, as in
+//!   Kafka (`ReplicaManager#appendRecordsToLeader`).
+//! - A zstd batch gets UNSUPPORTED_COMPRESSION_TYPE before version 7.
+//! - The batches of a transaction pass through `txn_verification`. The first one for a partition
+//!   waits for the transaction's coordinator, and later requests on the connection wait with it.
+//!   Without a transactional id they get TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
 mod acks;
 mod advice;
+mod append;
 mod gaps;
+mod pending;
 mod responses;
+mod shard_batches;
+mod txn_verification;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,9 +32,9 @@ use smallvec::SmallVec;
 
 use self::acks::Acks;
 use self::append::PartitionAppend;
-use self::pending::{Patience, Pending, Pendings};
+use self::pending::{Pending, Pendings, WaitLimit};
 use self::shard_batches::BatchesByShard;
-use self::txn_verification::{Question, Verified};
+use self::txn_verification::{VerificationRequest, Verified};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
 use crate::broker::clients::sequence_gaps::Sequenced;
@@ -62,8 +61,9 @@ const ZSTD_FROM: i16 = 7;
 /// The one client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// The memory that a request, and each of its batches, takes beside the frame until it is answered.
+/// The memory that a request takes beside its frame, until it is answered.
 const REQUEST_MEMORY_BYTES: usize = 1536;
+/// The additional memory for each batch of the request.
 const BATCH_MEMORY_BYTES: usize = 768;
 
 /// Appends the batches of a request.
@@ -82,6 +82,7 @@ pub fn respond(
             respond(&broker, header, throttle_ms, &connection, body)
         }));
     }
+
     let frame = match ProduceFrame::walk(body, header.version, broker.invalid_ids()) {
         Ok(frame) => frame,
         Err(error) => return Reply::Ready(Response::Close(format!("Produce: {error}"))),
@@ -90,19 +91,20 @@ pub fn respond(
     let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let acks = frame.acks;
     let now = Clocks::read();
-    let patience = (acks != 0).then(|| Patience { arrival: now.steady.into(), timeout });
+    let wait_limit = (acks != 0).then(|| WaitLimit { arrival: now.steady.into(), timeout });
     let hints = Hints::of(broker, connection);
-    let request = Request { broker: broker.clone(), header, throttle_ms, acks, patience, hints };
+    let request = Request { broker: broker.clone(), header, throttle_ms, acks, wait_limit, hints };
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
+
     let caller = Caller::new(broker, connection, PRODUCE);
-    match Question::of(broker, caller, request.header.version, &frame) {
+    match VerificationRequest::of(broker, caller, request.header.version, &frame) {
         Ok(None) => request.deliver(frame, &Verified::default(), connection, now),
-        Ok(Some(question)) => {
+        Ok(Some(verification)) => {
             let connection = connection.clone();
             Reply::Blocking(Box::pin(async move {
-                let verified = question.put(&request.broker).await;
+                let verified = verification.verify(&request.broker).await;
                 request.deliver(frame, &verified, &connection, Clocks::read())
             }))
         }
@@ -116,109 +118,123 @@ struct Request {
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
-    /// A request without a response has none.
-    patience: Option<Patience>,
+    /// This is `None` with acks=0, where no response waits.
+    wait_limit: Option<WaitLimit>,
     hints: Hints,
 }
 
 impl Request {
     fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
-        let refused = frame.partitions.iter().map(|it| PartitionResponse::refused(it.index, error));
-        self.reply(frame.topics, refused.map(Pending::from).collect(), BatchesByShard::default())
+        let pendings = frame
+            .partitions
+            .iter()
+            .map(|partition| Pending::from(PartitionResponse::refused(partition.index, error)))
+            .collect();
+        self.reply(frame.topics, pendings, BatchesByShard::default())
     }
 
-    /// Takes the request apart: each batch goes to its partition.
+    /// Appends each batch to its partition, or sends it to the shard that has the partition.
     fn deliver(
         self,
         frame: ProduceFrame,
-        txns: &Verified,
+        verified: &Verified,
         connection: &ConnectionInfo,
         now: Clocks,
     ) -> Reply {
         let broker = self.broker.clone();
-        let verified = frame.transactional_id.is_some().then_some(txns);
+        let transaction = frame.transactional_id.is_some().then_some(verified);
         let caller = Caller::new(&broker, connection, PRODUCE);
-        let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-        let count = frame.partitions.len();
-        let mut pendings = Pendings::with_capacity(count);
+        let is_admin_client = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+        let batch_count = frame.partitions.len();
+
+        let mut pendings = Pendings::with_capacity(batch_count);
         let mut by_shard = BatchesByShard::default();
-        let mut partitions = frame.partitions.into_iter();
         let mut shards = SmallVec::<[_; 8]>::new();
+        let mut partitions = frame.partitions.into_iter();
         for group in &frame.topics {
             let topic = match caller.topic(Operation::Write, &group.key) {
-                Ok(it) if it.name.is_internal() && !by_admin => {
+                Ok(topic) if topic.name.is_internal() && !is_admin_client => {
                     Err(ErrorCode::InvalidTopicException)
                 }
                 other => other,
             };
-            for left in (0..group.partitions).rev() {
-                let sent = partitions.next().expect("the topics' counts add up");
+            for left_in_topic in (0..group.partitions).rev() {
+                let partition = partitions.next().expect("the topics' counts add up");
                 if let Ok(topic) = &topic {
-                    let id = |index: i32| (topic.id, PartitionId(index.cast_unsigned()));
-                    broker.prefetch(
-                        partitions.as_slice()[..left]
-                            .iter()
-                            .map(|it| (id(it.index), it.batch.len())),
-                    );
+                    prefetch(&broker, topic, &partitions.as_slice()[..left_in_topic]);
                 }
-                let header = BatchHeader::decode(&sent.batch).ok();
-                let sequenced = header.and_then(|it| Sequenced::of(&group.key, sent.index, &it));
-                let place = pendings.len();
-                let routed = txns.check_routed(pendings.len());
-                let location = routed.and_then(|()| broker.location(topic.as_deref(), sent.index));
-                let deliver = |follows_gap| match (&topic, location) {
-                    (Ok(topic), Ok(location)) => {
-                        if !shards.contains(&location.shard) {
-                            shards.push(location.shard);
+
+                let header = BatchHeader::decode(&partition.batch).ok();
+                let sequenced =
+                    header.and_then(|header| Sequenced::of(&group.key, partition.index, &header));
+                let request_index = pendings.len();
+                let location = verified
+                    .check_routed(request_index)
+                    .and_then(|()| broker.location(topic.as_deref(), partition.index));
+                let deliver_batch = |follows_gap| {
+                    let (topic, location) = match (&topic, location) {
+                        (Ok(topic), Ok(location)) => (topic, location),
+                        (&Err(code), _) | (_, Err(code)) => {
+                            return PartitionResponse::refused(partition.index, code).into();
                         }
-                        match self.check(sent, topic, location, verified, follows_gap) {
-                            Ok(it) if location.shard == broker.shard => it.append(&broker, now),
-                            Ok(it) => by_shard.add(&broker, it, place, count),
-                            Err(refused) => refused.into(),
-                        }
+                    };
+                    if !shards.contains(&location.shard) {
+                        shards.push(location.shard);
                     }
-                    (&Err(code), _) | (_, Err(code)) => {
-                        PartitionResponse::refused(sent.index, code).into()
+                    match self.check_batch(partition, topic, location, transaction, follows_gap) {
+                        Ok(append) if location.shard == broker.shard => append.append(&broker, now),
+                        Ok(append) => by_shard.add(&broker, append, request_index, batch_count),
+                        Err(refusal) => refusal.into(),
                     }
                 };
-                pendings.push(gaps::in_order(|| connection.notes(), sequenced, deliver));
+                let pending = gaps::in_order(|| connection.notes(), sequenced, deliver_batch);
+                pendings.push(pending);
             }
         }
         connection.wants(shards.iter().copied());
-        by_shard.send(&broker, self.patience);
+        by_shard.send(&broker, self.wait_limit);
         let reply = self.reply(frame.topics, pendings, by_shard);
+
+        // While another shard's mailbox is full, the socket isn't read.
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
         }
-        // The socket isn't read until the full mailboxes have been emptied.
         Reply::Blocking(Box::pin(async move {
             broker.peers.caught_up(shards.into_iter()).await;
             reply
         }))
     }
 
-    /// Checks what needs no partition, the CRC above all, here where the bytes are warm. `verified`
-    /// is of a request with a transactional id.
-    fn check(
+    /// Makes the checks that need no partition, above all that of the CRC. They run on the
+    /// connection's shard, where the bytes are still in the processor's cache.
+    ///
+    /// `transaction` is `None` if the request has no transactional id.
+    fn check_batch(
         &self,
         ProducePartition { index, batch }: ProducePartition,
         topic: &Topic,
         location: Location,
-        verified: Option<&Verified>,
+        transaction: Option<&Verified>,
         follows_gap: bool,
     ) -> Result<PartitionAppend, PartitionResponse> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let header = batch.as_ref().map(RecordBatch::header);
         let version = self.header.version;
         let name = || TopicPartition { topic: topic.name.clone(), partition: location.partition };
-        let guard = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
+
+        let is_zstd = header.is_ok_and(|header| header.codec() == Ok(Codec::Zstd));
+        let guard = if is_zstd && version < ZSTD_FROM {
             Err(zstd_refused(version))
         } else if header.is_ok_and(BatchHeader::is_transactional) {
-            verified.ok_or_else(no_transactional_id).and_then(|verified| verified.of(&name()))
+            match transaction {
+                Some(verified) => verified.guard_for(&name()),
+                None => Err(no_transactional_id()),
+            }
         } else {
             Ok(None)
         };
+
         match guard {
             Ok(guard) => {
                 let acks = Acks::of(&self.broker, self.acks);
@@ -233,9 +249,11 @@ impl Request {
         }
     }
 
-    /// Waits until every batch is due, or has timed out. The frame counts against the
-    /// limits of connection and shard until all are, answered or not: else a producer that is
-    /// faster than the disk would fill the memory.
+    /// Responds when every batch is due or has timed out.
+    ///
+    /// The frame counts against the memory limits of the connection and the shard until its batches
+    /// are stored, even if the response has left earlier. Otherwise a producer that is faster than
+    /// the disk would fill the memory.
     fn reply(
         self,
         topics: TopicGroups,
@@ -243,19 +261,22 @@ impl Request {
         mut by_shard: BatchesByShard,
     ) -> Reply {
         Reply::Later(Box::pin(async move {
-            let is_due_here = pending::wait(&self.broker, &mut pendings, self.patience).await;
-            let is_due = by_shard.wait(&mut pendings).await && is_due_here;
+            let is_due_here = pending::wait(&self.broker, &mut pendings, self.wait_limit).await;
+            let is_due_elsewhere = by_shard.wait(&mut pendings).await;
+            let has_timed_out = !is_due_here || !is_due_elsewhere;
+
             if self.acks == 0 {
-                let failed = pendings.iter().map(Pending::response).find(|it| !it.error.is_none());
-                return failed.map_or(Response::Nothing, unanswered);
+                let mut responses = pendings.iter().map(Pending::response);
+                let failure = responses.find(|response| !response.error.is_none());
+                return failure.map_or(Response::Nothing, close_after_failure);
             }
             match self.encode(&topics, &pendings) {
-                Response::Parts(parts) if !is_due => {
-                    let rest = async move {
-                        pending::released(&self.broker, pendings).await;
-                        by_shard.released(&self.broker).await;
+                Response::Parts(parts) if has_timed_out => {
+                    let memory_released = async move {
+                        pending::wait_until_released(&self.broker, pendings).await;
+                        by_shard.wait_until_released(&self.broker).await;
                     };
-                    Response::Early(parts, Box::pin(rest))
+                    Response::Early(parts, Box::pin(memory_released))
                 }
                 other => other,
             }
@@ -280,8 +301,18 @@ impl Request {
     }
 }
 
-/// How a producer that waits for no response learns of a failure.
-fn unanswered(PartitionResponse { index, error, message, .. }: PartitionResponse) -> Response {
+/// Prepares the processor's caches for the appends to a topic's next partitions.
+#[inline]
+fn prefetch(broker: &BrokerShard, topic: &Topic, upcoming: &[ProducePartition]) {
+    broker.prefetch(upcoming.iter().map(|partition| {
+        let id = (topic.id, PartitionId(partition.index.cast_unsigned()));
+        (id, partition.batch.len())
+    }));
+}
+
+/// Closes the connection, which is the only way to report a failure to a producer with acks=0.
+fn close_after_failure(response: PartitionResponse) -> Response {
+    let PartitionResponse { index, error, message, .. } = response;
     let detail = message.map_or_else(String::new, |message| format!(": {message}"));
     Response::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
 }

@@ -1,14 +1,15 @@
-//! SaslAuthenticate (36), versions 0 to 2: as SaslHandshake.
+//! SaslAuthenticate (36), versions 0 to 2. Outside a login, the request gets ILLEGAL_SASL_STATE.
+//! The requests of a login never get here; see `broker::login`.
 
 use kafka_protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
 
 use crate::broker::api::text;
 use crate::wire::error::ErrorCode;
 
-/// Kafka's words, which count every client of a plain listener as authenticated.
+/// Kafka's message. Kafka counts every client of a listener without SASL as authenticated.
 const MESSAGE: &str = "SaslAuthenticate request received after successful authentication";
 
-/// Answers a request, whatever it proves.
+/// Refuses a request, whatever credentials it has.
 pub fn respond() -> SaslAuthenticateResponse {
     SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::IllegalSaslState.to_wire())

@@ -1,5 +1,5 @@
-//! SaslHandshake (17), versions 0 and 1: out of place (error 34). A login never gets here; see
-//! `broker::login`.
+//! SaslHandshake (17), versions 0 and 1. Outside a login, the request gets ILLEGAL_SASL_STATE. The
+//! requests of a login never get here; see `broker::login`.
 
 use kafka_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 

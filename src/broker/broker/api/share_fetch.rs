@@ -1,9 +1,9 @@
 //! ShareFetch (78) and ShareAcknowledge (79), versions 1 and 2.
 //!
-//! - A request first continues its session, then has its acknowledgements made durable, and then,
-//!   if it is a ShareFetch, acquires `records`.
-//! - Epoch 0 opens a session. Epoch -1 acknowledges, closes it and releases its locks.
-//! - A client that is over its byte rate acquires nothing, and so uses no attempts up.
+//! - A request first continues its session, and then has its acknowledgements made durable. A
+//!   ShareFetch finally acquires records, in the module `records`.
+//! - Epoch 0 opens a session. Epoch -1 acknowledges, closes the session and releases its locks.
+//! - A client that is over its byte rate acquires nothing, and so uses up no delivery attempts.
 
 mod records;
 mod turns;
@@ -35,10 +35,10 @@ const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;
 /// The longest member id, in UTF-16 units.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
-/// The partitions of all share sessions together, without a memory budget.
+/// Most partitions in all share sessions together, on a server without a memory budget.
 const SESSION_PARTITIONS_MAX: usize = 2_000_000;
 
-/// A request whose session is in order.
+/// A request that has passed its checks and has a session, with its response so far.
 struct Call<'a> {
     broker: &'a Rc<BrokerShard>,
     header: &'a RequestHeader,
@@ -69,13 +69,13 @@ pub async fn respond(
         Ok(call) => return call.run(request).await,
         Err(code) => code,
     };
-    // Clients repeat this request without a pause.
+    // Clients repeat the request at once after this error, so the response is delayed.
     if code == ErrorCode::ShareSessionLimitReached {
-        let pause = patience(broker, request.limits.unwrap_or_default());
+        let pause = wait_max(broker, request.limits.unwrap_or_default());
         broker.stopping.unless_closing(tokio::time::sleep(pause)).await;
     }
     let refusal = ShareResponse { error: Some(code), ..Default::default() };
-    join(header, &refusal, Batches::new())
+    encode(header, &refusal, Batches::new())
 }
 
 /// Checks a request, and continues its session.
@@ -92,8 +92,8 @@ fn begin<'a>(
     Ok(Call { broker, header, caller, key, session, added, response, batches: Batches::new() })
 }
 
-/// Puts each partition's batches into the gap that the encoded response leaves for them.
-fn join(header: &RequestHeader, response: &ShareResponse, batches: Batches) -> Response {
+/// Encodes the response, and puts each partition's batches into the hole that is left for them.
+fn encode(header: &RequestHeader, response: &ShareResponse, batches: Batches) -> Response {
     let pieces = match response.encode(header) {
         Ok(pieces) => pieces,
         Err(error) => return Response::Close(error.to_string()),
@@ -107,6 +107,7 @@ fn join(header: &RequestHeader, response: &ShareResponse, batches: Batches) -> R
     Response::Parts(parts)
 }
 
+/// Checks the feature, the caller's right and the form of the request.
 fn check(
     broker: &BrokerShard,
     caller: Caller<'_>,
@@ -117,17 +118,25 @@ fn check(
     }
     let group = request.group.clone().ok_or(ErrorCode::InvalidRequest)?;
     caller.check(Operation::Read, Resource::Group(&group))?;
+
     let member = request.member.clone().unwrap_or_default();
     let is_member_valid = (1..=MEMBER_ID_LENGTH_MAX).contains(&member.encode_utf16().count());
     let has_limits = request.limits.is_some_and(|limits| limits != ShareLimits::default());
-    let opens = request.limits.is_some() && request.epoch == OPENING_EPOCH;
-    if !is_member_valid || (request.is_renewal && has_limits) || (opens && acknowledges(request)) {
+    let renews_and_fetches = request.is_renewal && has_limits;
+    let opens_session = is_share_fetch(request) && request.epoch == OPENING_EPOCH;
+    let opens_and_acknowledges = opens_session && has_acknowledgements(request);
+    if !is_member_valid || renews_and_fetches || opens_and_acknowledges {
         return Err(ErrorCode::InvalidRequest);
     }
     Ok(SessionKey { group, member })
 }
 
-fn acknowledges(request: &ShareRequest) -> bool {
+/// Tells a ShareFetch from a ShareAcknowledge, which has no limits.
+fn is_share_fetch(request: &ShareRequest) -> bool {
+    request.limits.is_some()
+}
+
+fn has_acknowledgements(request: &ShareRequest) -> bool {
     request.partitions.values().any(|acknowledgements| !acknowledgements.is_empty())
 }
 
@@ -142,20 +151,22 @@ fn continue_session(
         sessions: broker.config().coordinators.shares.sessions_max,
         partitions: memory.limit(MemoryUse::ShareSessionPartitions, SESSION_PARTITIONS_MAX),
     };
-    let is_fetch = request.limits.is_some();
-    let named = if is_fetch { request.partitions.keys().copied().collect() } else { Vec::new() };
+    let is_fetch = is_share_fetch(request);
+    let partitions =
+        if is_fetch { request.partitions.keys().copied().collect() } else { Vec::new() };
     let mut sessions = broker.shared.share_sessions();
     match request.epoch {
         OPENING_EPOCH if is_fetch => {
-            let session = sessions.open(key, &mut connection.token(), named[..].into(), limits)?;
-            Ok(Continued { session, added: named })
+            let session =
+                sessions.open(key, &mut connection.token(), partitions[..].into(), limits)?;
+            Ok(Continued { session, added: partitions })
         }
         OPENING_EPOCH => Err(SessionError::WrongEpoch),
         CLOSING_EPOCH => {
             let session = sessions.close(key).ok_or(SessionError::NotFound)?;
             Ok(Continued { session, added: Vec::new() })
         }
-        epoch => sessions.advance(key, epoch, &named, &request.forgotten, limits),
+        epoch => sessions.advance(key, epoch, &partitions, &request.forgotten, limits),
     }
 }
 
@@ -171,8 +182,8 @@ fn session_error(broker: &BrokerShard, error: SessionError) -> ErrorCode {
     ErrorCode::ShareSessionLimitReached
 }
 
-/// No request waits longer than a connection may be idle.
-fn patience(broker: &BrokerShard, limits: ShareLimits) -> Duration {
+/// The request's longest wait. No request waits longer than a connection may be idle.
+fn wait_max(broker: &BrokerShard, limits: ShareLimits) -> Duration {
     let idle_ms = broker.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
     Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0).min(idle_ms))
 }
@@ -183,35 +194,37 @@ fn name_of(location: Location) -> NamedPartition {
 
 impl Call<'_> {
     async fn run(mut self, request: ShareRequest) -> Response {
-        let Call { broker, header, caller: Caller { connection, .. }, .. } = self;
+        let broker = self.broker;
         let member = Member::new(broker, self.key.clone(), self.session.number);
         self.response.lock_duration_ms = member.config.lock_duration_ms;
-        let began = tokio::time::Instant::now();
-        if request.limits.is_none() || acknowledges(&request) {
+        let started_at = tokio::time::Instant::now();
+
+        if !is_share_fetch(&request) || has_acknowledgements(&request) {
             self.acknowledge(&member, request.partitions, request.is_renewal).await;
         }
         if request.epoch == CLOSING_EPOCH {
             member.release(broker.clone()).await;
         } else if let Some(limits) = request.limits {
-            let deadline = began + patience(broker, limits);
+            let deadline = started_at + wait_max(broker, limits);
             self.fetch(FetchOptions { limits, deadline, is_exact: request.is_exact }).await;
         }
-        Hints::of(broker, connection).for_shares(broker, &mut self.response);
-        join(header, &self.response, self.batches)
+
+        Hints::of(broker, self.caller.connection).for_shares(broker, &mut self.response);
+        encode(self.header, &self.response, self.batches)
     }
 
     async fn acknowledge(
         &mut self,
         member: &Member,
-        named: BTreeMap<NamedPartition, Vec<Acknowledgement>>,
+        acknowledgements: BTreeMap<NamedPartition, Vec<Acknowledgement>>,
         is_renewal: bool,
     ) {
         let mut by_shard = vec![Vec::new(); self.broker.shared.shards];
-        for (name, ranges) in named {
+        for (name, ranges) in acknowledgements {
             match self.check_acknowledgements(name, ranges, is_renewal) {
                 Ok(Some((location, checked))) => by_shard[location.shard].push((location, checked)),
-                Ok(None) => self.confirm(name, Ok(())),
-                Err(code) => self.confirm(name, Err(Unconfirmed::Failed(code))),
+                Ok(None) => self.report_acknowledgement(name, Ok(())),
+                Err(code) => self.report_acknowledgement(name, Err(Unconfirmed::Failed(code))),
             }
         }
 
@@ -230,7 +243,7 @@ impl Call<'_> {
             let mut outcomes = call.await.unwrap_or_default().into_iter();
             for name in names {
                 let outcome = outcomes.next().unwrap_or(Err(Unconfirmed::Failed(UNRESPONSIVE)));
-                self.confirm(name, outcome);
+                self.report_acknowledgement(name, outcome);
             }
         }
     }
@@ -254,12 +267,14 @@ impl Call<'_> {
         Ok(Some((location?, checked)))
     }
 
-    fn confirm(&mut self, name: NamedPartition, outcome: Result<(), Unconfirmed>) {
+    /// Adds the outcome of a partition's acknowledgements to the response.
+    fn report_acknowledgement(&mut self, name: NamedPartition, outcome: Result<(), Unconfirmed>) {
         use AcknowledgeError::{NotHandedOut, NotHeld};
-        let was_fetched = || {
+        let was_in_session = || {
             self.session.partitions.binary_search(&name).is_ok()
                 && self.added.binary_search(&name).is_err()
         };
+        // The response names the partition even if there is no error.
         let response = self.response.partitions.entry(name).or_default();
         let (code, cause) = match outcome {
             Ok(()) => return,
@@ -268,7 +283,7 @@ impl Call<'_> {
                 (ErrorCode::InvalidRequest, Some(NotHandedOut))
             }
             Err(Unconfirmed::Refused(cause)) => (ErrorCode::InvalidRecordState, Some(cause)),
-            Err(Unconfirmed::NotLoaded) if was_fetched() => {
+            Err(Unconfirmed::NotLoaded) if was_in_session() => {
                 (ErrorCode::InvalidRecordState, Some(NotHeld))
             }
             Err(Unconfirmed::NotLoaded) => (ErrorCode::UnknownTopicOrPartition, None),

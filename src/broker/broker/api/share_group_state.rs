@@ -4,12 +4,12 @@
 //! - Each partition has its own coordinator and its own error, and is answered once.
 //! - As in Kafka, the response is empty if the group has no name. It is also empty if a topic has
 //!   no partitions, except for an initialization.
-//! - They are served whatever the level of `share.version`.
+//! - The requests are served whatever the level of `share.version`.
 
 use bytes::Bytes;
 
 use crate::broker::api::denied::Deny;
-use crate::broker::api::groups::all_of;
+use crate::broker::api::groups::join_in_order;
 use crate::broker::share_state::ask_here;
 use crate::broker::state::BrokerShard;
 use crate::format::share_state::ShareKey;
@@ -31,16 +31,19 @@ pub async fn respond(
 ) -> Result<Bytes, WireError> {
     broker.served().await;
     let ShareStateRequest { group, mut items, has_empty_topic } = request;
-    if group.is_empty() || has_empty_topic && header.api_key != api::INITIALIZE_SHARE_GROUP_STATE {
+    let is_initialization = header.api_key == api::INITIALIZE_SHARE_GROUP_STATE;
+    if group.is_empty() || (has_empty_topic && !is_initialization) {
         items.clear();
     }
-    // A state may be large, so a short request must not have it copied many times.
+    // A state may be large, so a short request must not have it copied many times. Only the last
+    // read of each partition is kept.
     if header.api_key == api::READ_SHARE_GROUP_STATE {
         items.reverse();
-        keep_first(&mut items);
+        keep_first_per_partition(&mut items);
     }
+
     let group = &group;
-    let asked = items.into_iter().map(|Item { topic, number, value }| async move {
+    let calls = items.into_iter().map(|Item { topic, number, value }| async move {
         let key = |partition| ShareKey { group: group.clone(), topic, partition };
         let value = match u32::try_from(number) {
             Ok(number) => ask_here(broker, &key(PartitionId(number)), value).await,
@@ -48,29 +51,34 @@ pub async fn respond(
         };
         Item { topic, number, value }
     });
-    let mut outcomes = all_of(asked).await;
+    let mut outcomes = join_in_order(calls).await;
+
     // Apache Kafka sends several writes of a partition at once, and takes one response for them
-    // all.
-    outcomes.dyn_sort_by_key(|it| it.value.is_ok());
-    keep_first(&mut outcomes);
-    encode_response(header, &outcomes, explain)
+    // all. Failures sort first, so that this response is a failure if any of the writes has failed.
+    outcomes.dyn_sort_by_key(|outcome| outcome.value.is_ok());
+    keep_first_per_partition(&mut outcomes);
+    encode_response(header, &outcomes, error_message)
 }
 
 impl Deny for ShareStateRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Result<Bytes, WireError> {
         let code = ErrorCode::from_wire(code).expect("the broker's own codes are known");
-        let refused = |it: &Item<_>| Item { topic: it.topic, number: it.number, value: Err(code) };
-        encode_response(header, &Vec::from_iter(self.items.iter().map(refused)), explain)
+        let refusals: Vec<_> = self
+            .items
+            .iter()
+            .map(|item| Item { topic: item.topic, number: item.number, value: Err(code) })
+            .collect();
+        encode_response(header, &refusals, error_message)
     }
 }
 
 /// Sorts the items by partition, and keeps the first of each.
-fn keep_first<T>(items: &mut Vec<Item<T>>) {
-    items.dyn_sort_by_key(|it| (it.topic, it.number));
-    items.dedup_by_key(|it| (it.topic, it.number));
+fn keep_first_per_partition<T>(items: &mut Vec<Item<T>>) {
+    items.dyn_sort_by_key(|item| (item.topic, item.number));
+    items.dedup_by_key(|item| (item.topic, item.number));
 }
 
-fn explain(code: ErrorCode) -> &'static str {
+fn error_message(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::ClusterAuthorizationFailed => "Cluster authorization failed.",
         ErrorCode::InvalidRequest => {

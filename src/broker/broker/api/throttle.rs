@@ -1,4 +1,5 @@
-//! Byte rates at work: requests are counted, and connections muted.
+//! Enforces the quotas on byte rates. The bytes of a client are counted, and a client that is over
+//! its rate is *muted*: its connection is not read for a while.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,8 +9,8 @@ use crate::broker::state::BrokerShard;
 use crate::net::ConnectionInfo;
 use crate::wire::frame::RequestHeader;
 
-/// Counts a Produce request of so many bytes. Returns how long its client is to wait, in
-/// milliseconds; until then the connection isn't read.
+/// Counts a Produce request of this size. Returns the throttle time in milliseconds, for which the
+/// connection is muted. A connection within this process is not muted: its wait is only recorded.
 pub fn produced(
     broker: &BrokerShard,
     header: &RequestHeader,
@@ -27,8 +28,8 @@ pub fn produced(
     mute(connection, wait_ms)
 }
 
-/// Counts a response to Fetch of so many bytes. A client that has to wait gets an empty one, for
-/// which nothing is counted.
+/// Counts a Fetch response of this size, and returns the throttle time in milliseconds. A client
+/// that has to wait gets an empty response instead, so its bytes are not counted.
 pub fn fetched(
     broker: &BrokerShard,
     header: &RequestHeader,
@@ -57,23 +58,26 @@ pub fn delivered(
     meters(broker).record(&limit, bytes, broker.uptime_ms())
 }
 
-/// The most bytes that the client's rate can give at once; `None` when it has no quota.
-pub fn bytes_at_once(
+/// The most bytes that the client's rate allows at once, or `None` if the client has no quota.
+pub fn burst_bytes(
     broker: &BrokerShard,
     key: &'static str,
     header: &RequestHeader,
     connection: &ConnectionInfo,
 ) -> Option<i32> {
-    let most = limit(broker, key, header, connection)?.at_once();
-    let most = Duration::try_from_secs_f64(most.max(0.0)).map_or(u64::MAX, |it| it.as_secs());
-    Some(i32::try_from(most).unwrap_or(i32::MAX).max(1))
+    let burst = limit(broker, key, header, connection)?.at_once();
+    // `Duration` serves only to convert the float to an integer without a cast.
+    let burst =
+        Duration::try_from_secs_f64(burst.max(0.0)).map_or(u64::MAX, |whole| whole.as_secs());
+    Some(i32::try_from(burst).unwrap_or(i32::MAX).max(1))
 }
 
-/// The time is read under the lock, so that it never goes back for a meter.
+/// Locks the meters. Callers read the time under this lock, so that it never goes back for a meter.
 fn meters(broker: &BrokerShard) -> MutexGuard<'_, Meters> {
     broker.shared.meters.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The client's limit for the quota named `key`, if it has one.
 fn limit(
     broker: &BrokerShard,
     key: &'static str,
@@ -91,7 +95,7 @@ fn limit(
     broker.limits.borrow_mut().limit(quotas, image.version, key, user, client_id)
 }
 
-/// Has the connection not be read for so long; the wait as the response tells it.
+/// Stops reading the connection for this long. Returns the throttle time for the response.
 pub(super) fn mute(connection: &ConnectionInfo, wait_ms: u64) -> i32 {
     if wait_ms == 0 {
         return 0;

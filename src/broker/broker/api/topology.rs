@@ -1,4 +1,4 @@
-//! Brokers and replicas as a client is told of them (Kafka's `KRaftMetadataCache`).
+//! The brokers and replicas as they are reported to a client (Kafka's `KRaftMetadataCache`).
 
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Registration;
@@ -8,18 +8,24 @@ use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
 
-/// What the clients of one listener see.
+/// The cluster as the clients of one listener see it.
 #[derive(Clone, Copy)]
 pub enum Topology<'a> {
-    /// One broker, however many shards: the leader and only replica of every partition.
+    /// One broker, however many shards it has. It is the leader and only replica of each partition.
     Standalone(&'a NodeEndpoint),
     /// The brokers that have a listener of this name.
-    Cluster { image: &'a Image, listener: &'a str, own: BrokerId },
+    Cluster { image: &'a Image, listener: &'a str, this_broker: BrokerId },
 }
 
-/// Where a partition is.
+/// A broker that has the client's listener.
+pub struct ListedBroker {
+    pub endpoint: NodeEndpoint,
+    pub is_fenced: bool,
+}
+
+/// The brokers that have a partition.
 pub struct Replicas<'a> {
-    /// Or LEADER_NOT_AVAILABLE, or LISTENER_NOT_FOUND.
+    /// The error is LEADER_NOT_AVAILABLE or LISTENER_NOT_FOUND.
     pub leader: Result<BrokerId, ErrorCode>,
     pub all: &'a [BrokerId],
     pub isr: &'a [BrokerId],
@@ -29,77 +35,83 @@ pub struct Replicas<'a> {
 }
 
 impl<'a> Topology<'a> {
-    /// For the listener with this number.
+    /// The topology for the listener with this number.
     pub fn of(shared: &'a Shared, image: &'a Image, listener: usize) -> Topology<'a> {
         if shared.cluster.is_none() {
             return Topology::Standalone(&shared.endpoints[listener]);
         }
         let listener = &shared.listeners.all[listener].name;
-        Topology::Cluster { image, listener, own: shared.node }
+        Topology::Cluster { image, listener, this_broker: shared.node }
     }
 
-    /// The brokers by id, each with whether it is fenced.
-    pub fn brokers(self) -> Vec<(NodeEndpoint, bool)> {
+    /// The brokers, in the order of their ids.
+    pub fn brokers(self) -> Vec<ListedBroker> {
         match self {
-            Topology::Standalone(own) => vec![(own.clone(), false)],
+            Topology::Standalone(endpoint) => {
+                vec![ListedBroker { endpoint: endpoint.clone(), is_fenced: false }]
+            }
             Topology::Cluster { image, listener, .. } => {
-                let with_fencing =
-                    |it: &BrokerRegistration| Some((endpoint(it, listener)?, it.is_fenced));
-                image.brokers().filter_map(with_fencing).collect()
+                let brokers = image.brokers().filter_map(|broker| {
+                    let endpoint = endpoint_of(broker, listener)?;
+                    Some(ListedBroker { endpoint, is_fenced: broker.is_fenced })
+                });
+                brokers.collect()
             }
         }
     }
 
-    /// Where a broker is reached, unless it is fenced.
-    pub fn alive(self, id: BrokerId) -> Option<NodeEndpoint> {
+    /// The address of a broker, unless that broker is fenced.
+    pub fn live_endpoint(self, id: BrokerId) -> Option<NodeEndpoint> {
         match self {
-            Topology::Standalone(own) => (own.id == id).then(|| own.clone()),
+            Topology::Standalone(endpoint) => (endpoint.id == id).then(|| endpoint.clone()),
             Topology::Cluster { image, listener, .. } => {
-                endpoint(image.broker(id).filter(|it| !it.is_fenced)?, listener)
+                let broker = image.broker(id)?;
+                if broker.is_fenced { None } else { endpoint_of(broker, listener) }
             }
         }
     }
 
-    /// Where admin clients send what is for the controller; without one they wait until they time
-    /// out. Every broker forwards, so it is this one while that is in service.
+    /// The broker to which admin clients send their requests for the controller. If a response
+    /// named none, they would wait until they time out. Every broker forwards such requests, so
+    /// this broker names itself while it is in service.
     pub fn controller_id(self) -> BrokerId {
         match self {
-            Topology::Standalone(own) => own.id,
-            Topology::Cluster { image, listener, own } => {
-                let serves = |it: &&BrokerRegistration| {
-                    !it.is_fenced && !it.is_shutting_down && it.endpoint(listener).is_some()
-                };
-                let mut candidates = image.broker(own).into_iter().chain(image.brokers());
-                candidates.find(serves).map_or(own, |it| it.id)
+            Topology::Standalone(endpoint) => endpoint.id,
+            Topology::Cluster { image, listener, this_broker } => {
+                let mut candidates = image.broker(this_broker).into_iter().chain(image.brokers());
+                let in_service = candidates.find(|broker| {
+                    !broker.is_fenced
+                        && !broker.is_shutting_down
+                        && broker.endpoint(listener).is_some()
+                });
+                in_service.map_or(this_broker, |broker| broker.id)
             }
         }
     }
 
     pub fn replicas(self, partition: &'a Registration) -> Replicas<'a> {
         let (image, listener) = match self {
-            Topology::Standalone(own) => return Replicas::only(&own.id),
+            Topology::Standalone(endpoint) => return Replicas::single(&endpoint.id),
             Topology::Cluster { image, listener, .. } => (image, listener),
         };
         let leader = match image.broker(partition.leader) {
-            Some(it) if it.endpoint(listener).is_some() => Ok(it.id),
+            Some(broker) if broker.endpoint(listener).is_some() => Ok(broker.id),
             Some(_) => Err(ErrorCode::ListenerNotFound),
             None => Err(ErrorCode::LeaderNotAvailable),
         };
-        let is_online = |it: &BrokerRegistration| {
-            !it.is_fenced
-                && it.endpoint(listener).is_some()
-                && partition.directory_of(it.id).is_some_and(|directory| it.has_online(directory))
+
+        let is_online = |id: BrokerId| {
+            let Some(broker) = image.broker(id) else { return false };
+            !broker.is_fenced
+                && broker.endpoint(listener).is_some()
+                && partition.directory_of(id).is_some_and(|directory| broker.has_online(directory))
         };
-        let all = partition.replicas();
+        let offline = partition.replicas().iter().copied().filter(|id| !is_online(*id)).collect();
         Replicas {
             leader,
-            all,
+            all: partition.replicas(),
             isr: partition.isr(),
-            offline: all
-                .iter()
-                .copied()
-                .filter(|it| !image.broker(*it).is_some_and(is_online))
-                .collect(),
+            offline,
             eligible: partition.eligible(),
             last_known_eligible: partition.last_known_eligible(),
         }
@@ -107,15 +119,20 @@ impl<'a> Topology<'a> {
 }
 
 impl Replicas<'_> {
-    fn only(broker: &BrokerId) -> Replicas<'_> {
-        let all = std::slice::from_ref(broker);
-        let leader = Ok(*broker);
-        let offline = Vec::new();
-        Replicas { leader, all, isr: all, offline, eligible: &[], last_known_eligible: &[] }
+    fn single(broker: &BrokerId) -> Replicas<'_> {
+        let replicas = std::slice::from_ref(broker);
+        Replicas {
+            leader: Ok(*broker),
+            all: replicas,
+            isr: replicas,
+            offline: Vec::new(),
+            eligible: &[],
+            last_known_eligible: &[],
+        }
     }
 }
 
-fn endpoint(broker: &BrokerRegistration, listener: &str) -> Option<NodeEndpoint> {
+fn endpoint_of(broker: &BrokerRegistration, listener: &str) -> Option<NodeEndpoint> {
     let endpoint = broker.endpoint(listener)?;
     let rack = broker.rack.clone();
     Some(NodeEndpoint { id: broker.id, host: endpoint.host.clone(), port: endpoint.port, rack })

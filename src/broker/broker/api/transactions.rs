@@ -1,4 +1,4 @@
-//! What the APIs of transactions have in common.
+//! Helpers that the APIs of transactions share.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use crate::units::{PartitionId, ProducerEpoch, ProducerId};
 use crate::wire::cluster::AdditionEntry;
 use crate::wire::error::ErrorCode;
 
-/// What a client is told of a coordinator's refusal.
+/// Converts a coordinator's refusal to the error code and message for the client.
 pub fn refusal(refused: &Refused) -> Refusal {
     Refusal::new(of_transaction(refused), refused.to_string())
 }
 
-/// Logs a refusal. In a cluster coordinators move and wait for followers, and clients ask again
-/// until that is over, so those refusals are logged once a minute.
+/// Logs a refusal. In a cluster, coordinators move and wait for followers, and clients retry
+/// meanwhile. The refusals for those reasons are logged only once a minute.
 pub fn log_refusal(broker: &BrokerShard, code: ErrorCode, line: impl FnOnce() -> String) {
     match code {
         ErrorCode::ConcurrentTransactions => {}
@@ -38,8 +38,8 @@ pub fn log_refusal(broker: &BrokerShard, code: ErrorCode, line: impl FnOnce() ->
     }
 }
 
-/// Clients of the first versions know INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED.
-pub fn fenced_as(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
+/// Replaces PRODUCER_FENCED by INVALID_PRODUCER_EPOCH for a client that is too old to know it.
+pub fn translate_fenced(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if !knows_fenced => ErrorCode::InvalidProducerEpoch,
         other => other,
@@ -51,68 +51,81 @@ pub fn producer(id: i64, epoch: i16) -> Producer {
     Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
-/// A partition that a request names, if there is one.
-pub fn existing(broker: &BrokerShard, topic: &str, number: i32) -> Option<TopicPartition> {
+/// Looks up a partition that a request names. Returns `None` if it does not exist.
+pub fn existing_partition(
+    broker: &BrokerShard,
+    topic: &str,
+    number: i32,
+) -> Option<TopicPartition> {
     let image = broker.image();
     let topic = image.topic(topic)?;
     let partition = PartitionId(u32::try_from(number).ok()?);
-    topic.leader_epoch(partition)?;
-    Some(TopicPartition { topic: topic.name.clone(), partition })
+    let exists = topic.leader_epoch(partition).is_some();
+    exists.then(|| TopicPartition { topic: topic.name.clone(), partition })
 }
 
-/// A partition that may be there or not.
-pub fn named(topic: &str, number: i32) -> Option<TopicPartition> {
+/// Parses a partition's name, without checking that it exists. Returns `None` for an illegal name.
+pub fn parse_partition(topic: &str, number: i32) -> Option<TopicPartition> {
     let partition = PartitionId(u32::try_from(number).ok()?);
     Some(TopicPartition { topic: TopicName::new(topic).ok()?, partition })
 }
 
-/// How a client's protocol has partitions become part of a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Joining {
-    /// By what is written to them (transaction version 2).
-    Writing,
-    /// By AddPartitionsToTxn and AddOffsetsToTxn, before.
-    Asking,
+/// Whether a partition's state for a producer shows an open transaction in the producer's epoch.
+pub fn has_open_transaction(state: Option<ProducerState>, producer: Producer) -> bool {
+    state.is_some_and(|state| state.is_open && state.epoch == producer.epoch)
 }
 
-/// For how long the coordinator's yes counts.
+/// The way in which a client's protocol adds partitions to a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AddMode {
+    /// Writing to a partition adds it (transaction version 2).
+    Implicit,
+    /// The client first sends AddPartitionsToTxn or AddOffsetsToTxn (earlier versions).
+    Explicit,
+}
+
+/// The condition under which the coordinator's verification of a partition stays valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VerificationGuard {
-    /// Transaction version 2: this transaction's marker raises the epoch, which fences the batch.
-    /// A marker that comes meanwhile with the batch's own epoch ends the transaction before it.
-    ForTheEpoch,
-    /// While the producer stands where it did when the coordinator was asked.
-    WhileAt(Option<ProducerState>),
+    /// With transaction version 2, the verification lasts for the producer's epoch. This
+    /// transaction's marker raises the epoch, which fences a late batch. A marker that comes
+    /// meanwhile with the batch's own epoch belongs to the previous transaction.
+    WholeEpoch,
+    /// The verification lasts while the producer has this state, which it had when the coordinator
+    /// was asked.
+    WhileUnchanged(Option<ProducerState>),
 }
 
 impl VerificationGuard {
     /// Makes the guard. `before` is the producer's state when the coordinator was asked.
-    pub fn of(joining: Joining, before: Option<ProducerState>) -> VerificationGuard {
-        if joining == Joining::Writing {
-            VerificationGuard::ForTheEpoch
-        } else {
-            VerificationGuard::WhileAt(before)
+    pub fn of(add_mode: AddMode, before: Option<ProducerState>) -> VerificationGuard {
+        match add_mode {
+            AddMode::Implicit => VerificationGuard::WholeEpoch,
+            AddMode::Explicit => VerificationGuard::WhileUnchanged(before),
         }
     }
 
     /// Whether the verification is still valid for a producer in this state.
     pub fn holds(self, state: Option<ProducerState>) -> bool {
-        self == VerificationGuard::ForTheEpoch || self == VerificationGuard::WhileAt(state)
+        match self {
+            VerificationGuard::WholeEpoch => true,
+            VerificationGuard::WhileUnchanged(before) => state == before,
+        }
     }
 }
 
-impl Joining {
+impl AddMode {
     /// Asks the coordinator once, on this broker or another.
     async fn ask(
         self,
         broker: &BrokerShard,
         id: &TransactionalId,
         producer: Producer,
-        wanted: &BTreeSet<TopicPartition>,
+        requested: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
         if let Some(coordinator) = RemoteCoordinator::of(broker, id) {
-            let partitions = wanted.iter().cloned().collect();
-            let verify_only = self == Self::Asking;
+            let partitions = requested.iter().cloned().collect();
+            let verify_only = self == Self::Explicit;
             let entry = AdditionEntry {
                 id: id.clone(),
                 producer_id: producer.id,
@@ -122,16 +135,16 @@ impl Joining {
             };
             return coordinator.add(broker, entry).await;
         }
-        let partitions = wanted.clone();
+        let partitions = requested.clone();
         let request = match self {
-            Joining::Writing => {
+            AddMode::Implicit => {
                 let version = TransactionVersion::Two;
                 Request::AddPartitions { id: id.clone(), producer, partitions, version }
             }
-            Joining::Asking => Request::Verify { id: id.clone(), producer, partitions },
+            AddMode::Explicit => Request::Verify { id: id.clone(), producer, partitions },
         };
         match transactions::ask_for_partition(broker, id, request).await? {
-            TxnResponse::Added => Ok(wanted.clone()),
+            TxnResponse::Added => Ok(requested.clone()),
             TxnResponse::Verified(verified) => Ok(verified),
             TxnResponse::Refused(refused) => Err(of_transaction(&refused)),
             other => unreachable!("no answer to this question: {other:?}"),
@@ -139,26 +152,28 @@ impl Joining {
     }
 }
 
-/// Which of these partitions belong to the producer's transaction, now that it wants to write to
-/// them (KIP-890). While the transaction before is still being ended the question is put again for
-/// a while (`add.partitions.to.txn.retry.backoff.max.ms`).
+/// Returns those of the partitions that belong to the producer's transaction, before the producer
+/// writes to them (KIP-890). With [`AddMode::Implicit`] they are added first.
+///
+/// While the previous transaction is still being ended, the coordinator is asked again for a while
+/// (`add.partitions.to.txn.retry.backoff.max.ms`).
 ///
 /// # Errors
-/// What the coordinator refuses, and those of [`transactions::ask_for_partition`].
-pub async fn members(
+/// The coordinator's refusal, and the errors of [`transactions::ask_for_partition`].
+pub async fn verify_partitions(
     broker: &BrokerShard,
     id: &TransactionalId,
     producer: Producer,
     partitions: &BTreeSet<TopicPartition>,
-    joining: Joining,
+    add_mode: AddMode,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
     let config = &broker.shared.config.coordinators.transactions;
-    if joining == Joining::Asking && !broker.config().verifies_transactions() {
+    if add_mode == AddMode::Explicit && !broker.config().verifies_transactions() {
         return Ok(partitions.clone());
     }
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
-        let response = joining.ask(broker, id, producer, partitions).await;
+        let response = add_mode.ask(broker, id, producer, partitions).await;
         if response != Err(ErrorCode::ConcurrentTransactions) || deadline <= Instant::now() {
             return response;
         }
@@ -178,9 +193,9 @@ mod tests {
             Some(ProducerState { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
         };
         for before in [None, at(4, true, 10)] {
-            assert!(VerificationGuard::of(Joining::Writing, before).holds(at(5, false, 11)));
-            assert!(!VerificationGuard::of(Joining::Asking, before).holds(at(5, false, 11)));
-            assert!(VerificationGuard::of(Joining::Asking, before).holds(before));
+            assert!(VerificationGuard::of(AddMode::Implicit, before).holds(at(5, false, 11)));
+            assert!(!VerificationGuard::of(AddMode::Explicit, before).holds(at(5, false, 11)));
+            assert!(VerificationGuard::of(AddMode::Explicit, before).holds(before));
         }
     }
 }

@@ -1,14 +1,15 @@
-//! TxnOffsetCommit (28), versions 0 to 5: offsets of a group that count when the producer's
-//! transaction is committed.
+//! TxnOffsetCommit (28), versions 0 to 5: commits offsets of a group that take effect when the
+//! producer's transaction is committed.
 //!
-//! - The group's partition of `__consumer_offsets` has to belong to the transaction: up to version
-//!   4 by AddOffsetsToTxn, from version 5 on this request adds it (transaction version 2).
-//! - A topic or partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION; the others are committed
-//!   all the same.
-//! - From version 3 on the consumer names itself as a member of the group, and is fenced like one.
-//! - A partition that the transaction doesn't have is TRANSACTION_ABORTABLE from version 4 on,
-//!   INVALID_TXN_STATE before; COORDINATOR_LOAD_IN_PROGRESS is COORDINATOR_NOT_AVAILABLE before
-//!   version 2, whose clients don't know it (KAFKA-7296).
+//! - The group's partition of `__consumer_offsets` has to belong to the transaction. Up to version
+//!   4, AddOffsetsToTxn adds it. From version 5 on, this request does (transaction version 2).
+//! - If that partition is not in the transaction, the error is TRANSACTION_ABORTABLE from version 4
+//!   on, and INVALID_TXN_STATE before.
+//! - A topic or partition that does not exist gets UNKNOWN_TOPIC_OR_PARTITION. The offsets of the
+//!   other partitions are still committed.
+//! - From version 3 on, the consumer names itself as a member of the group, and is fenced like one.
+//! - Clients before version 2 don't know COORDINATOR_LOAD_IN_PROGRESS, and get
+//!   COORDINATOR_NOT_AVAILABLE instead (KAFKA-7296).
 
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -19,7 +20,10 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups;
-use crate::broker::api::transactions::{Joining, VerificationGuard, existing, members, producer};
+use crate::broker::api::transactions::{
+    AddMode, VerificationGuard, existing_partition, has_open_transaction, producer,
+    verify_partitions,
+};
 use crate::broker::authorization::Resource;
 use crate::broker::coordinator_routing::{self, GROUPS, internal_topic};
 use crate::broker::coordinators::Kind;
@@ -29,7 +33,6 @@ use crate::coordinator::group::{GroupResponse, Request};
 use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
-use crate::log::producers::ProducerState;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 
@@ -51,37 +54,43 @@ pub async fn respond(
 ) -> TxnOffsetCommitResponse {
     broker.served().await;
     let mut offsets = Vec::new();
-    let look_up = |topic| look_up(broker, caller, topic, &mut offsets);
-    let mut topics: Vec<_> = request.topics.iter().map(look_up).collect();
-    let outcomes = match offsets.is_empty() {
-        true => Vec::new(),
-        false => at_coordinator(broker, request, version, offsets).await,
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        topics.push(look_up(broker, caller, topic, &mut offsets));
+    }
+
+    let outcomes = if offsets.is_empty() {
+        Vec::new()
+    } else {
+        commit_on_group_shard(broker, request, version, offsets).await
     };
+
     let mut outcomes = outcomes.into_iter();
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.error_code == PENDING {
             let code = outcomes.next().expect("every offset has its outcome");
-            partition.error_code = as_sent(code, version).to_wire();
+            partition.error_code = translate_error(code, version).to_wire();
         }
     }
     TxnOffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Stands for an outcome that the coordinator decides; no error has this number.
+/// The placeholder for an error code that the coordinator has yet to decide. No real error has it.
 const PENDING: i16 = i16::MAX;
 
-/// The response to a topic as far as the image decides it; what it doesn't goes to `offsets`.
+/// Builds the response for a topic as far as the metadata decides it. Each valid partition gets
+/// [`PENDING`], and its offset is added to `offsets` for the coordinator.
 fn look_up(
     broker: &BrokerShard,
     caller: Caller<'_>,
-    wanted: &TxnOffsetCommitRequestTopic,
+    requested: &TxnOffsetCommitRequestTopic,
     offsets: &mut Vec<NewOffset>,
 ) -> TxnOffsetCommitResponseTopic {
-    let topic = wanted.name.0.as_str();
+    let topic = requested.name.0.as_str();
     let right = caller.check(Operation::Read, Resource::Topic(topic));
-    let of_partition = |partition: &TxnOffsetCommitRequestPartition| {
+    let partition_response = |partition: &TxnOffsetCommitRequestPartition| {
         let index = partition.partition_index;
-        let error_code = match right.map(|()| existing(broker, topic, index)) {
+        let error_code = match right.map(|()| existing_partition(broker, topic, index)) {
             Err(code) => code.to_wire(),
             Ok(Some(_)) => {
                 offsets.push(new_offset(topic, partition));
@@ -94,8 +103,8 @@ fn look_up(
             .with_error_code(error_code)
     };
     TxnOffsetCommitResponseTopic::default()
-        .with_name(wanted.name.clone())
-        .with_partitions(wanted.partitions.iter().map(of_partition).collect())
+        .with_name(requested.name.clone())
+        .with_partitions(requested.partitions.iter().map(partition_response).collect())
 }
 
 fn new_offset(topic: &str, partition: &TxnOffsetCommitRequestPartition) -> NewOffset {
@@ -105,12 +114,12 @@ fn new_offset(topic: &str, partition: &TxnOffsetCommitRequestPartition) -> NewOf
         partition: partition.partition_index,
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
-        metadata: groups::kept(partition.committed_metadata.clone()),
+        metadata: groups::owned_string(partition.committed_metadata.clone()),
     }
 }
 
-/// Commits on the shard of the group, where its partition can be looked at.
-async fn at_coordinator(
+/// Commits on the group's shard, where the producer's state in the group's partition can be read.
+async fn commit_on_group_shard(
     broker: &BrokerShard,
     request: TxnOffsetCommitRequest,
     version: i16,
@@ -118,15 +127,15 @@ async fn at_coordinator(
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
     let location = coordinator_routing::locate(broker, Kind::Groups, &request.group_id);
-    // What is wrong without a home is found out anywhere.
+    // If the group has no partition on this broker, any shard can find the error to report.
     let shard = location.map_or(broker.shard, |location| location.shard);
-    let asked = broker
+    let call = broker
         .peers
         .ask(shard, move |broker| async move { commit(&broker, &request, version, offsets).await });
-    asked.await.unwrap_or_else(|_| vec![coordinator_routing::UNRESPONSIVE; count])
+    call.await.unwrap_or_else(|_| vec![coordinator_routing::UNRESPONSIVE; count])
 }
 
-/// The outcome of each offset.
+/// Commits the offsets, and returns the outcome of each.
 async fn commit(
     broker: &BrokerShard,
     request: &TxnOffsetCommitRequest,
@@ -134,9 +143,10 @@ async fn commit(
     offsets: Vec<NewOffset>,
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
-    if let Err(code) = join(broker, request, version).await {
+    if let Err(code) = ensure_in_transaction(broker, request, version).await {
         return vec![code; count];
     }
+
     let group = request.group_id.0.as_str();
     let member = &request.member_id;
     let instance = request.group_instance_id.clone();
@@ -147,20 +157,23 @@ async fn commit(
         producer_epoch: producer.epoch,
         offsets,
     };
-    // Nothing is awaited between the last look at the partition and the append.
+    // Nothing is awaited between the last check of the producer's state and the append.
     match GROUPS.ask(broker, group, Request::CommitTransactional(commit)).await {
         Ok(GroupResponse::Commit(Ok(outcomes))) => {
-            let code = |it: Result<_, _>| it.err().map_or(ErrorCode::None, groups::code);
-            outcomes.into_iter().map(code).collect()
+            let codes = outcomes.into_iter().map(|outcome| match outcome {
+                Ok(()) => ErrorCode::None,
+                Err(error) => groups::error_code(error),
+            });
+            codes.collect()
         }
-        Ok(GroupResponse::Commit(Err(error))) => vec![groups::code(error); count],
+        Ok(GroupResponse::Commit(Err(error))) => vec![groups::error_code(error); count],
         Ok(_) => unreachable!("a commit is answered as one"),
         Err(code) => vec![code; count],
     }
 }
 
-/// Sees to it that the group's partition belongs to the transaction.
-async fn join(
+/// Makes sure that the group's partition of `__consumer_offsets` belongs to the transaction.
+async fn ensure_in_transaction(
     broker: &BrokerShard,
     request: &TxnOffsetCommitRequest,
     version: i16,
@@ -172,41 +185,43 @@ async fn join(
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let topic = internal_topic(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
     let number = partition_for(group, topic.partition_count());
-    // A load is waited for here, so that the commit itself doesn't wait after the last look.
+
+    // This waits for the group's load, so that the commit need not wait after the last check.
     let producer_state = async || {
         let groups = &broker.coordinators.groups;
         groups.await_load(number).await;
-        let log = groups.leadership(number).and_then(|it| broker.open_partition(it.topic, number));
-        log.map(|it| it.producer_state(producer.id)).ok_or(ErrorCode::NotCoordinator)
+        let leadership = groups.leadership(number).ok_or(ErrorCode::NotCoordinator)?;
+        let partition =
+            broker.open_partition(leadership.topic, number).ok_or(ErrorCode::NotCoordinator)?;
+        Ok::<_, ErrorCode>(partition.producer_state(producer.id))
     };
-    let is_open = |state: Option<ProducerState>| {
-        state.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
-    };
-    let before = producer_state().await?;
-    if is_open(before) {
+    let state_before = producer_state().await?;
+    if has_open_transaction(state_before, producer) {
         return Ok(());
     }
+
     let id: TransactionalId = request.transactional_id.0.as_str().into();
-    let joining = match version {
-        ..ADDS_FROM => Joining::Asking,
-        ADDS_FROM.. => Joining::Writing,
-    };
+    let add_mode = if version < ADDS_FROM { AddMode::Explicit } else { AddMode::Implicit };
     let name = TopicPartition { topic: topic.name.clone(), partition: number };
-    let found = members(broker, &id, producer, &[name.clone()].into(), joining).await?;
-    if !found.contains(&name) {
+    let verified =
+        verify_partitions(broker, &id, producer, &[name.clone()].into(), add_mode).await?;
+    if !verified.contains(&name) {
         return Err(ErrorCode::TransactionAbortable);
     }
-    // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    // Or an earlier try of this commit has opened it here.
-    let after = producer_state().await?;
-    match is_open(after) || VerificationGuard::of(joining, before).holds(after) {
-        true => Ok(()),
-        false => Err(ErrorCode::InvalidTxnState),
+
+    // Meanwhile the transaction may have ended, which voids the verification. Or an earlier try of
+    // this commit may have opened the transaction in this partition.
+    let state_after = producer_state().await?;
+    let guard = VerificationGuard::of(add_mode, state_before);
+    if has_open_transaction(state_after, producer) || guard.holds(state_after) {
+        Ok(())
+    } else {
+        Err(ErrorCode::InvalidTxnState)
     }
 }
 
-/// In codes that the client understands.
-fn as_sent(code: ErrorCode, version: i16) -> ErrorCode {
+/// Translates an error to one that clients of this version understand.
+fn translate_error(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
@@ -224,7 +239,7 @@ mod tests {
     #[test]
     fn clients_hear_what_they_understand() {
         let check = |code, version, expected| {
-            assert_eq!(as_sent(code, version), expected, "{code} {version}");
+            assert_eq!(translate_error(code, version), expected, "{code} {version}");
         };
         check(ErrorCode::ProducerFenced, 5, ErrorCode::InvalidProducerEpoch);
         check(ErrorCode::TransactionAbortable, 3, ErrorCode::InvalidTxnState);

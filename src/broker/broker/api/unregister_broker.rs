@@ -1,5 +1,5 @@
-//! UnregisterBroker (64), version 0. The only broker is alive and can't be forgotten; of others
-//! nothing is known (error 102).
+//! UnregisterBroker (64), version 0. A standalone server's only broker is running, and so can't be
+//! unregistered. Any other id gets BROKER_ID_NOT_REGISTERED.
 
 use kafka_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use kafka_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;

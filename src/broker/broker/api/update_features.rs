@@ -1,8 +1,8 @@
-//! UpdateFeatures (57), versions 0 to 2: levels of features rise and, where nothing is lost by it,
-//! fall.
+//! UpdateFeatures (57), versions 0 to 2: raises the levels of features, or lowers them where that
+//! loses nothing.
 //!
-//! - All updates of a request are made, or none.
-//! - `metadata.version` can't fall: its records may be in the log.
+//! - Either all updates of a request are made, or none.
+//! - `metadata.version` can't be lowered, because the log may have records of the current level.
 
 use kafka_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use kafka_protocol::messages::update_features_response::{
@@ -18,6 +18,7 @@ use crate::format::kraft::MetadataRecord;
 use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
 
+// The upgrade types of a request.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -29,42 +30,44 @@ pub async fn respond(
     version: i16,
 ) -> UpdateFeaturesResponse {
     broker.served().await;
-    let names: Vec<_> = request.feature_updates.iter().map(|it| it.feature.clone()).collect();
     let updates: Vec<Update> =
         request.feature_updates.iter().map(|update| Update::of(update, version)).collect();
     let controller = broker.shared.node;
     let change = move |image: &Image| {
-        let records = updates.iter().map(|update| decide(image, controller, update));
-        let records: Result<Vec<Option<MetadataRecord>>, Refusal> = records.collect();
-        Ok(records?.into_iter().flatten().collect())
-    };
-    let outcome = broker.change(vec![Box::new(change)], request.validate_only).await;
-    let outcome = outcome.into_iter().next().expect("every change is answered");
-    let (error, message) = match outcome {
-        Ok(()) => (0, None),
-        Err(refusal) => {
-            let message = format!(
-                "The update failed for all features since the following feature had an error: {}",
-                refusal.message
-            );
-            (refusal.code.to_wire(), Some(text(&message)))
+        let mut records = Vec::new();
+        for update in &updates {
+            if let Some(record) = decide(image, controller, update)? {
+                records.push(record);
+            }
         }
+        Ok(records)
     };
-    // All or nothing: an error stands at the top alone.
-    let named = if error == 0 { names } else { Vec::new() };
-    let result = |name| UpdatableFeatureResult::default().with_feature(name).with_error_code(0);
-    let results = named.into_iter().map(result).collect();
-    UpdateFeaturesResponse::default()
-        .with_error_code(error)
-        .with_error_message(message)
-        .with_results(results)
+    let outcomes = broker.change(vec![Box::new(change)], request.validate_only).await;
+    let outcome = outcomes.into_iter().next().expect("every change is answered");
+
+    // The updates fail together, so an error is reported once, without results for the features.
+    if let Err(refusal) = outcome {
+        let message = format!(
+            "The update failed for all features since the following feature had an error: {}",
+            refusal.message
+        );
+        return UpdateFeaturesResponse::default()
+            .with_error_code(refusal.code.to_wire())
+            .with_error_message(Some(text(&message)));
+    }
+    let results = request
+        .feature_updates
+        .iter()
+        .map(|update| UpdatableFeatureResult::default().with_feature(update.feature.clone()));
+    UpdateFeaturesResponse::default().with_error_message(None).with_results(results.collect())
 }
 
-/// One feature's wanted level.
+/// The requested level of one feature.
 #[derive(Clone, Debug)]
 struct Update {
     name: String,
     level: i16,
+    /// The upgrade type.
     kind: i8,
 }
 
@@ -79,8 +82,8 @@ impl Update {
     }
 }
 
-/// The record that makes an update, if one is needed; checks and words are Kafka's
-/// (`FeatureControlManager#updateFeature`).
+/// Returns the record for an update, or `None` if the feature already has the level. The checks and
+/// messages are Kafka's (`FeatureControlManager#updateFeature`).
 fn decide(
     image: &Image,
     controller: BrokerId,
@@ -97,27 +100,29 @@ fn decide(
     if *level < 0 {
         return refused("A feature version cannot be less than 0.".to_owned());
     }
+
     let id = controller.0;
     let supported = api_versions::supported().into_iter();
-    let Some((_, least, most)) = supported.into_iter().find(|(known, ..)| known == name) else {
+    let Some((_, min, max)) = supported.into_iter().find(|(feature, ..)| feature == name) else {
         return refused(format!("Local controller {id} does not support this feature."));
     };
-    if !(least..=most).contains(level) {
-        return refused(format!("Local controller {id} only supports versions {least}-{most}"));
+    if !(min..=max).contains(level) {
+        return refused(format!("Local controller {id} only supports versions {min}-{max}"));
     }
-    let now = image.feature(name).unwrap_or(0);
-    if *level < now && *kind == UPGRADE {
-        // Two pieces: the test for tidiness takes the whole word for code.
+
+    let current = image.feature(name).unwrap_or(0);
+    if *level < current && *kind == UPGRADE {
+        // The text is in two pieces, because the tidy test would take the whole word for a keyword.
         let kinds = concat!("either safe or un", "safe downgrade.");
         return refused(format!(
             "Can't downgrade the version of this feature without setting the upgrade type to \
              {kinds}"
         ));
     }
-    if now < *level && *kind != UPGRADE {
+    if current < *level && *kind != UPGRADE {
         return refused("Can't downgrade to a newer version.".to_owned());
     }
-    if *level < now && name == METADATA_VERSION {
+    if *level < current && name == METADATA_VERSION {
         let why = match *kind {
             UNSAFE_DOWNGRADE => "Unsafe metadata downgrade is not supported in this version.",
             _ => {
@@ -126,11 +131,11 @@ fn decide(
             }
         };
         let message =
-            format!("Unsupported metadata.version downgrade from {now} to {level}. {why}");
+            format!("Unsupported metadata.version downgrade from {current} to {level}. {why}");
         return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
     }
     let record = MetadataRecord::FeatureLevel { name: name.clone(), level: *level };
-    Ok((now != *level).then_some(record))
+    Ok((current != *level).then_some(record))
 }
 
 #[cfg(test)]
@@ -138,7 +143,7 @@ mod tests {
     use super::*;
     use crate::broker::metadata::features::METADATA_VERSION_LEVEL;
 
-    fn outcome(name: &str, level: i16, kind: i8) -> Result<Option<MetadataRecord>, String> {
+    fn outcome(name: &str, level: i16, kind: i8) -> Result<Option<MetadataRecord>, Refusal> {
         let mut image = Image::default();
         let now = MetadataRecord::FeatureLevel {
             name: METADATA_VERSION.to_owned(),
@@ -146,7 +151,7 @@ mod tests {
         };
         image.apply(&now).expect("the first record");
         let update = Update { name: name.to_owned(), level, kind };
-        decide(&image, BrokerId(1), &update).map_err(|refusal| refusal.message)
+        decide(&image, BrokerId(1), &update)
     }
 
     #[test]
@@ -154,7 +159,8 @@ mod tests {
         let level = METADATA_VERSION_LEVEL;
         assert_eq!(outcome(METADATA_VERSION, level, UPGRADE), Ok(None));
         assert_eq!(outcome(METADATA_VERSION, level, SAFE_DOWNGRADE), Ok(None));
-        let refused = |level, kind| outcome(METADATA_VERSION, level, kind).expect_err("refused");
+        let refused =
+            |level, kind| outcome(METADATA_VERSION, level, kind).expect_err("refused").message;
         assert!(
             refused(level + 1, UPGRADE).ends_with("Local controller 1 only supports versions 7-30")
         );
@@ -163,10 +169,9 @@ mod tests {
         assert!(refused(level - 1, UNSAFE_DOWNGRADE).contains("Unsafe metadata downgrade"));
         assert!(refused(-1, UPGRADE).contains("less than 0"));
         assert!(refused(level, 9).contains("upgrade type"));
-        assert_eq!(outcome("foo", 1, UPGRADE), {
-            let message = "Invalid update version 1 for feature foo. Local controller 1 does not \
-                           support this feature.";
-            Err(message.to_owned())
-        });
+        let message = "Invalid update version 1 for feature foo. Local controller 1 does not \
+                       support this feature.";
+        let unknown_feature = outcome("foo", 1, UPGRADE).map_err(|refusal| refusal.message);
+        assert_eq!(unknown_feature, Err(message.to_owned()));
     }
 }

@@ -1,10 +1,11 @@
-//! WriteTxnMarkers (27), versions 1 and 2: ends of transactions from a
-//! coordinator elsewhere, or from an operator who ends a hanging one (by `kafka-transactions`).
+//! WriteTxnMarkers (27), versions 1 and 2: writes the markers that end transactions. The request
+//! comes from a coordinator on another broker, or from an operator who ends a hanging transaction
+//! with `kafka-transactions`.
 //!
-//! - A partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION, as in Kafka.
+//! - A partition that does not exist gets UNKNOWN_TOPIC_OR_PARTITION, as in Kafka.
 //! - Markers are written as with acks=all, and only to partitions that this broker leads.
-//! - From version 2 on a marker says which transaction version it is of: with version 2 it has to
-//!   raise the producer's epoch.
+//! - From version 2 on, a marker names its transaction version. A marker of transaction version 2
+//!   has to raise the producer's epoch.
 
 use std::rc::Rc;
 
@@ -13,8 +14,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WriteTxnMarkersResponse,
 };
 
-use crate::broker::api::groups::all_of;
-use crate::broker::api::transactions::named;
+use crate::broker::api::groups::join_in_order;
+use crate::broker::api::transactions::parse_partition;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions::local;
 use crate::log::producers::Marker;
@@ -30,32 +31,35 @@ pub async fn respond(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     broker.served().await;
-    let results = all_of(request.markers.iter().map(|marker| write(broker, marker))).await;
+    let results = join_in_order(request.markers.iter().map(|marker| write(broker, marker))).await;
     WriteTxnMarkersResponse::default().with_markers(results)
 }
 
-async fn write(broker: &Rc<BrokerShard>, sent: &TxnMarker) -> WritableTxnMarkerResult {
+async fn write(broker: &Rc<BrokerShard>, request: &TxnMarker) -> WritableTxnMarkerResult {
     let marker = Marker {
-        producer_id: sent.producer_id,
-        epoch: sent.producer_epoch,
-        raises_epoch: RAISES_FROM <= sent.transaction_version,
-        coordinator_epoch: sent.coordinator_epoch.0,
-        commits: sent.commits,
+        producer_id: request.producer_id,
+        epoch: request.producer_epoch,
+        raises_epoch: RAISES_FROM <= request.transaction_version,
+        coordinator_epoch: request.coordinator_epoch.0,
+        commits: request.commits,
     };
-    let names = sent.topics.iter().flat_map(|(topic, numbers)| {
-        numbers.iter().filter_map(|number| named(topic.as_str(), *number))
+    let names = request.topics.iter().flat_map(|(topic, numbers)| {
+        numbers.iter().filter_map(|number| parse_partition(topic.as_str(), *number))
     });
-    let marked = local::write_marker(broker, marker, names.collect()).await;
-    let mut outcomes = marked.into_iter().map(|(_, it)| it);
-    let mut topics = Vec::with_capacity(sent.topics.len());
-    for (topic, numbers) in &sent.topics {
+    let written = local::write_marker(broker, marker, names.collect()).await;
+
+    // There is one outcome for each partition with a legal name.
+    let mut outcomes = written.into_iter().map(|(_, outcome)| outcome);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for (topic, numbers) in &request.topics {
         let mut partitions = Vec::with_capacity(numbers.len());
         for number in numbers {
-            let outcome = named(topic.as_str(), *number).and_then(|_| outcomes.next());
+            let has_legal_name = parse_partition(topic.as_str(), *number).is_some();
+            let outcome = if has_legal_name { outcomes.next() } else { None };
             let code = match outcome {
                 Some(Ok(())) => ErrorCode::None,
-                None => ErrorCode::UnknownTopicOrPartition,
                 Some(Err(code)) => code,
+                None => ErrorCode::UnknownTopicOrPartition,
             };
             let result = WritableTxnMarkerPartitionResult::default()
                 .with_partition_index(*number)
@@ -67,6 +71,6 @@ async fn write(broker: &Rc<BrokerShard>, sent: &TxnMarker) -> WritableTxnMarkerR
         topics.push(result.with_partitions(partitions));
     }
     WritableTxnMarkerResult::default()
-        .with_producer_id(sent.producer_id.0.into())
+        .with_producer_id(request.producer_id.0.into())
         .with_topics(topics)
 }

@@ -1,4 +1,4 @@
-//! Reads from a follower (KIP-392): who may make them, and when its log is fit for them.
+//! Reads from a follower's replica (KIP-392): who may make them, and when the replica may serve.
 
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
@@ -15,12 +15,14 @@ pub const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// First version whose consumers know that followers may serve them.
 const FOLLOWERS_FROM: i16 = 11;
 
-/// Other followers, and old consumers, need the leader.
-pub fn may_ask(request: &FetchRequest, version: i16) -> bool {
-    request.replica == DEBUGGING_REPLICA || (request.replica.0 < 0 && FOLLOWERS_FROM <= version)
+/// Whether a follower's replica may serve the request. Other followers and old consumers need the
+/// leader.
+pub fn may_read_follower(request: &FetchRequest, version: i16) -> bool {
+    let is_consumer = request.replica.0 < 0;
+    request.replica == DEBUGGING_REPLICA || (is_consumer && version >= FOLLOWERS_FROM)
 }
 
-/// Refuses to show a replica that may lack records: its readers would pass over them.
+/// Refuses reads of a replica that may lack records, because its readers would skip them.
 ///
 /// # Errors
 /// KAFKA_STORAGE_ERROR, after which consumers go back to the leader; NOT_LEADER_OR_FOLLOWER between
@@ -31,13 +33,14 @@ pub fn check_sound(
     partition: &Partition,
 ) -> Result<(), ErrorCode> {
     let Some(cluster) = &broker.shared.cluster else { return Ok(()) };
-    // A reader finds damage before the replica is marked as failed.
+    // A read can find damage before the replica is marked as failed.
     if partition.cell().log().has_corrupt_ranges() {
         return Err(ErrorCode::KafkaStorageError);
     }
     if partition.leadership().is_some() {
         return Ok(());
     }
+
     let image = broker.image();
     let topic = image.topic_by_id(location.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if broker.role(topic, location.partition) != Role::Follower {

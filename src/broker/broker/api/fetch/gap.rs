@@ -1,11 +1,12 @@
-//! Lost records at the end of a log. A consumer moves on only by the batches that it gets, so one
-//! that reads up to the high watermark would wait there until somebody produces. For a reader of
-//! committed records the log ends at the last stable offset.
+//! Moves a consumer past lost records at the end of a log.
+//!
+//! A consumer advances only by the batches that it gets. If the last records before the high
+//! watermark are lost, it would wait there until somebody produces. For a reader of committed
+//! records, the same holds for the last stable offset.
 
 use super::part::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::internals::PartitionInternals;
-use crate::log::PartitionLog;
 use crate::net::ResponsePart;
 use crate::shard::Partition;
 use crate::units::{
@@ -13,18 +14,29 @@ use crate::units::{
 };
 use crate::wire::fetch::Records;
 
-/// Whether no batch is served from `offset` to `end`, the reader's. Never on a replica: it gets
-/// what it lacks from its leader, and serves nothing that the leader's log doesn't have.
+/// Whether the log has no batch to serve between `offset` and `end`, where the reader's view ends.
+///
+/// This is never true for a replica. A replica gets missing records from its leader, and must serve
+/// nothing that the leader's log doesn't have.
 pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool {
-    // An active segment has no gaps but its corrupt ranges.
-    let may_lack =
-        |log: &PartitionLog| log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges();
-    let may_be_lost = offset < end && !partition.is_replica() && may_lack(&partition.cell().log());
-    may_be_lost
-        && matches!(partition.locate_stable((offset, end), ByteCount(0), true).await, Ok(None))
+    if end <= offset || partition.is_replica() {
+        return false;
+    }
+    // The active segment has no gaps except for its corrupt ranges.
+    let may_have_gap = {
+        let log = partition.cell().log();
+        log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges()
+    };
+    if !may_have_gap {
+        return false;
+    }
+    let at_least_one = true;
+    let first_batch = partition.locate_stable((offset, end), ByteCount(0), at_least_one).await;
+    matches!(first_batch, Ok(None))
 }
 
-/// Answers with a batch without records at the last offset, as compaction leaves one there.
+/// Gives a reading that has met lost records an empty batch at the last lost offset. Compaction
+/// leaves the same kind of batch there.
 pub fn bridge(reading: &mut Reading<ResponsePart>) {
     let Some(end) = reading.lost_to else { return };
     let header = BatchHeader {

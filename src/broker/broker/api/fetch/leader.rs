@@ -1,13 +1,15 @@
-//! What only the leader of a replicated partition does for a Fetch: it serves followers, and sends
+//! The leader's side of a Fetch on a replicated partition. The leader serves followers, and sends
 //! consumers to a follower in their rack (KIP-392).
 //!
-//! A follower's offset acknowledges all that lies before it. It counts once, when the request
-//! arrives, and also for the partitions that an incremental request leaves to its session. For a
-//! parked partition it counts [`VISITS_PER_LAG`] times in `replica.lag.time.max.ms`.
+//! A follower's fetch offset acknowledges all records before it. The leader records that offset
+//! once, when the request arrives, and does so also for the partitions that an incremental request
+//! leaves to its session. For a parked partition the offset is recorded [`VISITS_PER_LAG`] times
+//! within `replica.lag.time.max.ms`.
 
 use super::limits::ReadLimit;
-use super::part::{Reading, RequestedPartition, check_epoch, unreadable};
+use super::part::{Reading, RequestedPartition, check_epoch, report_read_error};
 use crate::broker::api::caller::Caller;
+use crate::broker::api::key_per_partition;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;
 use crate::broker::clients::sessions::FollowerTerms;
@@ -23,26 +25,32 @@ use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timest
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{EpochEnd, FetchPartition, FetchRequest, PartitionResponse};
 
-/// Only a fetch keeps a follower in the ISR, so its requests visit even the parked partitions so
-/// many times within the lag that is allowed.
+/// The number of times that a follower's requests visit a parked partition within the allowed lag.
+/// The visits are needed because only a fetch keeps a follower in the ISR.
 const VISITS_PER_LAG: u64 = 10;
 
-/// Another broker of the cluster, which asks for its replicas.
+/// Another broker of the cluster, which fetches records for its replicas.
 #[derive(Clone, Copy)]
 pub struct Follower {
     id: BrokerId,
     broker_epoch: i64,
-    /// `None` unless `leader.replication.throttled.rate` is set.
+    /// Whether replication exceeds `leader.replication.throttled.rate`. This is `None` if no such
+    /// rate is set.
     is_rate_exceeded: Option<bool>,
 }
 
 impl Follower {
-    /// The sender of a request, if it calls itself a replica and has a broker's right.
+    /// Returns the sender of a request if it gives a replica id and has a broker's right.
     pub fn of(broker: &BrokerShard, caller: Caller<'_>, request: &FetchRequest) -> Option<Self> {
-        let cluster = broker.shared.cluster.as_ref().filter(|_| 0 <= request.replica.0)?;
+        let cluster = broker.shared.cluster.as_ref()?;
+        if request.replica.0 < 0 {
+            return None;
+        }
         caller.check(Operation::ClusterAction, Resource::Cluster).ok()?;
-        let is_exceeded = |_| cluster.leader_throttle().exceeded_until(uptime(broker)).is_some();
-        let is_rate_exceeded = broker.config().leader_throttle().map(is_exceeded);
+
+        let has_throttle = broker.config().leader_throttle().is_some();
+        let is_rate_exceeded = has_throttle
+            .then(|| cluster.leader_throttle().exceeded_until(uptime(broker)).is_some());
         Some(Follower {
             id: request.replica,
             broker_epoch: request.replica_epoch,
@@ -50,7 +58,8 @@ impl Follower {
         })
     }
 
-    /// The terms under which the follower's session parks partitions.
+    /// The conditions under which the follower's session parks partitions. When one of them
+    /// changes, the next request visits all partitions.
     pub fn terms(self, broker: &BrokerShard) -> Option<FollowerTerms> {
         let lag_ms_max = broker.shared.config.cluster.as_ref()?.replica_lag_ms_max;
         Some(FollowerTerms {
@@ -64,19 +73,24 @@ impl Follower {
         broker.with_leadership(location, |leadership| leadership.is_in_isr(self.id)) == Some(true)
     }
 
-    /// Whether the follower may read from its offset. With `is_new`, which says that the request
-    /// has just arrived, the leadership records the offset.
+    /// Whether the follower may read from its offset. On the request's first read, the leadership
+    /// also records that offset.
     pub fn admit(
         self,
         broker: &BrokerShard,
         partition: &Partition,
-        RequestedPartition { location, asked, .. }: &RequestedPartition,
-        is_new: bool,
+        requested: &RequestedPartition,
+        is_first_read: bool,
     ) -> bool {
-        let decision = check_leading(partition, asked.leader_epoch).and_then(|_| match is_new {
-            true => broker.note_follower_fetch(*location, &self.fetch(asked)),
-            false => broker.check_follower_fetch(*location, &self.fetch(asked)),
-        });
+        if check_leading(partition, requested.params.leader_epoch).is_err() {
+            return false;
+        }
+        let fetch = self.follower_fetch(&requested.params);
+        let decision = if is_first_read {
+            broker.note_follower_fetch(requested.location, &fetch)
+        } else {
+            broker.check_follower_fetch(requested.location, &fetch)
+        };
         decision == Ok(FetchDecision::Read)
     }
 
@@ -84,93 +98,112 @@ impl Follower {
     pub async fn read(
         self,
         broker: &BrokerShard,
-        RequestedPartition { location, asked, .. }: &RequestedPartition,
+        RequestedPartition { location, params, .. }: &RequestedPartition,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;
-        let epoch = check_leading(&partition, asked.leader_epoch)?;
-        let fetch = self.fetch(asked);
+        let epoch = check_leading(&partition, params.leader_epoch)?;
+        let fetch = self.follower_fetch(params);
         let decision = broker.check_follower_fetch(*location, &fetch)?;
-        let mut reading = Reading::empty(asked.index, &partition, partition.stored_end());
-        if let FetchDecision::Diverging(end) = decision {
+
+        let mut reading = Reading::empty(params.index, &partition, partition.stored_end());
+        if let FetchDecision::Diverging(epoch_end) = decision {
             reading.response.diverging =
-                Some(EpochEnd { epoch: end.epoch, end_offset: end.end.to_wire() });
+                Some(EpochEnd { epoch: epoch_end.epoch, end_offset: epoch_end.end.to_wire() });
             return Ok(Reading { is_final: true, ..reading });
         }
-        let has_room = at_least_one || 0 < bytes_max.0;
-        if fetch.offset < reading.end && has_room && !self.is_throttled(broker, *location) {
-            let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
-                Some(slice) => Ok(Some(slice)),
-                None => {
-                    Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await
-                }
-            };
-            // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
-            check_leading(&partition, epoch)?;
-            // An eviction during the read must not look like a move of the log start.
-            if fetch.offset < partition.cell().log().local_start() {
-                broker.check_follower_fetch(*location, &fetch)?;
-            }
-            reading.take(located.map_err(|error| unreadable(broker, *location, error))?);
+        let has_room = at_least_one || bytes_max.0 > 0;
+        if fetch.offset >= reading.end || !has_room || self.is_throttled(broker, *location) {
+            return Ok(reading);
         }
+
+        let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
+            Some(slice) => Ok(Some(slice)),
+            None => Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await,
+        };
+        // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
+        check_leading(&partition, epoch)?;
+        // An eviction during the read must not look like a move of the log start.
+        if fetch.offset < partition.cell().log().local_start() {
+            broker.check_follower_fetch(*location, &fetch)?;
+        }
+        let slice = located.map_err(|error| report_read_error(broker, *location, error))?;
+        reading.set_records(slice);
         Ok(reading)
     }
 
-    /// Charges the throttle with what is sent of the partitions that it lists, in sync or not.
-    pub fn count_sent(
+    /// Charges the replication throttle with the bytes that are sent from throttled partitions,
+    /// whether the follower is in sync or not.
+    pub fn charge_throttle(
         self,
         broker: &BrokerShard,
         request: &FetchRequest,
-        all: &[PartitionResponse],
+        responses: &[PartitionResponse],
     ) {
-        let cluster = broker.shared.cluster.as_ref();
-        let Some(cluster) = cluster.filter(|_| self.is_rate_exceeded.is_some()) else { return };
+        let Some(cluster) = &broker.shared.cluster else { return };
+        if self.is_rate_exceeded.is_none() {
+            return;
+        }
+
         let config = broker.config();
         let configs = TopicConfigs::new(&config);
-        let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
         let mut bytes = ByteCount(0);
-        for (response, key) in all.iter().zip(keys).filter(|it| it.0.records.length().0 != 0) {
+        for (response, key) in responses.iter().zip(key_per_partition(&request.topics)) {
+            let length = response.records.length();
+            if length.0 == 0 {
+                continue;
+            }
+            let Ok(topic) = broker.topic(key) else { continue };
             let number = PartitionId(response.index.cast_unsigned());
-            if broker.topic(key).is_ok_and(|it| configs.is_leader_throttled(&it.overrides, number))
-            {
-                bytes += response.records.length();
+            if configs.is_leader_throttled(&topic.overrides, number) {
+                bytes += length;
             }
         }
         cluster.leader_throttle().record(bytes, uptime(broker));
     }
 
-    fn fetch(self, asked: &FetchPartition) -> FollowerFetch {
-        // A negative offset is out of range, and no divergence.
-        let position = Offset::from_wire(asked.offset).map(|it| (it, asked.last_fetched_epoch));
-        let (offset, last_epoch) = position.unwrap_or((Offset::MAX, LeaderEpoch::NONE));
+    /// Converts the request for one partition to the form that the leadership takes.
+    fn follower_fetch(self, params: &FetchPartition) -> FollowerFetch {
+        let (offset, last_epoch) = match Offset::from_wire(params.offset) {
+            Some(offset) => (offset, params.last_fetched_epoch),
+            // A negative offset must count as out of range, and not as a divergence.
+            None => (Offset::MAX, LeaderEpoch::NONE),
+        };
         FollowerFetch {
             broker: self.id,
             broker_epoch: self.broker_epoch,
-            leader_epoch: asked.leader_epoch,
+            leader_epoch: params.leader_epoch,
             offset,
             last_epoch,
-            log_start: Offset::from_wire(asked.log_start),
+            log_start: Offset::from_wire(params.log_start),
         }
     }
 
-    /// Never a member of the ISR, which would drop out of it.
+    /// Whether the throttle keeps this partition's records from the follower. A member of the ISR
+    /// is never throttled, because it would drop out of the ISR.
     fn is_throttled(self, broker: &BrokerShard, location: Location) -> bool {
-        let is_listed = || {
-            let image = broker.image();
-            let config = broker.config();
-            image.topic_by_id(location.topic).is_some_and(|topic| {
-                TopicConfigs::new(&config).is_leader_throttled(&topic.overrides, location.partition)
-            })
-        };
-        self.is_rate_exceeded == Some(true)
-            && broker.with_leadership(location, |it| it.is_in_isr(self.id)) == Some(false)
-            && is_listed()
+        if self.is_rate_exceeded != Some(true) {
+            return false;
+        }
+        let is_out_of_sync =
+            broker.with_leadership(location, |leadership| !leadership.is_in_isr(self.id));
+        if is_out_of_sync != Some(true) {
+            return false;
+        }
+        let image = broker.image();
+        let config = broker.config();
+        let Some(topic) = image.topic_by_id(location.topic) else { return false };
+        TopicConfigs::new(&config).is_leader_throttled(&topic.overrides, location.partition)
     }
 }
 
-/// The epoch in which the partition leads. As in Kafka, a wrong epoch counts before a wrong broker.
-fn check_leading(partition: &Partition, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
-    check_epoch(believed, partition.leader_epoch())?;
+/// Checks that this broker leads the partition with an undamaged log, and returns its leader epoch.
+/// As in Kafka, a wrong epoch is reported before a wrong broker.
+fn check_leading(
+    partition: &Partition,
+    client_epoch: LeaderEpoch,
+) -> Result<LeaderEpoch, ErrorCode> {
+    check_epoch(client_epoch, partition.leader_epoch())?;
     let epoch = partition.leadership().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let log = partition.cell().log();
     // The follower of a damaged log would copy it with a hole.
@@ -183,33 +216,36 @@ fn uptime(broker: &BrokerShard) -> Timestamp {
     Timestamp(i64::try_from(broker.uptime_ms()).unwrap_or(i64::MAX))
 }
 
-/// The brokers in a consumer's rack that its listener reaches. There are none unless this broker
-/// selects replicas by rack and is in another one.
+/// The brokers in a consumer's rack that the consumer can reach through its listener. The list is
+/// empty unless this broker selects replicas by rack, and is itself in another rack.
 pub fn nearer_brokers(broker: &BrokerShard, caller: Caller<'_>, rack: &str) -> Vec<BrokerId> {
-    if rack.is_empty()
-        || !broker.shared.config.cluster.as_ref().is_some_and(|it| it.selects_by_rack)
-    {
+    let Some(cluster_config) = &broker.shared.config.cluster else { return Vec::new() };
+    if rack.is_empty() || !cluster_config.selects_by_rack {
         return Vec::new();
     }
+
     let image = broker.image();
-    let in_rack = || image.brokers().filter(|it| it.rack.as_deref() == Some(rack)).map(|it| it.id);
-    if in_rack().any(|it| it == broker.shared.node) {
+    let ids_in_rack =
+        || image.brokers().filter(|node| node.rack.as_deref() == Some(rack)).map(|node| node.id);
+    if ids_in_rack().any(|id| id == broker.shared.node) {
         return Vec::new();
     }
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    in_rack().filter(|it| topology.alive(*it).is_some()).collect()
+    ids_in_rack().filter(|id| topology.live_endpoint(*id).is_some()).collect()
 }
 
-/// Which of the `nearer` brokers a consumer at `offset` should ask instead of this leader.
+/// Chooses one of the `nearer_brokers` for a consumer at `offset` to ask instead of this leader.
 pub fn preferred_replica(
     broker: &BrokerShard,
     location: Location,
     offset: Offset,
-    nearer: &[BrokerId],
+    nearer_brokers: &[BrokerId],
 ) -> Option<BrokerId> {
-    if nearer.is_empty() {
+    if nearer_brokers.is_empty() {
         return None;
     }
-    broker
-        .with_leadership(location, |it| it.preferred_replica(offset, |id| nearer.contains(&id)))?
+    let replica = broker.with_leadership(location, |leadership| {
+        leadership.preferred_replica(offset, |id| nearer_brokers.contains(&id))
+    });
+    replica.flatten()
 }

@@ -4,7 +4,7 @@ use super::part::Reading;
 use crate::units::ByteCount;
 use crate::wire::fetch::{FetchPartition, FetchRequest};
 
-/// How much may be read from one partition.
+/// The limit for the read of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadLimit {
     pub bytes_max: ByteCount,
@@ -12,42 +12,45 @@ pub struct ReadLimit {
     pub at_least_one: bool,
 }
 
-/// The byte limits of a request, and what has been used of them.
+/// The byte limits of a request, and the bytes that have been charged to them.
 #[derive(Clone, Copy)]
 pub struct Limits {
     pub bytes_min: ByteCount,
-    pub left: ByteCount,
-    pub taken: ByteCount,
+    pub bytes_left: ByteCount,
+    pub bytes_used: ByteCount,
 }
 
 impl Limits {
     pub fn new(request: &FetchRequest, broker_bytes_max: ByteCount) -> Limits {
-        let left = bytes(request.bytes_max).min(broker_bytes_max);
-        let bytes_min = bytes(request.bytes_min).min(left);
-        Limits { bytes_min, left, taken: ByteCount(0) }
+        let bytes_left = limit_from_wire(request.bytes_max).min(broker_bytes_max);
+        let bytes_min = limit_from_wire(request.bytes_min).min(bytes_left);
+        Limits { bytes_min, bytes_left, bytes_used: ByteCount(0) }
     }
 
-    /// How much a partition may give, and whether its first batch comes whatever its size.
-    pub fn of(&self, wanted: &FetchPartition) -> ReadLimit {
-        let bytes_max = bytes(wanted.bytes_max).min(self.left);
-        ReadLimit { bytes_max, at_least_one: self.taken.0 == 0 }
+    /// The limit for the next partition. Until some partition has given records, the first batch is
+    /// read whatever its size.
+    pub fn for_partition(&self, params: &FetchPartition) -> ReadLimit {
+        let bytes_max = limit_from_wire(params.bytes_max).min(self.bytes_left);
+        ReadLimit { bytes_max, at_least_one: self.bytes_used.0 == 0 }
     }
 
-    pub fn take(&mut self, length: ByteCount) {
-        self.left = ByteCount(self.left.0.saturating_sub(length.0));
-        self.taken += length;
+    pub fn charge(&mut self, length: ByteCount) {
+        self.bytes_left = ByteCount(self.bytes_left.0.saturating_sub(length.0));
+        self.bytes_used += length;
     }
 
-    /// Whether a request that has found this is answered.
-    pub fn is_due<R>(&self, news: &[(usize, Reading<R>)]) -> bool {
-        let found: u64 = news.iter().map(|(_, reading)| reading.length().0).sum();
-        let awaits = found == 0 && news.iter().any(|(_, reading)| reading.download.is_some());
-        (self.bytes_min.0 <= found && !awaits) || news.iter().any(|(_, reading)| reading.is_final)
+    /// Whether a request with these readings is answered without any further wait.
+    pub fn is_due<R>(&self, readings: &[(usize, Reading<R>)]) -> bool {
+        let bytes_read: u64 = readings.iter().map(|(_, reading)| reading.length().0).sum();
+        let awaits_download =
+            bytes_read == 0 && readings.iter().any(|(_, reading)| reading.download.is_some());
+        let has_enough = bytes_read >= self.bytes_min.0 && !awaits_download;
+        has_enough || readings.iter().any(|(_, reading)| reading.is_final)
     }
 }
 
-/// A limit off the wire; a negative one is none of anything.
-fn bytes(limit: i32) -> ByteCount {
+/// Converts a limit in a request. A negative limit counts as zero.
+fn limit_from_wire(limit: i32) -> ByteCount {
     ByteCount(u64::try_from(limit).unwrap_or(0))
 }
 
@@ -58,7 +61,7 @@ mod tests {
     use crate::wire::error::ErrorCode;
     use crate::wire::fetch::{PartitionResponse, Records};
 
-    const WANTED: FetchPartition = FetchPartition {
+    const PARAMS: FetchPartition = FetchPartition {
         index: 0,
         leader_epoch: LeaderEpoch::NONE,
         offset: 0,
@@ -69,8 +72,11 @@ mod tests {
 
     #[test]
     fn what_all_partitions_give_counts_towards_the_least_that_is_wanted() {
-        let limits =
-            Limits { bytes_min: ByteCount(100), left: ByteCount(500), taken: ByteCount(0) };
+        let limits = Limits {
+            bytes_min: ByteCount(100),
+            bytes_left: ByteCount(500),
+            bytes_used: ByteCount(0),
+        };
         let refused = || Reading::<()>::refused(0, ErrorCode::OffsetOutOfRange);
         let found = |bytes| {
             let records = Records::Slice(ByteCount(bytes));
@@ -85,14 +91,17 @@ mod tests {
     #[test]
     fn the_first_partition_with_records_ignores_the_limits_and_the_others_share_them() {
         let limit = |bytes, at_least_one| ReadLimit { bytes_max: ByteCount(bytes), at_least_one };
-        let mut limits =
-            Limits { bytes_min: ByteCount(1), left: ByteCount(1_500), taken: ByteCount(0) };
-        assert_eq!(limits.of(&WANTED), limit(1_000, true));
-        limits.take(ByteCount(0));
-        assert_eq!(limits.of(&WANTED), limit(1_000, true));
-        limits.take(ByteCount(1_200));
-        assert_eq!(limits.of(&WANTED), limit(300, false));
-        limits.take(ByteCount(400));
-        assert_eq!(limits.of(&WANTED), limit(0, false));
+        let mut limits = Limits {
+            bytes_min: ByteCount(1),
+            bytes_left: ByteCount(1_500),
+            bytes_used: ByteCount(0),
+        };
+        assert_eq!(limits.for_partition(&PARAMS), limit(1_000, true));
+        limits.charge(ByteCount(0));
+        assert_eq!(limits.for_partition(&PARAMS), limit(1_000, true));
+        limits.charge(ByteCount(1_200));
+        assert_eq!(limits.for_partition(&PARAMS), limit(300, false));
+        limits.charge(ByteCount(400));
+        assert_eq!(limits.for_partition(&PARAMS), limit(0, false));
     }
 }

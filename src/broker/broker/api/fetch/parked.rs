@@ -1,14 +1,16 @@
-//! The partitions of a session that have no news, and that its requests therefore do not visit.
+//! Parked partitions: the partitions of a session that have not changed, and that the session's
+//! requests therefore do not visit.
 //!
-//! A request subscribes to a partition before it looks at it, and parks the partition if that look
-//! finds nothing to tell. So every later change reaches the session's feed. A request that waits
-//! begins again when the feed gets a key, and then includes that partition.
+//! A request subscribes to a partition before it examines the partition, and parks the partition if
+//! it is quiet. Because of this order, every later change reaches the session's *feed*, which
+//! collects the keys of changed partitions. A waiting request begins a new round when the feed gets
+//! a key, and then includes that partition.
 
 use std::sync::Arc;
 
 use super::Readings;
-use super::asker::Asker;
-use super::part::{Part, Reader, RequestedPartition};
+use super::asker::FetchClient;
+use super::part::{Reader, RequestedPartition, ShardPart};
 use crate::broker::clients::sessions::{Context, Terms};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
@@ -18,14 +20,14 @@ use crate::wire::fetch::FetchRequest;
 
 /// A subscription to a partition of a request.
 pub struct Subscribed {
-    /// Where the partition stands in the request.
-    place: usize,
+    /// The partition's index among all partitions of the request.
+    request_index: usize,
     subscription: Subscription,
 }
 
-impl Asker<'_> {
-    /// Has a request of a session ask for the partitions that may have news.
-    pub fn ask(
+impl FetchClient<'_> {
+    /// Fills a request that continues a session with the session's partitions that are not parked.
+    pub fn add_session_partitions(
         &self,
         request: &mut FetchRequest,
         context: Context,
@@ -38,24 +40,29 @@ impl Asker<'_> {
     /// Parks the partitions that a request has subscribed to and found quiet.
     pub fn park(&self, request: &FetchRequest, context: Context, readings: &mut Readings) {
         let mut sessions = self.broker.sessions.borrow_mut();
-        for Subscribed { place, subscription } in readings.subscribed.drain(..) {
-            let seen = readings.seen[place];
-            if seen.is_quiet {
-                let response = seen.respond(request.partitions[place].index, false);
-                sessions.park(context, place, &response, subscription);
+        for Subscribed { request_index, subscription } in readings.subscribed.drain(..) {
+            let observation = readings.observations[request_index];
+            if observation.is_quiet {
+                let index = request.partitions[request_index].index;
+                let reads_committed = false;
+                let response = observation.quiet_response(index, reads_committed);
+                sessions.park(context, request_index, &response, subscription);
             }
         }
     }
 
-    /// Returns `None` if answers can change without a change of a log: with the replica that a
-    /// consumer should prefer, or with a shard that hangs.
+    /// The conditions under which partitions stay parked: everything except a partition's log and
+    /// fetch offset that decides its response.
+    ///
+    /// Returns `None` if a response can change although no log does. That happens when the
+    /// consumer's preferred replica changes, or when a shard is unresponsive.
     fn terms(&self, request: &FetchRequest, reader: &Reader) -> Option<Terms> {
         let broker = self.broker;
         if (0..broker.shared.shards).any(|shard| broker.peers.is_unresponsive(shard)) {
             return None;
         }
         let follower = match reader {
-            Reader::Consumer(consumer) if consumer.nearer.is_empty() => None,
+            Reader::Consumer(consumer) if consumer.nearer_brokers.is_empty() => None,
             Reader::Consumer(_) => return None,
             Reader::Follower(follower) => Some(follower.terms(broker)?),
         };
@@ -65,24 +72,27 @@ impl Asker<'_> {
             acls_version: broker.acls().version(),
             replica: request.replica,
             end: reader.end(),
-            may_follow: matches!(reader, Reader::Consumer(consumer) if consumer.may_follow),
+            may_follow: matches!(reader, Reader::Consumer(consumer) if consumer.may_read_follower),
             follower,
         })
     }
 }
 
-impl Part {
-    /// Subscribes to the partitions that the session may park, if their reader is at their end.
+impl ShardPart {
+    /// Subscribes to each partition that the session may park, if the reader is at its end.
     pub fn subscribe(&self, broker: &BrokerShard) -> Vec<Subscribed> {
         let Some(feed) = &self.feed else { return Vec::new() };
-        self.wanted.iter().filter_map(|wanted| self.subscribe_to(broker, feed, wanted)).collect()
+        self.partitions
+            .iter()
+            .filter_map(|requested| self.subscribe_to(broker, feed, requested))
+            .collect()
     }
 
     fn subscribe_to(
         &self,
         broker: &BrokerShard,
         feed: &Arc<Feed>,
-        RequestedPartition { place, location, asked, feed_key }: &RequestedPartition,
+        RequestedPartition { request_index, location, params, feed_key }: &RequestedPartition,
     ) -> Option<Subscribed> {
         let key = (*feed_key)?;
         let partition = broker.open_partition(location.topic, location.partition)?;
@@ -93,10 +103,10 @@ impl Part {
             Reader::Follower(follower) if !follower.is_in_isr(broker, *location) => return None,
             Reader::Follower(_) => summary.high_watermark,
         };
-        if end.to_wire() != asked.offset {
+        if end.to_wire() != params.offset {
             return None;
         }
         let subscription = partition.subscribe(feed, key, self.reader.end())?;
-        Some(Subscribed { place: *place, subscription })
+        Some(Subscribed { request_index: *request_index, subscription })
     }
 }

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::leader::{self, Follower};
 use super::limits::{Limits, ReadLimit};
-use super::quiet::{PartReadings, Seen};
+use super::quiet::{Observation, PartReadings};
 use super::{follower, gap, remote};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::metadata::errors;
@@ -28,185 +28,236 @@ use crate::wire::fetch::{
     AbortedTransaction, EpochEnd, FetchPartition, PartitionResponse, Records,
 };
 
-/// How long a follower waits for partitions that are being made. Producers of all its other
-/// partitions wait with it; but an error makes Apache Kafka leave a partition out for a second.
+/// The longest time that a follower waits for partitions that are being created. The producers of
+/// all its other partitions wait with it. An error would be worse, because it makes Apache Kafka
+/// leave the partition out for a second.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_millis(30);
 
-/// The partitions of a request that one shard has, in the request's order.
-pub struct Part {
+/// The partitions of a request that one shard has.
+pub struct ShardPart {
     pub shard: usize,
-    pub wanted: Vec<RequestedPartition>,
-    /// Those of the whole request: no part knows what the others find.
+    /// The partitions, in the request's order.
+    pub partitions: Vec<RequestedPartition>,
+    /// The limits of the whole request, since no part knows how much the others find.
     pub limits: Limits,
     pub reader: Reader,
-    /// Until it is first read.
-    pub is_new: AtomicBool,
-    /// Set if the first read subscribes to the partitions that have a
+    /// This is true until the request reads this shard for the first time.
+    pub is_first_read: AtomicBool,
+    /// The session's feed, if the first read is to subscribe to the partitions that have a
     /// [`RequestedPartition::feed_key`].
     pub feed: Option<Arc<Feed>>,
 }
 
-/// Whom a request is from.
+/// The kind of client that has sent a request.
 #[derive(Clone)]
 pub enum Reader {
     Consumer(Consumer),
     Follower(Follower),
 }
 
-/// Any reader but another replica.
+/// Any reader that is not another replica.
 #[derive(Clone)]
 pub struct Consumer {
-    pub is_committed: bool,
+    /// Whether the isolation level is `read_committed`.
+    pub reads_committed: bool,
     /// Whether a follower may serve the request.
-    pub may_follow: bool,
-    /// The brokers that it should rather read from.
-    pub nearer: Vec<BrokerId>,
+    pub may_read_follower: bool,
+    /// The brokers in the consumer's rack, which it should prefer to this one.
+    pub nearer_brokers: Vec<BrokerId>,
 }
 
 /// A partition of a request.
 #[derive(Clone, Copy)]
 pub struct RequestedPartition {
-    /// Where it stands among all partitions of the request.
-    pub place: usize,
+    /// The partition's index among all partitions of the request.
+    pub request_index: usize,
     pub location: Location,
-    pub asked: FetchPartition,
-    /// Its key in the session's feed, if the session may park it.
+    /// The offset, epochs and byte limit that the request gives for the partition.
+    pub params: FetchPartition,
+    /// The partition's key in the session's feed, if the session may park it.
     pub feed_key: Option<u64>,
 }
 
-/// What a partition gives.
+/// Says whether the request may go on waiting after a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReadPass {
+    /// The request waits if the read finds too little.
+    Tentative,
+    /// The response leaves whatever the read finds.
+    Last,
+}
+
+/// The result of reading one partition. `R` is the form in which the records are held.
 pub struct Reading<R> {
     pub response: PartitionResponse,
-    /// `None` also where the response names a length that was only counted.
+    /// This is also `None` if the records were only counted. `response` still has their length.
     pub records: Option<R>,
-    /// Where the partition ends for this reader; a wait is for more than that.
+    /// The end of the partition for this reader. A request waits for records beyond it.
     pub end: Offset,
-    /// Whether waiting is of no use: an error, an older segment, or another broker to ask.
+    /// Whether waiting is of no use: there is an error, the records are from an older segment, or
+    /// the client should ask another broker.
     pub is_final: bool,
-    /// Set if the records have to come from the bucket first.
+    /// The progress of downloads at the time of the read, if the records must first come from the
+    /// bucket.
     pub download: Option<Progress>,
-    /// The end of what may be read, if all records from the wanted one to there are lost.
+    /// The end of the readable range, if all records from the requested offset up to it are lost.
     pub lost_to: Option<Offset>,
-    /// Where a copy counts, if it is sent; a slice counts itself.
+    /// The counter of sent bytes to add copied records to. A slice of a file counts itself.
     pub meter: Option<Arc<AtomicU64>>,
 }
 
-impl Part {
-    /// The partition at a place of the request, if it belongs to this part.
-    pub fn at(&self, place: usize) -> Option<&RequestedPartition> {
-        self.wanted.binary_search_by_key(&place, |it| it.place).ok().map(|at| &self.wanted[at])
+impl ShardPart {
+    /// The partition with this index in the request, if it belongs to this part.
+    pub fn find(&self, request_index: usize) -> Option<&RequestedPartition> {
+        let search = self
+            .partitions
+            .binary_search_by_key(&request_index, |requested| requested.request_index);
+        search.ok().map(|index| &self.partitions[index])
     }
 
-    /// One pass over the partitions. With `seen` it first waits until one of them has moved.
+    /// Reads each partition once. With `previous`, it first waits until a partition differs from
+    /// those observations.
     pub async fn read(
         &self,
         broker: &BrokerShard,
-        seen: Option<Vec<Seen>>,
+        previous: Option<Vec<Observation>>,
     ) -> PartReadings<ResponsePart> {
-        let known = match seen {
-            Some(seen) => self.changed(broker, seen).await,
+        let still_valid = match previous {
+            Some(previous) => self.wait_for_change(broker, previous).await,
             None => None,
         };
-        broker.engine.core().stats.fetch_visits.add(u64_of(self.wanted.len()));
-        let is_first = self.is_new.load(Ordering::Relaxed);
-        let subscribed = if is_first { self.subscribe(broker) } else { Vec::new() };
-        let mut seen = known.unwrap_or_else(|| self.compare_summaries(broker));
-        let unknown = self.wanted.iter().zip(&seen).filter(|(_, seen)| !seen.is_quiet);
-        let locations = unknown.map(|(wanted, _)| wanted.location);
+        broker.engine.core().stats.fetch_visits.add(u64_of(self.partitions.len()));
+        let must_subscribe = self.is_first_read.load(Ordering::Relaxed);
+        let subscribed = if must_subscribe { self.subscribe(broker) } else { Vec::new() };
+        let mut observations = still_valid.unwrap_or_else(|| self.compare_summaries(broker));
+
+        // Only the partitions that are not known to be quiet have to be open.
+        let locations = self
+            .partitions
+            .iter()
+            .zip(&observations)
+            .filter(|(_, observation)| !observation.is_quiet)
+            .map(|(requested, _)| requested.location);
         match self.reader {
             Reader::Consumer(_) => broker.open_all(locations).await,
             Reader::Follower(_) => broker.open_within(FOLLOWER_WAIT_MAX, locations).await,
         }
+
         let mut limits = self.limits;
-        let mut news = Vec::new();
-        let is_new = self.is_new.swap(false, Ordering::Relaxed);
-        for (wanted, seen) in self.wanted.iter().zip(&mut seen).filter(|(_, it)| !it.is_quiet) {
-            if let Some(quiet) = self.compare(broker, wanted, is_new) {
-                *seen = quiet;
+        let mut non_quiet = Vec::new();
+        let is_first_read = self.is_first_read.swap(false, Ordering::Relaxed);
+        for (requested, observation) in self.partitions.iter().zip(&mut observations) {
+            if observation.is_quiet {
                 continue;
             }
-            let reading = self.read_one(broker, wanted, limits.of(&wanted.asked)).await;
-            let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
-            limits.take(reading.length());
-            *seen = Seen::of(&reading);
-            news.push((wanted.place, reading));
+            if let Some(quiet) = self.observe_if_quiet(broker, requested, is_first_read) {
+                *observation = quiet;
+                continue;
+            }
+            let limit = limits.for_partition(&requested.params);
+            let outcome = self.read_partition(broker, requested, limit).await;
+            let reading =
+                outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
+            limits.charge(reading.length());
+            *observation = Observation::of(&reading);
+            non_quiet.push((requested.request_index, reading));
         }
-        PartReadings { seen, news, subscribed }
+        PartReadings { observations, non_quiet, subscribed }
     }
 
-    /// Reads for a connection on another shard. While the request may go on waiting, records are
-    /// only counted.
-    pub async fn read_for_other(
+    /// Reads for a connection on another shard. While the request may go on waiting, the records
+    /// are only counted.
+    pub async fn read_for_other_shard(
         &self,
         broker: &BrokerShard,
-        seen: Option<Vec<Seen>>,
-        is_last: bool,
+        previous: Option<Vec<Observation>>,
+        pass: ReadPass,
     ) -> PartReadings<Transfer> {
-        let found = self.read(broker, seen).await;
-        if !is_last && !self.limits.is_due(&found.news) {
-            return found.map(|_| None);
+        let readings = self.read(broker, previous).await;
+        if pass == ReadPass::Tentative && !self.limits.is_due(&readings.non_quiet) {
+            return readings.map_records(|_| None);
         }
-        let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
-        let mut copies = Limits { left, ..self.limits };
-        let mut news = Vec::new();
-        for (place, reading) in found.news {
-            let wanted = self.at(place).expect("this part has read it");
-            let one = self.prepare_transfer(broker, wanted, reading, &mut copies).await;
-            let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
-            news.push((place, one));
+
+        let other_shards = u64_of(broker.shared.shards - 1);
+        let bytes_left = ByteCount(broker.shared.copies.allowance() / other_shards);
+        let mut copy_limits = Limits { bytes_left, ..self.limits };
+        let mut non_quiet = Vec::new();
+        for (request_index, reading) in readings.non_quiet {
+            let requested = self.find(request_index).expect("this part has read it");
+            let outcome = self.prepare_transfer(broker, requested, reading, &mut copy_limits).await;
+            let transfer =
+                outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
+            non_quiet.push((request_index, transfer));
         }
-        PartReadings { seen: found.seen, news, subscribed: found.subscribed }
+        PartReadings {
+            observations: readings.observations,
+            non_quiet,
+            subscribed: readings.subscribed,
+        }
     }
 
-    async fn read_one(
+    async fn read_partition(
         &self,
         broker: &BrokerShard,
-        wanted: &RequestedPartition,
+        requested: &RequestedPartition,
         limit: ReadLimit,
     ) -> Result<Reading<ResponsePart>, ErrorCode> {
         match &self.reader {
-            Reader::Consumer(consumer) => consumer.read(broker, wanted, limit).await,
+            Reader::Consumer(consumer) => consumer.read(broker, requested, limit).await,
             Reader::Follower(follower) => {
-                Ok(follower.read(broker, wanted, limit).await?.map(|it| Some(it.into())))
+                let reading = follower.read(broker, requested, limit).await?;
+                Ok(reading.map_records(|slice| Some(slice.into())))
             }
         }
     }
 
-    /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
-    /// all loans the others go on by copies, with smaller answers.
+    /// Puts a partition's records into a form that can be sent to another shard.
+    ///
+    /// For a large slice, the file is lent to that shard. A small slice is copied, as far as
+    /// `copy_limits` allows. When slow readers hold all files that may be lent, the other readers
+    /// go on with copies, and get smaller responses.
     async fn prepare_transfer(
         &self,
         broker: &BrokerShard,
-        wanted: &RequestedPartition,
+        requested: &RequestedPartition,
         mut reading: Reading<ResponsePart>,
-        copies: &mut Limits,
+        copy_limits: &mut Limits,
     ) -> Result<Reading<Transfer>, ErrorCode> {
-        // Other answers may have taken their copies since this one began.
-        let fits = reading.length() <= copies.left.min(ByteCount(broker.shared.copies.allowance()));
-        // What goes beyond this shard's part of the request's limit is likely to be cut off.
-        let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(broker.shared.shards);
-        let to_lend = reading.slice().filter(|slice| !(pays && slice.is_small()));
-        if let Some(lent) = to_lend.and_then(|slice| slice.lend(broker.shared.lent_files_max)) {
-            return Ok(reading.map(|_| Some(Transfer::Lent(lent))));
+        // Other responses may have used up the allowance for copies since this one began.
+        let allowance = ByteCount(broker.shared.copies.allowance());
+        let copy_fits = reading.length() <= copy_limits.bytes_left.min(allowance);
+        // Records beyond this shard's fraction of the request's limit are likely to be cut off.
+        let bytes_per_shard = self.limits.bytes_left.0 / u64_of(broker.shared.shards);
+        let is_copy_worthwhile = copy_fits && copy_limits.bytes_used.0 <= bytes_per_shard;
+        if let Some(slice) = reading.slice() {
+            let prefers_copy = is_copy_worthwhile && slice.is_small();
+            if !prefers_copy && let Some(lent) = slice.lend(broker.shared.lent_files_max) {
+                return Ok(reading.map_records(|_| Some(Transfer::Lent(lent))));
+            }
         }
-        if !fits && reading.slice().is_some() {
-            reading = self.read_one(broker, wanted, copies.of(&wanted.asked)).await?;
+
+        if !copy_fits && reading.slice().is_some() {
+            let smaller_limit = copy_limits.for_partition(&requested.params);
+            reading = self.read_partition(broker, requested, smaller_limit).await?;
             reading.is_final = true;
         }
         let Some(slice) = reading.slice() else {
-            return Ok(reading.map(|part| match part {
+            return Ok(reading.map_records(|part| match part {
                 ResponsePart::Remote(slice) => Some(Transfer::Remote(slice)),
                 ResponsePart::Bytes(_) | ResponsePart::Slice(_) => None,
             }));
         };
-        copies.take(slice.length);
+
+        copy_limits.charge(slice.length);
         let charge = broker.shared.copies.charge(slice.length);
-        let bytes = BytesMut::zeroed(usize_of(slice.length.0));
-        let bytes =
-            slice.read_into(bytes).await.map_err(|it| unreadable(broker, wanted.location, it))?;
+        let buffer = BytesMut::zeroed(usize_of(slice.length.0));
+        let bytes = slice
+            .read_into(buffer)
+            .await
+            .map_err(|error| report_read_error(broker, requested.location, error))?;
         broker.engine.core().stats.slices_copied.add(1);
         reading.meter = Some(slice.meter().clone());
-        Ok(reading.map(|_| Some(Transfer::Copied(charge.attach(bytes)))))
+        Ok(reading.map_records(|_| Some(Transfer::Copied(charge.attach(bytes)))))
     }
 }
 
@@ -214,72 +265,90 @@ impl Consumer {
     async fn read(
         &self,
         broker: &BrokerShard,
-        RequestedPartition { location, asked, .. }: &RequestedPartition,
+        RequestedPartition { location, params, .. }: &RequestedPartition,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ResponsePart>, ErrorCode> {
         let partition = broker.partition(*location)?;
-        if !self.may_follow && partition.leadership().is_none() {
-            check_epoch(asked.leader_epoch, partition.leader_epoch())?;
+        if !self.may_read_follower && partition.leadership().is_none() {
+            check_epoch(params.leader_epoch, partition.leader_epoch())?;
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         follower::check_sound(broker, *location, &partition)?;
+
         let cursors = partition.cursors();
-        let end = if self.is_committed { partition.last_stable() } else { cursors.high_watermark };
-        let diverging = diverging(asked, &partition);
-        // Who has read beyond the log's end hears where the logs part, as from Kafka.
-        let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
-        let mut offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
-        let mut reading = Reading::empty(asked.index, &partition, end);
-        reading.response.aborted = self.is_committed.then(Vec::new);
-        reading.response.diverging = diverging?;
+        let end =
+            if self.reads_committed { partition.last_stable() } else { cursors.high_watermark };
+        let divergence = find_divergence(params, &partition);
+        // As in Kafka, a client that has read beyond the log end is told where the logs diverge,
+        // and not that its offset is out of range.
+        let log_end = if matches!(divergence, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
+        let mut offset =
+            check_offset(params, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
+
+        let mut reading = Reading::empty(params.index, &partition, end);
+        reading.response.aborted = self.reads_committed.then(Vec::new);
+        reading.response.diverging = divergence?;
         if reading.response.diverging.is_some() {
             return Ok(Reading { is_final: true, ..reading });
         }
-        if let Some(nearer) = leader::preferred_replica(broker, *location, offset, &self.nearer) {
-            reading.response.preferred_replica = nearer.0;
+        if let Some(replica) =
+            leader::preferred_replica(broker, *location, offset, &self.nearer_brokers)
+        {
+            reading.response.preferred_replica = replica.0;
             reading.response.aborted = None;
             return Ok(Reading { is_final: true, ..reading });
         }
         if bytes_max.0 == 0 && !at_least_one {
             return Ok(reading);
         }
+
+        // The offsets before the remote end are read from the bucket. It can move at any `await`.
         let remote_end = || partition.cell().log().remote_read_end();
-        if end <= offset && offset < remote_end() {
-            return Ok(reading);
-        }
         if offset < remote_end() {
-            let is_committed = self.is_committed;
-            let wanted = RemoteRead { offset, end, bytes_max, at_least_one, is_committed };
-            match Box::pin(remote::read(broker, &partition, wanted, &mut reading)).await {
-                Some(local) if local < end => offset = local,
+            if offset >= end {
+                return Ok(reading);
+            }
+            let remote_read = RemoteRead {
+                offset,
+                end,
+                bytes_max,
+                at_least_one,
+                is_committed: self.reads_committed,
+            };
+            match Box::pin(remote::read(broker, &partition, remote_read, &mut reading)).await {
+                Some(local_offset) if local_offset < end => offset = local_offset,
                 Some(_) => return Ok(Reading { is_final: true, lost_to: Some(end), ..reading }),
                 None => return Ok(reading),
             }
         }
+
         let limit = log::ReadLimit::HighWatermark;
-        let stable = self.is_committed.then_some(end);
-        // The general reads are boxed, because their futures are large and this one is moved.
-        let located = match partition.locate_tail(offset, limit, stable, bytes_max).await {
+        let last_stable = self.reads_committed.then_some(end);
+        // The general reads are boxed, because their futures are large and this future is moved.
+        let located = match partition.locate_tail(offset, limit, last_stable, bytes_max).await {
             Some(slice) => Ok(Some(slice)),
-            None if self.is_committed => {
+            None if self.reads_committed => {
                 Box::pin(partition.locate_stable((offset, end), bytes_max, at_least_one)).await
             }
             None => Box::pin(partition.locate(offset, bytes_max, at_least_one)).await,
         };
-        // The segment was evicted during the search, or found damaged.
         if offset < remote_end() && partition.cursors().log_start <= offset {
+            // During the search the segment was evicted or found damaged, so the bucket must serve.
             return Ok(Reading { download: Some(Progress::default()), ..reading });
         }
-        let slice = located.map_err(|error| unreadable(broker, *location, error))?;
-        // The search may have found damage, and passed over it.
+        let slice = located.map_err(|error| report_read_error(broker, *location, error))?;
+        // The search may have found damage, and skipped it.
         follower::check_sound(broker, *location, &partition)?;
-        if let Some((aborted, slice)) = reading.response.aborted.as_mut().zip(slice.as_ref()) {
+
+        if let Some(aborted) = &mut reading.response.aborted
+            && let Some(slice) = &slice
+        {
             aborted.extend(partition.aborted_in(offset, slice).into_iter().map(aborted_response));
         }
         if slice.is_none() && Box::pin(gap::is_lost(&partition, offset, end)).await {
             return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
         }
-        reading.take(slice);
+        reading.set_records(slice);
         Ok(reading)
     }
 }
@@ -291,7 +360,7 @@ impl Reading<ResponsePart> {
 }
 
 impl<R: From<ReadSlice>> Reading<R> {
-    /// Where a partition stands, without records.
+    /// A reading with the partition's current offsets and without records.
     pub fn empty(index: i32, partition: &Partition, end: Offset) -> Reading<R> {
         let cursors = partition.cursors();
         let response = PartitionResponse {
@@ -311,10 +380,10 @@ impl<R: From<ReadSlice>> Reading<R> {
         }
     }
 
-    /// Adds the records that were found.
-    pub fn take(&mut self, slice: Option<ReadSlice>) {
+    /// Sets the records that a read has found.
+    pub fn set_records(&mut self, slice: Option<ReadSlice>) {
         self.response.records =
-            slice.as_ref().map_or(Records::Empty, |it| Records::Slice(it.length));
+            slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length));
         self.is_final = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
         self.records = slice.map(R::from);
     }
@@ -322,7 +391,8 @@ impl<R: From<ReadSlice>> Reading<R> {
 
 impl<R> Reading<R> {
     pub fn refused(index: i32, code: ErrorCode) -> Reading<R> {
-        // Kafka has an empty list for a partition that is unknown or denied, and none for others.
+        // Kafka sends an empty list of aborted transactions for a partition that is unknown or
+        // denied, and null for other errors.
         let is_unknown =
             matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
@@ -342,11 +412,20 @@ impl<R> Reading<R> {
         self.response.records.length()
     }
 
-    /// With its records in another form.
-    pub fn map<T>(self, form: impl FnOnce(R) -> Option<T>) -> Reading<T> {
+    /// Removes the records, and the aborted transactions among them.
+    pub fn discard_records(&mut self) {
+        self.response.records = Records::Empty;
+        self.records = None;
+        if let Some(aborted) = &mut self.response.aborted {
+            aborted.clear();
+        }
+    }
+
+    /// Converts the records to another form. If `convert` returns `None`, only their length stays.
+    pub fn map_records<T>(self, convert: impl FnOnce(R) -> Option<T>) -> Reading<T> {
         Reading {
             response: self.response,
-            records: self.records.and_then(form),
+            records: self.records.and_then(convert),
             end: self.end,
             is_final: self.is_final,
             download: self.download,
@@ -356,57 +435,60 @@ impl<R> Reading<R> {
     }
 }
 
-pub fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) -> ErrorCode {
+/// Logs a failed read, and returns the error code for the client.
+pub fn report_read_error(broker: &BrokerShard, location: Location, error: ReadError) -> ErrorCode {
     let partition = match broker.partition(location) {
         Ok(partition) => partition,
-        Err(deleted) => return deleted,
+        // The partition was deleted during the read.
+        Err(code) => return code,
     };
-    // A fetch that was waiting when the server stopped has found no fault.
+    // A log that was closed because the server stops is no fault, and is not logged.
     if !matches!(error, ReadError::Log(log::ReadError::Offline(Cause::Closed))) {
         broker.log_client_fault(|| format!("{}: {error}", partition.directory().display()));
     }
     errors::of_read(&error)
 }
 
-/// Checks epoch and offset against where the partition stands, and returns the offset.
-pub fn check(
-    wanted: &FetchPartition,
+/// Checks the request's epoch and offset against the partition's, and returns the offset.
+pub fn check_offset(
+    params: &FetchPartition,
     epoch: LeaderEpoch,
     cursors: &Cursors,
 ) -> Result<Offset, ErrorCode> {
-    check_epoch(wanted.leader_epoch, epoch)?;
-    let offset = Offset::from_wire(wanted.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
+    check_epoch(params.leader_epoch, epoch)?;
+    let offset = Offset::from_wire(params.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
     let readable = cursors.log_start..=cursors.log_end;
     if readable.contains(&offset) { Ok(offset) } else { Err(ErrorCode::OffsetOutOfRange) }
 }
 
-/// Checks the leader epoch that a client believes in, if it names one.
+/// Checks the leader epoch that a client has sent, if it has sent one.
 ///
 /// # Errors
 /// FENCED_LEADER_EPOCH for an old one, UNKNOWN_LEADER_EPOCH for one that is yet to come.
-pub fn check_epoch(believed: LeaderEpoch, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-    if believed == LeaderEpoch::NONE || believed == epoch {
+pub fn check_epoch(client_epoch: LeaderEpoch, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    if client_epoch == LeaderEpoch::NONE || client_epoch == epoch {
         Ok(())
-    } else if believed < epoch {
+    } else if client_epoch < epoch {
         Err(ErrorCode::FencedLeaderEpoch)
     } else {
         Err(ErrorCode::UnknownLeaderEpoch)
     }
 }
 
-/// Where the client's log departs from ours, if it says what its last record's epoch is.
-pub fn diverging(
-    wanted: &FetchPartition,
+/// Finds where the client's log diverges from this one. That is possible only if the client has
+/// sent the epoch of its last record.
+pub fn find_divergence(
+    params: &FetchPartition,
     partition: &Partition,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
-    let last = wanted.last_fetched_epoch;
-    if last == LeaderEpoch::NONE {
+    let client_epoch = params.last_fetched_epoch;
+    if client_epoch == LeaderEpoch::NONE {
         return Ok(None);
     }
-    let (epoch, end) = partition.end_offset_for_epoch(last);
-    let end = end.ok_or(ErrorCode::OffsetOutOfRange)?.to_wire();
-    let departs = epoch < last || end < wanted.offset;
-    Ok(departs.then_some(EpochEnd { epoch, end_offset: end }))
+    let (epoch, end) = partition.end_offset_for_epoch(client_epoch);
+    let end_offset = end.ok_or(ErrorCode::OffsetOutOfRange)?.to_wire();
+    let diverges = epoch < client_epoch || end_offset < params.offset;
+    Ok(diverges.then_some(EpochEnd { epoch, end_offset }))
 }
 
 pub fn aborted_response(ended: Ended) -> AbortedTransaction {
@@ -420,7 +502,7 @@ pub fn aborted_response(ended: Ended) -> AbortedTransaction {
 mod tests {
     use super::*;
 
-    fn wanted(offset: i64, epoch: i32) -> FetchPartition {
+    fn params(offset: i64, epoch: i32) -> FetchPartition {
         FetchPartition {
             index: 0,
             leader_epoch: LeaderEpoch(epoch),
@@ -444,7 +526,7 @@ mod tests {
 
     #[test]
     fn offsets_between_log_start_and_log_end_are_in_range() {
-        let outcome = |offset| check(&wanted(offset, -1), LeaderEpoch(3), &cursors());
+        let outcome = |offset| check_offset(&params(offset, -1), LeaderEpoch(3), &cursors());
         for inside in [10, 20, 30] {
             assert_eq!(outcome(inside).map(Offset::to_wire), Ok(inside));
         }
@@ -455,7 +537,7 @@ mod tests {
 
     #[test]
     fn epochs_are_checked_when_they_are_named() {
-        let outcome = |epoch| check(&wanted(10, epoch), LeaderEpoch(3), &cursors());
+        let outcome = |epoch| check_offset(&params(10, epoch), LeaderEpoch(3), &cursors());
         assert_eq!(outcome(2), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(outcome(3), Ok(Offset(10)));
         assert_eq!(outcome(4), Err(ErrorCode::UnknownLeaderEpoch));

@@ -1,8 +1,8 @@
 //! Quiet partitions: those that have neither records nor an error for their reader. Most partitions
-//! of a large request are quiet, so they get a small [`Seen`] and no [`Reading`].
+//! of a large request are quiet, so they get a small [`Observation`] and no [`Reading`].
 //!
-//! A request compares each of its partitions with the log or its [`Summary`], which no change of
-//! the log outlives.
+//! To find the quiet ones, a request compares each of its partitions with the log, or with the
+//! log's [`Summary`]. A summary is never stale: every change of the log discards it.
 
 use std::pin::pin;
 
@@ -10,7 +10,8 @@ use futures_util::future::select;
 
 use super::parked::Subscribed;
 use super::part::{
-    Consumer, Part, Reader, Reading, RequestedPartition, check, check_epoch, diverging,
+    Consumer, Reader, Reading, RequestedPartition, ShardPart, check_epoch, check_offset,
+    find_divergence,
 };
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
@@ -24,43 +25,51 @@ use crate::wire::fetch::PartitionResponse;
 
 /// The result of reading a part, or a whole request.
 pub struct PartReadings<R> {
-    /// One for each partition, in their order.
-    pub seen: Vec<Seen>,
-    /// The partitions that are not quiet, each with its place in the request.
-    pub news: Vec<(usize, Reading<R>)>,
-    /// The subscriptions that were made before the partitions were looked at.
+    /// An observation for each partition, in the partitions' order.
+    pub observations: Vec<Observation>,
+    /// The readings of the partitions that are not quiet, each with its index in the request.
+    pub non_quiet: Vec<(usize, Reading<R>)>,
+    /// The subscriptions that were made before the partitions were examined.
     pub subscribed: Vec<Subscribed>,
 }
 
-/// A partition's offsets when the request last looked at it.
+/// A partition's offsets when the request last examined it.
 #[derive(Clone, Copy)]
-pub struct Seen {
+pub struct Observation {
     pub is_quiet: bool,
     /// See [`Reading::download`].
     download: Option<Progress>,
     pub high_watermark: i64,
     last_stable: i64,
     log_start: i64,
-    /// Where the partition ends for this reader.
+    /// The end of the partition for this reader.
     end: Offset,
 }
 
 impl<R> PartReadings<R> {
-    /// Stands for so many partitions that have not been looked at.
-    pub fn unseen(count: usize, news: Vec<(usize, Reading<R>)>) -> PartReadings<R> {
-        PartReadings { seen: vec![Seen::NOTHING; count], news, subscribed: Vec::new() }
+    /// The result for `count` partitions that have not been examined.
+    pub fn unobserved(count: usize, non_quiet: Vec<(usize, Reading<R>)>) -> PartReadings<R> {
+        PartReadings {
+            observations: vec![Observation::NONE; count],
+            non_quiet,
+            subscribed: Vec::new(),
+        }
     }
 
-    /// With its records in another form.
-    pub fn map<T>(self, form: impl Fn(R) -> Option<T>) -> PartReadings<T> {
-        let news = self.news.into_iter().map(|(place, reading)| (place, reading.map(&form)));
-        PartReadings { seen: self.seen, news: news.collect(), subscribed: self.subscribed }
+    /// Applies [`Reading::map_records`] to each reading.
+    pub fn map_records<T>(self, convert: impl Fn(R) -> Option<T>) -> PartReadings<T> {
+        let non_quiet = self
+            .non_quiet
+            .into_iter()
+            .map(|(request_index, reading)| (request_index, reading.map_records(&convert)))
+            .collect();
+        PartReadings { observations: self.observations, non_quiet, subscribed: self.subscribed }
     }
 }
 
-impl Seen {
-    /// Stands for a partition that has not been looked at.
-    pub const NOTHING: Seen = Seen {
+impl Observation {
+    /// The placeholder for a partition that has not been examined.
+    pub const NONE: Observation = Observation {
         is_quiet: false,
         download: None,
         high_watermark: -1,
@@ -69,71 +78,101 @@ impl Seen {
         end: Offset(0),
     };
 
-    fn quiet(Summary { log_start, last_stable, high_watermark, .. }: Summary, end: Offset) -> Seen {
-        let [log_start, last_stable, high_watermark] =
-            [log_start, last_stable, high_watermark].map(Offset::to_wire);
-        Seen { is_quiet: true, download: None, high_watermark, last_stable, log_start, end }
+    fn quiet(summary: Summary, end: Offset) -> Observation {
+        Observation {
+            is_quiet: true,
+            download: None,
+            high_watermark: summary.high_watermark.to_wire(),
+            last_stable: summary.last_stable.to_wire(),
+            log_start: summary.log_start.to_wire(),
+            end,
+        }
     }
 
-    pub fn of<R>(reading: &Reading<R>) -> Seen {
-        let PartitionResponse { high_watermark, last_stable, log_start, .. } = reading.response;
-        let download = reading.download;
-        let end = reading.end;
-        Seen { is_quiet: false, download, high_watermark, last_stable, log_start, end }
+    /// The observation of a partition that was read, and so is not quiet.
+    pub fn of<R>(reading: &Reading<R>) -> Observation {
+        Observation {
+            is_quiet: false,
+            download: reading.download,
+            high_watermark: reading.response.high_watermark,
+            last_stable: reading.response.last_stable,
+            log_start: reading.response.log_start,
+            end: reading.end,
+        }
     }
 
-    /// The response for a quiet partition. Readers of committed records get a list of aborts.
-    pub fn respond(&self, index: i32, is_committed: bool) -> PartitionResponse {
+    /// The response for a quiet partition. A reader of committed records gets an empty list of
+    /// aborted transactions.
+    pub fn quiet_response(&self, index: i32, reads_committed: bool) -> PartitionResponse {
         PartitionResponse {
             high_watermark: self.high_watermark,
             last_stable: self.last_stable,
             log_start: self.log_start,
-            aborted: is_committed.then(Vec::new),
+            aborted: reads_committed.then(Vec::new),
             ..PartitionResponse::refused(index, ErrorCode::None)
         }
     }
 }
 
-impl Part {
-    /// Finds the partitions whose summaries show that a consumer is at their end.
-    pub fn compare_summaries(&self, broker: &BrokerShard) -> Vec<Seen> {
-        let mut seen = Vec::with_capacity(self.wanted.len());
-        let applies = matches!(&self.reader, Reader::Consumer(it) if it.nearer.is_empty());
-        for of_topic in self.wanted.chunk_by(|a, b| a.location.topic == b.location.topic) {
-            let open = broker.open_partitions(of_topic[0].location.topic).filter(|_| applies);
-            let compare = |RequestedPartition { location, asked, .. }: &RequestedPartition| {
-                let summary = open.as_ref()?.get(&location.partition)?.summary()?;
+impl ShardPart {
+    /// Finds the partitions whose summaries show that the reader is at their end. All others get
+    /// [`Observation::NONE`]. Summaries are enough only for a consumer without nearer brokers.
+    pub fn compare_summaries(&self, broker: &BrokerShard) -> Vec<Observation> {
+        let can_use_summaries = match &self.reader {
+            Reader::Consumer(consumer) => consumer.nearer_brokers.is_empty(),
+            Reader::Follower(_) => false,
+        };
+        if !can_use_summaries {
+            return vec![Observation::NONE; self.partitions.len()];
+        }
+
+        let mut observations = Vec::with_capacity(self.partitions.len());
+        let by_topic =
+            self.partitions.chunk_by(|left, right| left.location.topic == right.location.topic);
+        for topic_partitions in by_topic {
+            let open_partitions = broker.open_partitions(topic_partitions[0].location.topic);
+            let observe = |RequestedPartition { location, params, .. }: &RequestedPartition| {
+                let summary = open_partitions.as_ref()?.get(&location.partition)?.summary()?;
                 let end = self.reader.end().of_summary(&summary)?;
                 let is_quiet = summary.is_leader
-                    && end.to_wire() == asked.offset
-                    && asked.last_fetched_epoch == LeaderEpoch::NONE
-                    && check_epoch(asked.leader_epoch, summary.leader_epoch).is_ok();
-                is_quiet.then(|| Seen::quiet(summary, end))
+                    && end.to_wire() == params.offset
+                    && params.last_fetched_epoch == LeaderEpoch::NONE
+                    && check_epoch(params.leader_epoch, summary.leader_epoch).is_ok();
+                is_quiet.then(|| Observation::quiet(summary, end))
             };
-            seen.extend(of_topic.iter().map(|it| compare(it).unwrap_or(Seen::NOTHING)));
+            for requested in topic_partitions {
+                observations.push(observe(requested).unwrap_or(Observation::NONE));
+            }
         }
-        seen
+        observations
     }
 
-    /// Returns a partition's offsets if it is quiet. With `is_new`, which says that the request has
-    /// just arrived, a follower's offset is recorded whether the partition is quiet or not.
-    pub fn compare(
+    /// Compares a partition with its log, and returns its offsets if it is quiet. On the request's
+    /// first read, a follower's offset is recorded whether the partition is quiet or not.
+    pub fn observe_if_quiet(
         &self,
         broker: &BrokerShard,
-        wanted: &RequestedPartition,
-        is_new: bool,
-    ) -> Option<Seen> {
-        let partition = broker.open_partition(wanted.location.topic, wanted.location.partition)?;
+        requested: &RequestedPartition,
+        is_first_read: bool,
+    ) -> Option<Observation> {
+        let location = requested.location;
+        let partition = broker.open_partition(location.topic, location.partition)?;
         let is_served = match &self.reader {
-            Reader::Consumer(consumer) => consumer.is_served(broker, &partition, wanted),
-            Reader::Follower(follower) => follower.admit(broker, &partition, wanted, is_new),
+            Reader::Consumer(consumer) => consumer.is_served(broker, &partition, requested),
+            Reader::Follower(follower) => {
+                follower.admit(broker, &partition, requested, is_first_read)
+            }
         };
+
         let log = partition.cell().log();
         let cursors = log.cursors();
         let end = self.reader.end().of(&log);
         let is_readable = log.check_readable().is_ok() && !partition.refuses_reads();
-        let is_quiet = is_served && is_readable && end.to_wire() <= wanted.asked.offset;
-        is_quiet.then(|| Seen {
+        let is_quiet = is_served && is_readable && end.to_wire() <= requested.params.offset;
+        if !is_quiet {
+            return None;
+        }
+        Some(Observation {
             is_quiet,
             download: None,
             high_watermark: cursors.high_watermark.to_wire(),
@@ -143,35 +182,47 @@ impl Part {
         })
     }
 
-    /// Waits until a partition has moved from where it was `seen`. Returns what the next read may
-    /// take as known, or `None` if that read has to look at all partitions.
-    pub async fn changed(&self, broker: &BrokerShard, mut seen: Vec<Seen>) -> Option<Vec<Seen>> {
-        let mut watch = Watch::new(self.reader.end(), seen.len());
-        for (RequestedPartition { location, .. }, seen) in self.wanted.iter().zip(&seen) {
-            watch.add(broker.open_partition(location.topic, location.partition)?, seen.end);
+    /// Waits until a partition differs from its observation, or until a download has progressed.
+    ///
+    /// Returns the observations that the next read may rely on, in which the changed partitions are
+    /// no longer quiet. Returns `None` if that read has to examine all partitions.
+    pub async fn wait_for_change(
+        &self,
+        broker: &BrokerShard,
+        mut observations: Vec<Observation>,
+    ) -> Option<Vec<Observation>> {
+        let mut watch = Watch::new(self.reader.end(), observations.len());
+        for (requested, observation) in self.partitions.iter().zip(&observations) {
+            let location = requested.location;
+            let partition = broker.open_partition(location.topic, location.partition)?;
+            watch.add(partition, observation.end);
         }
-        match broker
-            .shared
-            .tier
-            .as_ref()
-            .and_then(|it| Some((it, seen.iter().find_map(|it| it.download)?)))
+
+        if let Some(tier) = &broker.shared.tier
+            && let Some(progress) = observations.iter().find_map(|observation| observation.download)
         {
-            Some((tier, progress)) => {
-                let downloaded = Box::pin(tier.progress_after(progress));
-                select(pin!(watch.wait()), downloaded).await;
-            }
-            None => watch.wait().await,
+            let download_progressed = Box::pin(tier.progress_after(progress));
+            select(pin!(watch.wait()), download_progressed).await;
+        } else {
+            watch.wait().await;
         }
-        watch.moved().for_each(|at| seen[at].is_quiet = false);
-        // A follower's response also carries the high watermarks, whose moves do not wake it.
-        matches!(self.reader, Reader::Consumer(_)).then_some(seen)
+
+        for index in watch.moved() {
+            observations[index].is_quiet = false;
+        }
+        match self.reader {
+            Reader::Consumer(_) => Some(observations),
+            // A follower's response also has the high watermarks, whose moves the watch misses.
+            Reader::Follower(_) => None,
+        }
     }
 }
 
 impl Reader {
+    /// The kind of offset up to which this reader reads.
     pub fn end(&self) -> ReaderEnd {
         match self {
-            Reader::Consumer(consumer) if consumer.is_committed => ReaderEnd::LastStable,
+            Reader::Consumer(consumer) if consumer.reads_committed => ReaderEnd::LastStable,
             Reader::Consumer(_) => ReaderEnd::HighWatermark,
             Reader::Follower(_) => ReaderEnd::Stored,
         }
@@ -184,14 +235,16 @@ impl Consumer {
         &self,
         broker: &BrokerShard,
         partition: &Partition,
-        wanted: &RequestedPartition,
+        requested: &RequestedPartition,
     ) -> bool {
-        let RequestedPartition { location, asked, .. } = wanted;
+        let RequestedPartition { location, params, .. } = requested;
         let log = partition.cell().log();
-        let Ok(offset) = check(asked, log.leader_epoch(), &log.cursors()) else { return false };
-        (self.may_follow || log.leadership().is_some())
+        let Ok(offset) = check_offset(params, log.leader_epoch(), &log.cursors()) else {
+            return false;
+        };
+        (self.may_read_follower || log.leadership().is_some())
             && follower::check_sound(broker, *location, partition).is_ok()
-            && diverging(asked, partition) == Ok(None)
-            && leader::preferred_replica(broker, *location, offset, &self.nearer).is_none()
+            && find_divergence(params, partition) == Ok(None)
+            && leader::preferred_replica(broker, *location, offset, &self.nearer_brokers).is_none()
     }
 }

@@ -1,4 +1,5 @@
-//! Who may fetch. A session's topics are checked at each of its requests, as if it had named them.
+//! Checks the rights of a Fetch. A session's topics are checked at each of its requests, as if the
+//! request had named them.
 
 use std::sync::Arc;
 
@@ -15,8 +16,9 @@ use crate::wire::topics::TopicKey;
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// A topic of the request, if it may be read. Who calls itself a replica needs a broker's right.
-pub fn topic(
+/// Looks up a topic of the request, and checks that the caller may read it. A caller that gives a
+/// replica id needs a broker's right.
+pub fn readable_topic(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &FetchRequest,
@@ -32,24 +34,31 @@ pub fn topic(
     }
 }
 
-/// A request may have waited for minutes, for records or for a recovery, and must not get what was
-/// written after its right ended.
+/// Refuses the partitions that the caller may no longer read. A request may have waited for
+/// minutes, for records or for a recovery, and must not get records written after its right ended.
 pub fn check_again(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &FetchRequest,
-    all: &mut Readings,
+    readings: &mut Readings,
 ) {
     let mut partitions = request.partitions.iter().enumerate();
     let mut denied = Vec::new();
     for group in &request.topics {
-        let is_denied = topic(broker, caller, request, &group.key).err() == Some(DENIED);
-        for (place, asked) in partitions.by_ref().take(group.partitions).filter(|_| is_denied) {
-            all.seen[place].is_quiet = false;
-            denied.push((place, Reading::refused(asked.index, DENIED)));
+        let topic = readable_topic(broker, caller, request, &group.key);
+        let is_denied = topic.err() == Some(DENIED);
+        for (request_index, params) in partitions.by_ref().take(group.partitions) {
+            if is_denied {
+                readings.observations[request_index].is_quiet = false;
+                denied.push((request_index, Reading::refused(params.index, DENIED)));
+            }
         }
     }
-    all.news.retain(|(place, _)| denied.binary_search_by_key(place, |it| it.0).is_err());
-    all.news.append(&mut denied);
-    all.news.sort_unstable_by_key(|(place, _)| *place);
+
+    // The refusals replace the readings of their partitions.
+    readings.non_quiet.retain(|(request_index, _)| {
+        denied.binary_search_by_key(request_index, |(denied_index, _)| *denied_index).is_err()
+    });
+    readings.non_quiet.append(&mut denied);
+    readings.non_quiet.sort_unstable_by_key(|(request_index, _)| *request_index);
 }

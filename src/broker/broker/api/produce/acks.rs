@@ -1,11 +1,12 @@
-//! What the response to a batch waits for.
+//! The meaning of `acks`: the state that a batch must reach before its response leaves.
 //!
-//! | acks | the batch has to be | refused with |
-//! |---|---|---|
-//! | 0, 1; any in standalone mode | stored here | |
-//! | all, in a cluster | below the high watermark | 19 before the append, 20 after it |
+//! - With acks=0 or acks=1, and with any value on a standalone server, the batch must be stored on
+//!   this broker.
+//! - With acks=all in a cluster, the batch must be below the high watermark. If too few replicas
+//!   are in sync, it gets NOT_ENOUGH_REPLICAS before the append, and
+//!   NOT_ENOUGH_REPLICAS_AFTER_APPEND after it.
 //!
-//! A leadership that ends first makes either error 6.
+//! In both cases the batch gets NOT_LEADER_OR_FOLLOWER if the leadership ends first.
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
@@ -14,7 +15,7 @@ use crate::wire::produce::PartitionResponse;
 
 const ALL: i16 = -1;
 
-/// What a request asks of its batches.
+/// The state that a request's batches must reach.
 #[derive(Clone, Copy)]
 pub enum Acks {
     Stored,
@@ -26,7 +27,7 @@ impl Acks {
         if acks == ALL && broker.is_member() { Acks::Replicated } else { Acks::Stored }
     }
 
-    /// Before the append.
+    /// Checks before the append that enough replicas are in sync.
     pub fn check(self, broker: &BrokerShard, location: Location) -> Result<(), ErrorCode> {
         match self {
             Acks::Stored => Ok(()),
@@ -37,10 +38,10 @@ impl Acks {
 
 /// The response to a batch that [`Acks::check`] has refused.
 pub fn refusal(broker: &BrokerShard, location: Location, code: ErrorCode) -> PartitionResponse {
-    let message = broker.with_leadership(location, |it| {
-        let size = it.isr().count();
-        let least = it.min_isr();
-        format!("replicas in sync: {size}, and acks=all needs {least} (min.insync.replicas)")
+    let message = broker.with_leadership(location, |leadership| {
+        let isr_size = leadership.isr().count();
+        let min_isr = leadership.min_isr();
+        format!("replicas in sync: {isr_size}, and acks=all needs {min_isr} (min.insync.replicas)")
     });
     PartitionResponse {
         message,

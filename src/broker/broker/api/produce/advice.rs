@@ -3,12 +3,14 @@
 use crate::broker::state::BrokerShard;
 use crate::log::AppendError;
 
+/// Describes the error, with advice for the operator.
+///
 /// On a server with a bucket, the log's own advice for a full disk would do harm: retention deletes
 /// all of a topic's records in the bucket before it frees a byte of the disk.
 pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
-    let (AppendError::NoSpace { reason }, Some(tier)) = (error, &broker.shared.tier) else {
-        return error.to_string();
-    };
+    let AppendError::NoSpace { reason } = error else { return error.to_string() };
+    let Some(tier) = &broker.shared.tier else { return error.to_string() };
+
     let remedy = if tier.status.holds_segments_on_disk() {
         "the upload to the bucket is stalled, and the status page says why; mend that, or add space"
     } else {

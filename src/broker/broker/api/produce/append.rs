@@ -13,43 +13,53 @@ use crate::format::batch::RecordBatch;
 use crate::internals::Clocks;
 use crate::internals::PartitionInternals;
 use crate::log::{AppendError, AppendOrigin};
+use crate::shard::Partition;
 use crate::wire::produce::PartitionResponse;
 
-/// A batch whose CRC was checked where it arrived; it is still a slice of its frame.
+/// A batch that is ready to be appended. The connection's shard has checked its CRC, and it is
+/// still a slice of the request's frame.
 pub struct PartitionAppend {
     pub index: i32,
     pub location: Location,
     /// Invalid batches are forwarded too: the error response needs the log start offset.
     pub batch: Result<RecordBatch, AppendError>,
-    /// If the transaction's coordinator has verified it.
+    /// The guard exists if the transaction's coordinator has verified the batch.
     pub guard: Option<VerificationGuard>,
-    /// Whether its connection has refused the batch before it.
+    /// Whether the connection's shard has refused the producer's previous batch.
     pub follows_gap: bool,
     pub acks: Acks,
 }
 
 impl PartitionAppend {
-    /// A batch waits for a partition that is being opened, however long: were it refused, the one
-    /// behind it might be taken.
+    /// Appends the batch. If the partition is being opened, the batch waits without a time limit.
+    /// If it were refused instead, the producer's next batch might be accepted out of order.
     pub fn append(self, broker: &BrokerShard, now: Clocks) -> Pending {
         if !broker.is_pending(self.location.topic, self.location.partition) {
             return self.append_now(broker, now);
         }
         let response = timed_out(self.index);
-        let opened = broker.when_open(self.location, |it| self.append_now(it, Clocks::read()));
+        let opened =
+            broker.when_open(self.location, |broker| self.append_now(broker, Clocks::read()));
         Pending { response, due: Due::Opened(opened) }
     }
 
     fn append_now(self, broker: &BrokerShard, now: Clocks) -> Pending {
         let header = self.batch.as_ref().ok().map(RecordBatch::header);
-        let sequenced = header.and_then(|it| Sequenced::of(self.location.topic, self.index, it));
-        let noted = || broker.sequence_gaps.borrow_mut();
-        gaps::in_order(noted, sequenced, |follows_gap| {
-            self.append_or_refuse(broker, follows_gap, now)
+        let sequenced =
+            header.and_then(|header| Sequenced::of(self.location.topic, self.index, header));
+        let shard_gaps = || broker.sequence_gaps.borrow_mut();
+        gaps::in_order(shard_gaps, sequenced, |follows_shard_gap| {
+            self.append_or_refuse(broker, follows_shard_gap, now)
         })
     }
 
-    fn append_or_refuse(self, broker: &BrokerShard, follows_own_gap: bool, now: Clocks) -> Pending {
+    /// `follows_shard_gap` says that this shard has refused the producer's previous batch.
+    fn append_or_refuse(
+        self,
+        broker: &BrokerShard,
+        follows_shard_gap: bool,
+        now: Clocks,
+    ) -> Pending {
         let PartitionAppend { index, location, batch, guard, follows_gap, acks } = self;
         let partition = match broker.partition(location) {
             Ok(partition) => partition,
@@ -58,48 +68,62 @@ impl PartitionAppend {
         if let Err(code) = acks.check(broker, location) {
             return with_log_start(&partition, acks::refusal(broker, location, code)).into();
         }
-        let is_unknown = |it: &RecordBatch| gaps::may_begin_anywhere(&partition, it.header());
-        if (follows_gap || follows_own_gap) && batch.as_ref().is_ok_and(is_unknown) {
-            return timed_out(index).into();
+        if let Ok(batch) = &batch {
+            // The log would accept this batch without noticing the gap, so the client must retry.
+            let is_after_gap = follows_gap || follows_shard_gap;
+            if is_after_gap && gaps::accepts_any_sequence(&partition, batch.header()) {
+                return timed_out(index).into();
+            }
+            if partition.lacks_segment_for(batch.header()) {
+                return with_log_start(&partition, out_of_segments(index)).into();
+            }
         }
-        if batch.as_ref().is_ok_and(|batch| partition.lacks_segment_for(batch.header())) {
-            return with_log_start(&partition, out_of_segments(index)).into();
-        }
-        let appended = batch.and_then(|batch| {
-            let state = || partition.producer_state(batch.header().producer_id);
-            if guard == Some(VerificationGuard::ForTheEpoch) && state().is_none() {
+
+        let outcome = batch.and_then(|batch| {
+            let producer_id = batch.header().producer_id;
+            if guard == Some(VerificationGuard::WholeEpoch)
+                && partition.producer_state(producer_id).is_none()
+            {
                 gaps::check_first_of_epoch(batch.header())?;
             }
-            partition.admit_producer(batch.header().producer_id)?;
-            let holds = guard.is_some_and(|it| it.holds(state()));
-            let origin = if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified };
+            partition.admit_producer(producer_id)?;
+            let is_verified =
+                guard.is_some_and(|guard| guard.holds(partition.producer_state(producer_id)));
+            let origin =
+                if is_verified { AppendOrigin::Verified } else { AppendOrigin::Unverified };
             partition.append_at(batch, origin, now)
         });
-        match (appended, acks) {
-            (Ok(appended), Acks::Stored) => {
-                let due = Due::Stored(partition.wait_until_stored(appended.due));
-                Pending { response: accepted(index, &appended), due }
-            }
-            (Ok(appended), Acks::Replicated) => {
-                let due =
-                    Due::Replicated(partition.wait_for_high_watermark(appended.due), location);
-                Pending { response: accepted(index, &appended), due }
-            }
-            (Err(error), _) if error.is_not_leader() => failed(broker, index, &error).into(),
-            (Err(error), _) => {
-                let line = || {
-                    let message = advice::message(broker, &error);
-                    format!("{}: {message}", partition.directory().display())
-                };
-                match error {
-                    // A new leader gets the batches that were in flight after a refused one.
-                    AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
-                        broker.log_once_a_minute(line);
+
+        match outcome {
+            Ok(appended) => {
+                let due = match acks {
+                    Acks::Stored => Due::Stored(partition.wait_until_stored(appended.due)),
+                    Acks::Replicated => {
+                        Due::Replicated(partition.wait_for_high_watermark(appended.due), location)
                     }
-                    _ => broker.log_client_fault(line),
-                }
+                };
+                Pending { response: accepted(index, &appended), due }
+            }
+            Err(error) if error.is_not_leader() => failed(broker, index, &error).into(),
+            Err(error) => {
+                log_failure(broker, &partition, &error);
                 with_log_start(&partition, failed(broker, index, &error)).into()
             }
         }
+    }
+}
+
+fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError) {
+    let line = || {
+        let message = advice::message(broker, error);
+        format!("{}: {message}", partition.directory().display())
+    };
+    match error {
+        // This is normal in a cluster: a new leader gets the batches that were in flight after a
+        // refused one.
+        AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
+            broker.log_once_a_minute(line);
+        }
+        _ => broker.log_client_fault(line),
     }
 }

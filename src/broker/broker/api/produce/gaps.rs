@@ -1,7 +1,8 @@
 //! Keeps an idempotent producer's batches in order when one of them is refused.
 //!
-//! The connection notes what it refuses itself, and a partition's shard the rest: the connection
-//! hears of that too late. [`crate::broker::clients::sequence_gaps`] has the reason.
+//! A refused batch leaves a *gap* in its producer's sequence numbers. The connection records the
+//! gaps that it causes itself. A partition's shard records the others, because the connection hears
+//! of them too late. [`crate::broker::clients::sequence_gaps`] explains why gaps matter.
 
 use std::cell::RefMut;
 
@@ -13,7 +14,9 @@ use crate::log::AppendError;
 use crate::shard::Partition;
 use crate::units::Sequence;
 
-/// Delivers a batch, told whether it follows one of the `gaps`, and notes if it leaves one.
+/// Calls `deliver` for a batch, and records a gap if the batch is refused. The argument of
+/// `deliver` says whether the batch follows a gap. `sequenced` is `None` for a batch without a
+/// sequence number, and `gaps` is a function so that no borrow lasts across `deliver`.
 pub fn in_order<'a>(
     gaps: impl Fn() -> RefMut<'a, SequenceGaps>,
     sequenced: Option<Sequenced>,
@@ -28,26 +31,28 @@ pub fn in_order<'a>(
     pending
 }
 
-/// In transaction version 2 every transaction has a new epoch, so its first batch can be told even
-/// from a producer that the log doesn't know, and wherever the batch before was refused.
+/// Requires that a producer's first batch in an epoch has sequence 0.
+///
+/// In transaction version 2 every transaction has a new epoch. So a gap at its beginning shows even
+/// if the log doesn't know the producer, and whichever broker has refused the previous batch.
 ///
 /// # Errors
 /// [`AppendError::OutOfOrderSequence`], after which the client sends its batches again.
 pub fn check_first_of_epoch(header: &BatchHeader) -> Result<(), AppendError> {
-    let BatchHeader { producer_id, producer_epoch: epoch, base_sequence: found, .. } = *header;
-    match found {
-        Sequence(0) => Ok(()),
-        _ => Err(AppendError::OutOfOrderSequence {
-            producer_id,
-            epoch,
-            expected: Sequence(0),
-            found,
-        }),
+    if header.base_sequence == Sequence(0) {
+        return Ok(());
     }
+    Err(AppendError::OutOfOrderSequence {
+        producer_id: header.producer_id,
+        epoch: header.producer_epoch,
+        expected: Sequence(0),
+        found: header.base_sequence,
+    })
 }
 
-/// Otherwise the log itself sees a gap, and says so as Kafka does.
-pub fn may_begin_anywhere(partition: &Partition, header: &BatchHeader) -> bool {
-    let last = partition.cell().log().producers().last_data(header.producer_id);
-    last.is_none_or(|(batch, _)| batch.is_none())
+/// Whether the log has no batch of this producer, and so would accept any sequence number.
+/// Otherwise the log detects a gap itself, and reports it as Kafka does.
+pub fn accepts_any_sequence(partition: &Partition, header: &BatchHeader) -> bool {
+    let last_data = partition.cell().log().producers().last_data(header.producer_id);
+    last_data.is_none_or(|(last_offset, _epoch)| last_offset.is_none())
 }

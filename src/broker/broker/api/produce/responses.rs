@@ -37,10 +37,10 @@ pub fn failed(broker: &BrokerShard, index: i32, error: &AppendError) -> Partitio
     }
 }
 
-/// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
-/// looks into the batch, and for what is wrong with the log itself.
+/// Adds the log start offset to a refusal, as Kafka does. The exceptions are the errors that Kafka
+/// finds before it looks into the batch, and faults of the log itself.
 pub fn with_log_start(partition: &Partition, response: PartitionResponse) -> PartitionResponse {
-    let is_early = matches!(
+    let omits_log_start = matches!(
         response.error,
         ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotLeaderOrFollower
@@ -49,13 +49,14 @@ pub fn with_log_start(partition: &Partition, response: PartitionResponse) -> Par
             | ErrorCode::CorruptMessage
             | ErrorCode::KafkaStorageError
     );
-    if is_early {
+    if omits_log_start {
         return response;
     }
     PartitionResponse { log_start: partition.cursors().log_start.to_wire(), ..response }
 }
 
-/// Producers retry after this error, and retention may make room meanwhile.
+/// The response to a batch that needs a new segment beyond the memory budget. Producers retry after
+/// this error, and retention may make room meanwhile.
 pub fn out_of_segments(index: i32) -> PartitionResponse {
     let message = "the batch needs a new segment, and the memory budget allows no more; raise \
                    segment.ms or segment.bytes, or give the server more memory";

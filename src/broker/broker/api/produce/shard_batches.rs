@@ -1,8 +1,8 @@
 //! A request's batches for other shards. Each shard gets its batches in one call, and returns all
-//! answers in one.
+//! responses together.
 //!
-//! That shard keeps the request's time limits, so a partition that is late makes only its own batch
-//! time out.
+//! The partitions' shard enforces the request's time limits, so a partition that is late makes only
+//! its own batch time out.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::append::PartitionAppend;
-use super::pending::{self, Due, Patience, Pending, Pendings};
+use super::pending::{self, Due, Pending, Pendings, WaitLimit};
 use super::responses::timed_out;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::Asked;
@@ -20,108 +20,130 @@ use crate::wire::produce::PartitionResponse;
 
 /// One request's batches for other shards, grouped by shard.
 #[derive(Default)]
-pub struct BatchesByShard(Vec<ShardBatches>);
-
-struct ShardBatches {
-    shard: usize,
-    /// Where its batches stand in the request.
-    places: SmallVec<[usize; 1]>,
-    unsent: Vec<PartitionAppend>,
-    asked: Option<Asked<Outcome>>,
-    late: Option<oneshot::Receiver<()>>,
+pub struct BatchesByShard {
+    shards: Vec<ShardBatches>,
 }
 
-struct Outcome {
+/// The batches for one shard.
+struct ShardBatches {
+    shard: usize,
+    /// The index of each batch in the request.
+    request_indexes: SmallVec<[usize; 1]>,
+    unsent: Vec<PartitionAppend>,
+    /// The call to the shard, while it is in flight.
+    call: Option<Asked<ShardResponse>>,
+    /// See [`ShardResponse::released`].
+    released: Option<oneshot::Receiver<()>>,
+}
+
+struct ShardResponse {
     responses: SmallVec<[PartitionResponse; 1]>,
-    /// After a timeout, this is told when the batches take no more memory.
-    late: Option<oneshot::Receiver<()>>,
+    /// After a timeout, this signals when the batches take no more memory. It is `None` if all
+    /// batches were due in time.
+    released: Option<oneshot::Receiver<()>>,
 }
 
 impl BatchesByShard {
-    /// Adds the batch at this place of a request that has `count` of them.
+    /// Adds the batch with this index in a request that has `batch_count` batches.
     pub fn add(
         &mut self,
         broker: &BrokerShard,
         append: PartitionAppend,
-        place: usize,
-        count: usize,
+        request_index: usize,
+        batch_count: usize,
     ) -> Pending {
         let shard = append.location.shard;
         let response = timed_out(append.index);
         if broker.peers.is_unresponsive(shard) {
             return response.into();
         }
-        let at = self.0.iter().position(|it| it.shard == shard).unwrap_or_else(|| {
-            let room = (2 * count).div_ceil(broker.shared.shards);
-            let places = SmallVec::with_capacity(room);
-            let unsent = Vec::with_capacity(room);
-            self.0.push(ShardBatches { shard, places, unsent, asked: None, late: None });
-            self.0.len() - 1
-        });
-        self.0[at].places.push(place);
-        self.0[at].unsent.push(append);
+
+        let existing = self.shards.iter().position(|batches| batches.shard == shard);
+        let index = existing.unwrap_or(self.shards.len());
+        if existing.is_none() {
+            // The capacity is twice the average number of batches for a shard.
+            let capacity = (2 * batch_count).div_ceil(broker.shared.shards);
+            self.shards.push(ShardBatches {
+                shard,
+                request_indexes: SmallVec::with_capacity(capacity),
+                unsent: Vec::with_capacity(capacity),
+                call: None,
+                released: None,
+            });
+        }
+        let batches = &mut self.shards[index];
+        batches.request_indexes.push(request_index);
+        batches.unsent.push(append);
         Pending { response, due: Due::Elsewhere }
     }
 
-    /// Hands each shard its batches, after those of earlier requests.
-    pub fn send(&mut self, broker: &BrokerShard, patience: Option<Patience>) {
-        for batches in &mut self.0 {
+    /// Sends each shard its batches. They arrive after those of earlier requests.
+    pub fn send(&mut self, broker: &BrokerShard, wait_limit: Option<WaitLimit>) {
+        for batches in &mut self.shards {
             let appends = std::mem::take(&mut batches.unsent);
-            batches.asked =
-                Some(broker.peers.ask(batches.shard, move |it| append(it, appends, patience)));
+            let call = move |peer| append_all(peer, appends, wait_limit);
+            batches.call = Some(broker.peers.ask(batches.shard, call));
         }
     }
 
-    /// Puts the other shards' responses in their places. Returns whether none of them is late.
+    /// Stores the other shards' responses in `pendings`. Returns `false` if a shard still holds
+    /// batches that have timed out.
     pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
-        for batches in &mut self.0 {
-            let outcome = batches.asked.take().expect("the shares were sent").await;
-            // The batches of an unresponsive shard have timed out.
-            let Ok(Outcome { responses, late }) = outcome else { continue };
-            batches.late = late;
-            for (place, response) in batches.places.iter().zip(responses) {
-                pendings[*place] = response.into();
+        for batches in &mut self.shards {
+            let outcome = batches.call.take().expect("the shares were sent").await;
+            // The batches of an unresponsive shard keep their initial response, which is a timeout.
+            let Ok(ShardResponse { responses, released }) = outcome else { continue };
+            batches.released = released;
+            for (request_index, response) in batches.request_indexes.iter().zip(responses) {
+                pendings[*request_index] = response.into();
             }
         }
-        self.0.iter().all(|it| it.late.is_none())
+        self.shards.iter().all(|batches| batches.released.is_none())
     }
 
-    /// Waits until the late batches take no more memory, or their shards are unresponsive.
-    pub async fn released(self, broker: &BrokerShard) {
-        for ShardBatches { shard, late, .. } in self.0 {
-            if let Some(late) = late {
-                let _ = broker.peers.ask(shard, |_| late).await;
+    /// Waits until the batches that have timed out take no more memory, or until their shards are
+    /// unresponsive.
+    pub async fn wait_until_released(self, broker: &BrokerShard) {
+        for ShardBatches { shard, released, .. } in self.shards {
+            if let Some(released) = released {
+                // Waiting through a call makes the wait end if the shard becomes unresponsive.
+                let _ = broker.peers.ask(shard, |_| released).await;
             }
         }
     }
 }
 
-/// Appends one shard's batches on that shard, before the returned future is polled.
-fn append(
+/// Appends one shard's batches on that shard. The appends happen at once, and the returned future
+/// only waits for them.
+fn append_all(
     broker: Rc<BrokerShard>,
     appends: Vec<PartitionAppend>,
-    patience: Option<Patience>,
-) -> impl Future<Output = Outcome> {
+    wait_limit: Option<WaitLimit>,
+) -> impl Future<Output = ShardResponse> {
     let now = Clocks::read();
     let mut pendings = Pendings::with_capacity(appends.len());
     let mut appends = appends.into_iter();
-    let bytes = |it: &PartitionAppend| it.batch.as_ref().map_or(0, |it| it.as_bytes().len());
     while let Some(append) = appends.next() {
-        broker.prefetch(appends.as_slice().iter().map(|it| (it.location.id(), bytes(it))));
+        broker.prefetch(appends.as_slice().iter().map(|upcoming| {
+            let bytes = upcoming.batch.as_ref().map_or(0, |batch| batch.as_bytes().len());
+            (upcoming.location.id(), bytes)
+        }));
         pendings.push(append.append(&broker, now));
     }
+
     async move {
-        let is_due = pending::wait(&broker, &mut pendings, patience).await;
+        let are_all_due = pending::wait(&broker, &mut pendings, wait_limit).await;
         let responses = pendings.iter().map(Pending::response).collect();
-        let late = (!is_due).then(|| {
-            let (tell, told) = oneshot::channel();
-            runtime::spawn(async move {
-                pending::released(&broker, pendings).await;
-                // The request's shard may have given this one up.
-                let _ = tell.send(());
-            });
-            told
+        if are_all_due {
+            return ShardResponse { responses, released: None };
+        }
+
+        let (sender, receiver) = oneshot::channel();
+        runtime::spawn(async move {
+            pending::wait_until_released(&broker, pendings).await;
+            // The request's shard may have stopped waiting for this shard.
+            let _ = sender.send(());
         });
-        Outcome { responses, late }
+        ShardResponse { responses, released: Some(receiver) }
     }
 }

@@ -1,19 +1,19 @@
-//! Whether the batches of a transaction belong to it (KIP-890): its coordinator is asked before a
-//! partition takes the first one. A batch that comes late would begin a transaction that nobody
-//! ends, and hold up readers of committed records for ever.
+//! Verifies that a partition belongs to a transaction before it takes the transaction's first batch
+//! (KIP-890). A batch that comes late would otherwise begin a transaction that nobody ends, and
+//! hold up the readers of committed records for ever.
 //!
-//! - From Produce 12 on the question adds the partition to the transaction (transaction version
-//!   2); before that clients have added it themselves, and it is only looked up.
-//! - While the transaction before is still being ended the question is put again for a while
+//! - From Produce 12 on, the request to the coordinator adds the partition to the transaction
+//!   (transaction version 2). Older clients add it themselves, and the request only verifies that.
+//! - While the previous transaction is still being ended, the request is repeated for a while
 //!   (`add.partitions.to.txn.retry.backoff.max.ms`).
-//! - Between the response and the append the transaction may be ended, by its timeout: then the
-//!   partition has a marker that it hadn't before, and the response counts no longer
-//!   ([`VerificationGuard`]).
+//! - The transaction may time out between the coordinator's response and the append. The partition
+//!   then has a new marker, and the verification is void ([`VerificationGuard`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::transactions::{Joining, VerificationGuard, members};
+use crate::broker::api::transactions::has_open_transaction;
+use crate::broker::api::transactions::{AddMode, VerificationGuard, verify_partitions};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
@@ -21,7 +21,6 @@ use crate::broker::state::routing::Location;
 use crate::coordinator::transactions::{Producer, TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
 use crate::format::batch::BatchHeader;
-use crate::log::producers::ProducerState;
 use crate::wire::error::ErrorCode;
 use crate::wire::produce::ProduceFrame;
 
@@ -31,19 +30,19 @@ const ABORTABLE_FROM: i16 = 11;
 /// First version whose batches add their partition to the transaction.
 const ADDS_FROM: i16 = 12;
 
-/// Errors of batches that could not be routed, by their places in the request.
+/// The errors of batches that could not be routed, by their indexes in the request.
 type Unrouted = BTreeMap<usize, ErrorCode>;
 
-/// The outcome of a [`Question`].
+/// The outcome of a [`VerificationRequest`].
 #[derive(Default, Debug)]
 pub struct Verified {
-    /// What the coordinator says of the partitions that asked; nobody else is in here.
-    words: BTreeMap<TopicPartition, Result<VerificationGuard, Refusal>>,
+    /// The outcome for each partition that needed a verification.
+    outcomes: BTreeMap<TopicPartition, Result<VerificationGuard, Refusal>>,
     unrouted: Unrouted,
 }
 
-/// What the coordinator is asked.
-pub struct Question {
+/// The partitions of a Produce request that may need the coordinator's verification.
+pub struct VerificationRequest {
     id: TransactionalId,
     version: i16,
     producer: Producer,
@@ -52,26 +51,33 @@ pub struct Question {
 }
 
 impl Verified {
-    /// The coordinator's yes for a partition, if it was asked.
+    /// Returns the guard for a partition, or `None` if the partition needed no verification.
     ///
     /// # Errors
-    /// Why the partition may not take its batch.
-    pub fn of(&self, partition: &TopicPartition) -> Result<Option<VerificationGuard>, Refusal> {
-        self.words.get(partition).cloned().transpose()
+    /// The reason why the partition may not take its batch.
+    pub fn guard_for(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Option<VerificationGuard>, Refusal> {
+        self.outcomes.get(partition).cloned().transpose()
     }
 
-    /// A partition that this broker has begun to lead since the question was left out of it.
+    /// Refuses a batch that could not be routed when the verification began. This broker may have
+    /// become the partition's leader since, but the partition was not verified.
     ///
     /// # Errors
-    /// Why the batch at this place in the request could not be routed then.
-    pub fn check_routed(&self, place: usize) -> Result<(), ErrorCode> {
-        self.unrouted.get(&place).map_or(Ok(()), |code| Err(*code))
+    /// The error that routing the batch with this index had at that time.
+    pub fn check_routed(&self, request_index: usize) -> Result<(), ErrorCode> {
+        match self.unrouted.get(&request_index) {
+            Some(code) => Err(*code),
+            None => Ok(()),
+        }
     }
 }
 
-impl Question {
-    /// The partitions that are not known here to have the transaction open; `None` when
-    /// there is none.
+impl VerificationRequest {
+    /// Collects the partitions in which this shard does not know the transaction to be open.
+    /// Returns `None` if there are none.
     ///
     /// # Errors
     /// INVALID_PRODUCER_ID_MAPPING for batches of more than one producer; as [`Caller::check`] for
@@ -81,96 +87,117 @@ impl Question {
         caller: Caller<'_>,
         version: i16,
         frame: &ProduceFrame,
-    ) -> Result<Option<Question>, ErrorCode> {
-        // Such batches are refused one by one.
+    ) -> Result<Option<VerificationRequest>, ErrorCode> {
+        // Without a transactional id, each transactional batch is refused later.
         let Some(id) = &frame.transactional_id else { return Ok(None) };
-        if frame.partitions.iter().any(|sent| transactional(&sent.batch).is_some()) {
+        if frame.partitions.iter().any(|partition| transactional_header(&partition.batch).is_some())
+        {
             caller.check(Operation::Write, Resource::TransactionalId(id))?;
         }
-        let mut producer: Option<Producer> = None;
-        let mut asking = BTreeMap::new();
+
+        let mut request_producer: Option<Producer> = None;
+        let mut unverified = BTreeMap::new();
         let mut unrouted = Unrouted::new();
         let mut partitions = frame.partitions.iter().enumerate();
         for group in &frame.topics {
             let topic = caller.topic(Operation::Write, &group.key);
-            for (place, sent) in partitions.by_ref().take(group.partitions) {
-                let Some(header) = transactional(&sent.batch) else { continue };
-                let its = Producer { id: header.producer_id, epoch: header.producer_epoch };
-                if *producer.get_or_insert(its) != its {
+            for (request_index, partition) in partitions.by_ref().take(group.partitions) {
+                let Some(header) = transactional_header(&partition.batch) else { continue };
+                let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+                if request_producer.is_some_and(|earlier| earlier != producer) {
                     return Err(ErrorCode::InvalidProducerIdMapping);
                 }
-                let location = broker.location(topic.as_deref(), sent.index);
-                let (Ok(topic), Ok(location)) = (&topic, location) else {
-                    unrouted.extend(location.err().map(|code| (place, code)));
-                    continue;
-                };
-                let is_open_here = location.shard == broker.shard
-                    && broker
-                        .led_partition(location)
-                        .is_ok_and(|it| goes_on(it.producer_state(its.id), its));
-                if !is_open_here {
-                    let name =
-                        TopicPartition { topic: topic.name.clone(), partition: location.partition };
-                    asking.insert(name, location);
+                request_producer = Some(producer);
+
+                match (&topic, broker.location(topic.as_deref(), partition.index)) {
+                    (Ok(topic), Ok(location)) => {
+                        if !is_open_on_this_shard(broker, location, producer) {
+                            let name = TopicPartition {
+                                topic: topic.name.clone(),
+                                partition: location.partition,
+                            };
+                            unverified.insert(name, location);
+                        }
+                    }
+                    (_, Err(code)) | (&Err(code), _) => {
+                        unrouted.insert(request_index, code);
+                    }
                 }
             }
         }
-        let producer = producer.filter(|_| !asking.is_empty());
-        Ok(producer.map(|producer| {
-            let id: TransactionalId = id.as_str().into();
-            Question { id, version, producer, partitions: asking, unrouted }
-        }))
+
+        let Some(producer) = request_producer else { return Ok(None) };
+        if unverified.is_empty() {
+            return Ok(None);
+        }
+        let id: TransactionalId = id.as_str().into();
+        Ok(Some(VerificationRequest { id, version, producer, partitions: unverified, unrouted }))
     }
 
-    /// Asks the partitions where the producer stands, behind the batches that went there before,
-    /// then the coordinator for those that it has no open transaction on.
-    pub async fn put(self, broker: &BrokerShard) -> Verified {
-        let Question { id, version, producer, partitions, unrouted } = self;
+    /// Reads the producer's state in each partition, after the batches that were sent there
+    /// earlier. Then asks the coordinator about the partitions without an open transaction.
+    pub async fn verify(self, broker: &BrokerShard) -> Verified {
+        let VerificationRequest { id, version, producer, partitions, unrouted } = self;
         let locations = partitions.values().map(|location| (Ok(*location), producer.id));
-        let states = broker.visit_led(locations, async |_, it, id| Ok(it.producer_state(id))).await;
-        let asking = partitions.into_keys().zip(states);
-        let asking = asking.filter(|(_, before)| !before.is_ok_and(|it| goes_on(it, producer)));
-        let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
-        let refused = |code: ErrorCode| Refusal::new(code, code.name());
-        let mut words: BTreeMap<_, _> = asking
-            .map(|(it, before)| {
-                (it, before.map(|it| VerificationGuard::of(joining, it)).map_err(refused))
+        let states = broker
+            .visit_led(locations, async |_, partition, producer_id| {
+                Ok(partition.producer_state(producer_id))
             })
-            .collect();
-        let names = words.iter().filter(|(_, before)| before.is_ok()).map(|(name, _)| name.clone());
-        let names: BTreeSet<_> = names.collect();
-        if names.is_empty() {
-            return Verified { words, unrouted };
+            .await;
+
+        let add_mode = if version < ADDS_FROM { AddMode::Explicit } else { AddMode::Implicit };
+        let mut outcomes = BTreeMap::new();
+        let mut names_to_verify = BTreeSet::new();
+        for (name, state) in partitions.into_keys().zip(states) {
+            match state {
+                Ok(state) if has_open_transaction(state, producer) => {}
+                Ok(state) => {
+                    names_to_verify.insert(name.clone());
+                    outcomes.insert(name, Ok(VerificationGuard::of(add_mode, state)));
+                }
+                Err(code) => {
+                    outcomes.insert(name, Err(Refusal::new(code, code.name())));
+                }
+            }
         }
-        let response = members(broker, &id, producer, &names, joining).await;
-        for name in names {
+        if names_to_verify.is_empty() {
+            return Verified { outcomes, unrouted };
+        }
+
+        // A partition that the coordinator does not confirm loses its guard.
+        let response = verify_partitions(broker, &id, producer, &names_to_verify, add_mode).await;
+        for name in names_to_verify {
             let code = match &response {
-                Ok(verified) if verified.contains(&name) => continue,
+                Ok(confirmed) if confirmed.contains(&name) => continue,
                 Ok(_) => ErrorCode::TransactionAbortable,
                 Err(code) => *code,
             };
-            words.insert(name, Err(as_produce(code, version)));
+            outcomes.insert(name, Err(translate_error(code, version)));
         }
-        Verified { words, unrouted }
+        Verified { outcomes, unrouted }
     }
 }
 
-/// Whether the producer has its transaction open there.
-fn goes_on(state: Option<ProducerState>, producer: Producer) -> bool {
-    state.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
+/// Whether this shard leads the partition, and the producer's transaction is open in it.
+fn is_open_on_this_shard(broker: &BrokerShard, location: Location, producer: Producer) -> bool {
+    if location.shard != broker.shard {
+        return false;
+    }
+    let Ok(partition) = broker.led_partition(location) else { return false };
+    has_open_transaction(partition.producer_state(producer.id), producer)
 }
 
-/// The header of a transaction's batch. What is no batch is refused later.
-fn transactional(batch: &[u8]) -> Option<BatchHeader> {
+/// Returns the header of a transaction's data batch. Bytes that are no batch are refused later.
+fn transactional_header(batch: &[u8]) -> Option<BatchHeader> {
     let header = BatchHeader::decode(batch).ok()?;
     (header.is_transactional() && !header.is_control()).then_some(header)
 }
 
-/// What the coordinator says, in codes that producers understand (`AddPartitionsToTxnManager`,
-/// `ReplicaManager#handleProduceAppend`). NOT_ENOUGH_REPLICAS makes all of them try again.
-fn as_produce(code: ErrorCode, version: i16) -> Refusal {
+/// Translates a coordinator's error to one that producers understand (`AddPartitionsToTxnManager`,
+/// `ReplicaManager#handleProduceAppend`). NOT_ENOUGH_REPLICAS makes every producer try again.
+fn translate_error(code: ErrorCode, version: i16) -> Refusal {
     const NOT_ADDED: &str = "the partition was not added to the transaction";
-    let again = || {
+    let retriable = || {
         let message = format!("the transaction could not be verified: {code}");
         Refusal::new(ErrorCode::NotEnoughReplicas, message)
     };
@@ -180,11 +207,11 @@ fn as_produce(code: ErrorCode, version: i16) -> Refusal {
             Refusal::new(ErrorCode::InvalidTxnState, NOT_ADDED)
         }
         ErrorCode::TransactionAbortable => Refusal::new(code, NOT_ADDED),
-        ErrorCode::ConcurrentTransactions if version < ADDS_FROM => again(),
+        ErrorCode::ConcurrentTransactions if version < ADDS_FROM => retriable(),
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::NotCoordinator => again(),
+        | ErrorCode::NotCoordinator => retriable(),
         other => Refusal::new(other, other.name()),
     }
 }
@@ -196,7 +223,7 @@ mod tests {
     #[test]
     fn producers_hear_what_they_understand() {
         let check = |code, version, expected| {
-            assert_eq!(as_produce(code, version).code, expected, "{code} {version}");
+            assert_eq!(translate_error(code, version).code, expected, "{code} {version}");
         };
         check(ErrorCode::ProducerFenced, 9, ErrorCode::InvalidProducerEpoch);
         check(ErrorCode::TransactionAbortable, 10, ErrorCode::InvalidTxnState);

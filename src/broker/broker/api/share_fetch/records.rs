@@ -1,5 +1,7 @@
-//! Gets the records of a ShareFetch. Acquiring changes state and cannot be cut to a limit
-//! afterwards, so the shards are visited one after the other. The request waits on all at once.
+//! Acquires the records of a ShareFetch.
+//!
+//! Acquiring changes state, so the result cannot be cut to a limit afterwards. The shards are
+//! therefore visited one after the other. When the request waits, it waits on all shards at once.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,12 +25,12 @@ use crate::net::ResponsePart;
 use crate::units::byte_count;
 use crate::wire::share_fetch::ShareLimits;
 
-/// A waiting request looks at its connection, rights and settings at least at this interval.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A waiting request checks its connection, rights and settings at least at this interval.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause of a request that has found too few bytes, or that has no memory to wait with.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
-/// A request without records waits so much longer for share-partitions that are being loaded. Its
-/// response then means that the start offset is fixed.
+/// The extra time that a request without records waits for share-partitions that are being loaded.
+/// The client can then take the response to mean that their start offsets are fixed.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The fields of a request that concern its fetch.
@@ -40,26 +42,31 @@ pub(super) struct FetchOptions {
 }
 
 impl Call<'_> {
+    /// Acquires records, and waits for some if there are none.
+    ///
+    /// With a minimum of bytes, a pass over the shards only measures the available records. They
+    /// are acquired in a further pass, once there are enough or the wait is over.
     pub(super) async fn fetch(&mut self, options: FetchOptions) {
         let broker = self.broker;
         let partition_count = self.session.partitions.len();
         // Any batch satisfies a minimum of one byte, so only a larger one needs measuring.
         let mut bytes_min = match u64::try_from(options.limits.bytes_min) {
-            Ok(bytes @ 2..) => bytes,
+            Ok(bytes) if bytes > 1 => bytes,
             _ => 0,
         };
-        while let Some(mut fetcher) = self.fetcher(&options) {
+        while let Some(mut fetcher) = self.new_fetcher(&options) {
             // A request that takes nothing still has its new partitions loaded.
             let takes_nothing = fetcher.demand.records_left == 0;
             if takes_nothing && self.added.is_empty() {
                 return;
             }
             if fetcher.demand.config.has_dead_letters {
-                return self.refuse_dead_letters(options.deadline).await;
+                self.refuse_dead_letters(options.deadline).await;
+                return;
             }
 
-            let room = broker.fetch_memory.room_to_read(partition_count).await;
-            let mut visits = self.visits();
+            let memory_to_read = broker.fetch_memory.room_to_read(partition_count).await;
+            let mut visits = self.plan_visits();
             let now = Instant::now();
             let bytes_to_find =
                 if now < options.deadline { bytes_min.min(fetcher.bytes_left) } else { 0 };
@@ -67,29 +74,32 @@ impl Call<'_> {
             for visit in &mut visits {
                 self.visit(&mut fetcher, visit).await;
             }
-            drop(room);
+            drop(memory_to_read);
 
             let is_loading = visits.iter().any(|visit| visit.is_loading);
             let has_error =
                 self.response.partitions.values().any(|response| response.error.is_some());
             let deadline =
                 if is_loading { options.deadline + LOAD_WAIT_MAX } else { options.deadline };
-            let is_over = deadline <= now || visits.is_empty() || (has_error && !is_loading);
+            let is_wait_over = deadline <= now || visits.is_empty() || (has_error && !is_loading);
             let has_only_measured = bytes_to_find != 0;
-            if fetcher.demand.has_records || takes_nothing || (is_over && !has_only_measured) {
-                return self.finish_fetch();
+            if fetcher.demand.has_records || takes_nothing || (is_wait_over && !has_only_measured) {
+                self.finish_fetch();
+                return;
             }
-            if has_only_measured && (is_over || fetcher.bytes_lacking == 0) {
+            if has_only_measured && (is_wait_over || fetcher.bytes_lacking == 0) {
+                // The next pass acquires the records.
                 bytes_min = 0;
                 continue;
             }
 
-            // Bytes that are too few, and errors, would end a wait at once.
-            let must_poll = fetcher.bytes_lacking < bytes_to_find || has_error;
-            let room = broker.fetch_memory.room_to_wait(partition_count);
-            let room = if must_poll { None } else { room };
-            let waiting = if room.is_some() {
-                wait(broker, fetcher, visits, deadline.min(now + LOOK_EVERY)).boxed_local()
+            // A wait on the partitions would end at once if they have some bytes or an error.
+            let has_some_bytes = fetcher.bytes_lacking < bytes_to_find;
+            let must_poll = has_some_bytes || has_error;
+            let memory = broker.fetch_memory.room_to_wait(partition_count);
+            let memory_to_wait = if must_poll { None } else { memory };
+            let waiting = if memory_to_wait.is_some() {
+                wait(broker, fetcher, visits, deadline.min(now + RECHECK_INTERVAL)).boxed_local()
             } else {
                 drop(visits);
                 sleep_until(deadline.min(now + POLL_PAUSE)).boxed_local()
@@ -100,7 +110,7 @@ impl Call<'_> {
         }
     }
 
-    /// Charges the client's quota, and remembers which partition had the last turn.
+    /// Charges the client's quota, and remembers which partition has served the session last.
     fn finish_fetch(&self) {
         let bytes = self.response.records_length().0;
         throttle::delivered(self.broker, self.header, bytes, self.caller.connection);
@@ -109,8 +119,9 @@ impl Call<'_> {
         }
     }
 
-    /// Returns `None` once the member can no longer acknowledge the records that it would get.
-    fn fetcher(&mut self, options: &FetchOptions) -> Option<Fetcher> {
+    /// Prepares one pass over the shards, with the current limits. Returns `None` once the member
+    /// can no longer acknowledge the records that it would get.
+    fn new_fetcher(&mut self, options: &FetchOptions) -> Option<Fetcher> {
         let broker = self.broker;
         let connection = self.caller.connection;
         let is_open = broker.shared.share_sessions().is_open(&self.key, self.session.number);
@@ -118,11 +129,12 @@ impl Call<'_> {
         let member = Member::new(broker, self.key.clone(), self.session.number);
         self.response.lock_duration_ms = member.config.lock_duration_ms;
 
-        let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, self.header, connection);
+        let quota = throttle::burst_bytes(broker, CONSUMER_BYTE_RATE, self.header, connection);
         let bytes_max = options.limits.bytes_max.min(quota.unwrap_or(i32::MAX));
         let bytes_max = u64::try_from(bytes_max).unwrap_or(0);
         let records_max = u64::try_from(options.limits.records_max).unwrap_or(0);
         let mut records_left = if bytes_max == 0 { 0 } else { records_max };
+        // Charging zero bytes only asks whether the client is over its rate.
         let wait_ms = throttle::delivered(broker, self.header, 0, connection);
         if wait_ms != 0 && records_left != 0 {
             // A client that fetches ahead still holds locks, which must outlast the pause.
@@ -150,8 +162,9 @@ impl Call<'_> {
         })
     }
 
-    /// Plans the visits to the session's partitions. New and unavailable ones enter the response.
-    fn visits(&mut self) -> Vec<ShardPartitions> {
+    /// Plans the visits to the session's partitions. The partitions that are new to the session or
+    /// unavailable are added to the response.
+    fn plan_visits(&mut self) -> Vec<ShardPartitions> {
         let added = std::mem::take(&mut self.added);
         let mut located = Vec::new();
         for &name in self.session.partitions.iter() {
@@ -169,26 +182,28 @@ impl Call<'_> {
         visits
     }
 
+    /// Runs the fetcher on one shard, and adds the results to the response.
     async fn visit(&mut self, fetcher: &mut Fetcher, visit: &mut ShardPartitions) {
         let has_new = visit.partitions.iter().any(|partition| partition.is_new);
         if fetcher.demand.records_left == 0 && !has_new {
             return;
         }
-        let mut sent = Fetcher { has_met_loading: false, ..fetcher.clone() };
+
+        let mut shard_fetcher = Fetcher { has_met_loading: false, ..fetcher.clone() };
         let partitions = visit.partitions.clone();
         let call = move |broker| async move {
-            let outcomes = sent.visit(&broker, &partitions).await;
-            (outcomes, sent)
+            let outcomes = shard_fetcher.visit(&broker, &partitions).await;
+            (outcomes, shard_fetcher)
         };
-        let Ok((outcomes, returned)) = self.broker.peers.ask(visit.shard, call).await else {
+        let Ok((outcomes, updated_fetcher)) = self.broker.peers.ask(visit.shard, call).await else {
             for partition in visit.partitions.iter() {
                 let name = name_of(partition.location);
                 self.response.partitions.entry(name).or_default().error = Some(UNRESPONSIVE);
             }
             return;
         };
-        visit.is_loading = returned.has_met_loading;
-        *fetcher = returned;
+        visit.is_loading = updated_fetcher.has_met_loading;
+        *fetcher = updated_fetcher;
         for (location, outcome) in outcomes {
             let name = name_of(location);
             match outcome {
@@ -209,7 +224,8 @@ impl Call<'_> {
         self.session.last_served = Some(name);
     }
 
-    /// Records that this broker archived would be missing from the dead-letter topic.
+    /// Warns and waits without acquiring anything, for a group that has a dead-letter topic. This
+    /// broker writes no dead letters, so the records that it archived would be missing there.
     async fn refuse_dead_letters(&self, deadline: Instant) {
         self.broker.warn_rarely(|| {
             format!(

@@ -1,8 +1,8 @@
 //! Orders the partitions of a ShareFetch so that they take turns.
 //!
-//! A fetch takes records from the first partitions that have some. It therefore begins behind the
+//! A fetch takes records from the first partitions that have some. It therefore begins after the
 //! partition that served its session last. The partitions are sorted by shard, so that a fetch
-//! calls each shard once, and the first one at most twice.
+//! calls each shard once. Only the shard on which it begins may be called twice.
 
 use std::sync::Arc;
 
@@ -36,13 +36,15 @@ pub(super) fn in_turn(
     by_shard.map(visit).collect()
 }
 
+/// The index of the partition at which the fetch begins.
 fn first_turn(partitions: &[PartitionToFetch], session: &Session) -> usize {
     let served_last =
         |partition: &PartitionToFetch| Some(name_of(partition.location)) == session.last_served;
     if let Some(position) = partitions.iter().position(served_last) {
         return position + 1;
     }
-    // Short sessions would all read the first partition. A hash spreads them whatever their rhythm.
+    // Short sessions would otherwise all read the first partition. A hash of the session's number
+    // spreads them, even if one client's numbers follow a regular pattern.
     let hash = crc32c::crc32c(&session.number.to_be_bytes());
     usize_of(u64::from(hash) % u64_of(partitions.len().max(1)))
 }

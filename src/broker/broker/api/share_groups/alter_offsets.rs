@@ -47,31 +47,34 @@ async fn reset(
 ) -> Result<Vec<AlteredTopic>, CodedError> {
     let group: Arc<str> = request.group_id.as_str().into();
     admit(broker, caller, Operation::Read, &group)?;
-    let key = |topic: &Result<Arc<Topic>, ErrorCode>, index| {
+    let share_key = |topic: &Result<Arc<Topic>, ErrorCode>, index| -> Result<ShareKey, ErrorCode> {
         let (topic, partition) = existing(topic.as_deref(), index)?;
-        Ok::<_, ErrorCode>(ShareKey { group: group.clone(), topic: topic.id, partition })
+        Ok(ShareKey { group: group.clone(), topic: topic.id, partition })
     };
-    // Of a partition that is named twice, the last offset holds.
-    let mut topics = Vec::new();
+
+    // If a partition is named twice, its last offset counts.
+    let mut lookups = Vec::new();
     let mut starts = BTreeMap::new();
-    for wanted in &request.topics {
-        let topic = caller.topic(Operation::Read, &TopicKey::Name(wanted.topic_name.0.clone()));
-        for partition in &wanted.partitions {
-            if let Ok(key) = key(&topic, partition.partition_index) {
+    for topic in &request.topics {
+        let lookup = caller.topic(Operation::Read, &TopicKey::Name(topic.topic_name.0.clone()));
+        for partition in &topic.partitions {
+            if let Ok(key) = share_key(&lookup, partition.partition_index) {
                 starts.insert(key, Offset::from_wire(partition.start_offset));
             }
         }
-        topics.push(topic);
+        lookups.push(lookup);
     }
+
     let starts = starts.into_iter().map(|(key, start)| StartOffset { key, start }).collect();
-    let ShareResponse::Reset(failed) = ask(broker, &group, ShareRequest::Reset(starts)).await?
-    else {
+    let response = ask(broker, &group, ShareRequest::Reset(starts)).await?;
+    let ShareResponse::Reset(failures) = response else {
         unreachable!("a reset is answered as one")
     };
-    let topics = request.topics.iter().zip(&topics).map(|(wanted, topic)| {
-        let partitions = wanted.partitions.iter().map(|partition| {
-            let CodedError { code, message } = match key(topic, partition.partition_index) {
-                Ok(key) => failed.get(&key).copied().map_or(CodedError::NONE, CodedError::from),
+
+    let topics = request.topics.iter().zip(&lookups).map(|(topic, lookup)| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let CodedError { code, message } = match share_key(lookup, partition.partition_index) {
+                Ok(key) => failures.get(&key).copied().map_or(CodedError::NONE, CodedError::from),
                 Err(code) => code.into(),
             };
             AlteredPartition::default()
@@ -79,9 +82,11 @@ async fn reset(
                 .with_error_code(code.to_wire())
                 .with_error_message(message)
         });
+        let id =
+            lookup.as_ref().map_or(Uuid::nil(), |known_topic| Uuid::from_bytes(known_topic.id.0));
         AlteredTopic::default()
-            .with_topic_name(wanted.topic_name.clone())
-            .with_topic_id(topic.as_ref().map_or(Uuid::nil(), |topic| Uuid::from_bytes(topic.id.0)))
+            .with_topic_name(topic.topic_name.clone())
+            .with_topic_id(id)
             .with_partitions(partitions.collect())
     });
     Ok(topics.collect())

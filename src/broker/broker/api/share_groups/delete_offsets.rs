@@ -37,31 +37,34 @@ async fn delete(
     request: &DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, CodedError> {
     admit(broker, caller, Operation::Delete, &request.group_id)?;
-    let ids = Vec::from_iter(request.topics.iter().map(|wanted| {
-        caller
-            .topic(Operation::Read, &TopicKey::Name(wanted.topic_name.0.clone()))
-            .map(|topic| topic.id)
-    }));
-    let delete = ShareRequest::DeleteOffsets(ids.iter().flatten().copied().collect());
-    let ShareResponse::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await?
-    else {
+    let mut lookups = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let lookup = caller.topic(Operation::Read, &TopicKey::Name(topic.topic_name.0.clone()));
+        lookups.push(lookup.map(|known_topic| known_topic.id));
+    }
+
+    let deletion = ShareRequest::DeleteOffsets(lookups.iter().flatten().copied().collect());
+    let response = ask(broker, &request.group_id, deletion).await?;
+    let ShareResponse::DeleteOffsets(outcomes) = response else {
         unreachable!("a deletion is answered as one")
     };
-    let topics = request.topics.iter().zip(ids).map(|(wanted, id)| {
-        let (id, CodedError { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
-            Ok(Some((id, outcome))) => {
-                (*id, outcome.err().map_or(CodedError::NONE, CodedError::from))
-            }
-            Ok(None) => {
-                (TopicId::ZERO, CodedError::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
-            }
-            Err(code) => (TopicId::ZERO, code.into()),
+
+    let topics = request.topics.iter().zip(lookups).map(|(topic, lookup)| {
+        let (id, error) = match lookup {
+            Ok(id) => match outcomes.get(&id) {
+                Some(Ok(())) => (id, CodedError::NONE),
+                Some(Err(error)) => (id, CodedError::from(*error)),
+                None => {
+                    (TopicId::ZERO, CodedError::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
+                }
+            },
+            Err(code) => (TopicId::ZERO, CodedError::from(code)),
         };
         DeletedTopic::default()
-            .with_topic_name(wanted.topic_name.clone())
+            .with_topic_name(topic.topic_name.clone())
             .with_topic_id(Uuid::from_bytes(id.0))
-            .with_error_code(code.to_wire())
-            .with_error_message(message)
+            .with_error_code(error.code.to_wire())
+            .with_error_message(error.message)
     });
     Ok(topics.collect())
 }

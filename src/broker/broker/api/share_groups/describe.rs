@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::all_of;
-use crate::broker::api::{once, text, topic_name};
+use crate::broker::api::groups::join_in_order;
+use crate::broker::api::{text, topic_name, without_duplicates};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
@@ -28,11 +28,13 @@ pub async fn respond(
     caller: Caller<'_>,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let asked = request.include_authorized_operations;
-    let one = async |id: GroupId| {
+    let include_operations = request.include_authorized_operations;
+    let describe_group = async |id: GroupId| {
         let described = match describe(broker, caller, &id).await {
             Ok(group) => {
-                group.with_authorized_operations(caller.operations(asked, Resource::Group(&id)))
+                let operations =
+                    caller.authorized_operations(include_operations, Resource::Group(&id));
+                group.with_authorized_operations(operations)
             }
             Err(CodedError { code, message }) => DescribedGroup::default()
                 .with_error_code(code.to_wire())
@@ -40,7 +42,8 @@ pub async fn respond(
         };
         described.with_group_id(id)
     };
-    let groups = all_of(once(request.group_ids).into_iter().map(&one)).await;
+    let group_ids = without_duplicates(request.group_ids);
+    let groups = join_in_order(group_ids.into_iter().map(&describe_group)).await;
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
@@ -53,9 +56,13 @@ async fn describe(
     let ShareResponse::Describe(group) = ask(broker, id, ShareRequest::Describe).await? else {
         unreachable!("a description is answered as one")
     };
+
     let image = broker.image();
-    let members =
-        Vec::from_iter(group.members.iter().map(|(id, stored)| member(id, stored, &image)));
+    let members: Vec<_> = group
+        .members
+        .iter()
+        .map(|(member_id, member)| describe_member(member_id, member, &image))
+        .collect();
     for topic in members.iter().flat_map(|member| &member.assignment.topic_partitions) {
         caller.check(Operation::Describe, Resource::Topic(&topic.topic_name)).map_err(|code| {
             CodedError::new(code, "the group has topics that the client may not describe")
@@ -69,14 +76,16 @@ async fn describe(
         .with_members(members))
 }
 
-/// Deleted topics are left out of the assignment.
-fn member(id: &str, member: &ShareMember, image: &Image) -> Member {
+/// Describes a member. Deleted topics are left out of its assignment.
+fn describe_member(id: &str, member: &ShareMember, image: &Image) -> Member {
     let ShareMember { subscription, current, .. } = member;
-    let assigned = current.assigned.iter().filter_map(|(id, partitions)| {
-        let topic = TopicPartitions::default()
-            .with_topic_id(Uuid::from_bytes(id.0))
-            .with_topic_name(topic_name(&image.topic_by_id(*id)?.name));
-        Some(topic.with_partitions(partitions.clone()))
+    let assigned = current.assigned.iter().filter_map(|(topic_id, partitions)| {
+        let topic = image.topic_by_id(*topic_id)?;
+        let assigned_topic = TopicPartitions::default()
+            .with_topic_id(Uuid::from_bytes(topic_id.0))
+            .with_topic_name(topic_name(&topic.name))
+            .with_partitions(partitions.clone());
+        Some(assigned_topic)
     });
     let names = subscription.topics.iter().map(|name| TopicName(text(name)));
     Member::default()

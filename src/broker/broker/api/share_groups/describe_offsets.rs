@@ -3,20 +3,21 @@
 //! - As in Kafka, an unknown group, topic or partition has no offset and no error. Neither has a
 //!   partition whose share coordinator does not answer.
 //! - Unlike Kafka, a group's list has the partitions that were added while it had no members.
-//! - A group whose topics are all asked for again is described once. Kafka describes it each time.
+//! - If a request asks for all topics of a group several times, the group is described once. Kafka
+//!   describes it each time.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as WantedGroup,
-    DescribeShareGroupOffsetsRequestTopic as WantedTopic,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
+    DescribeShareGroupOffsetsRequestTopic as RequestedTopic,
 };
 
 use super::{admit, ask};
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::all_of;
+use crate::broker::api::groups::join_in_order;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::share_groups;
@@ -35,35 +36,41 @@ pub async fn respond(
     caller: Caller<'_>,
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> Vec<GroupOffsets> {
-    let mut seen = HashSet::new();
-    request.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
-    let one = async |wanted: WantedGroup| {
-        let group = wanted.group_id.0;
-        let topics = match (admit(broker, caller, Operation::Describe, &group), wanted.topics) {
-            (Err(code), _) => Err(code),
-            (Ok(()), Some(topics)) => {
-                Ok(topics.iter().map(|topic| named_topic(caller, topic)).collect())
-            }
-            (Ok(()), None) => all_topics(broker, caller, &group).await,
+    let mut groups_with_all_topics = HashSet::new();
+    request.groups.retain(|group| {
+        group.topics.is_some() || groups_with_all_topics.insert(group.group_id.clone())
+    });
+
+    let list_partitions = async |requested: RequestedGroup| {
+        let group = requested.group_id.0;
+        if let Err(code) = admit(broker, caller, Operation::Describe, &group) {
+            return GroupOffsets { group, topics: Err(code) };
+        }
+        let topics = match requested.topics {
+            Some(topics) => Ok(topics.iter().map(|topic| named_topic(caller, topic)).collect()),
+            None => all_topics(broker, caller, &group).await,
         };
         GroupOffsets { group, topics }
     };
-    let mut groups = all_of(request.groups.into_iter().map(&one)).await;
-    fill_in(broker, &mut groups).await;
+    let mut groups = join_in_order(request.groups.into_iter().map(&list_partitions)).await;
+
+    fill_in_offsets(broker, &mut groups).await;
     for offsets in &mut groups {
         super::lost_state::mark(broker, offsets).await;
     }
     groups
 }
 
-fn named_topic(caller: Caller<'_>, wanted: &WantedTopic) -> TopicOffsets {
-    let name = wanted.topic_name.0.clone();
+/// The requested partitions of a topic, still without their offsets.
+fn named_topic(caller: Caller<'_>, requested: &RequestedTopic) -> TopicOffsets {
+    let name = requested.topic_name.0.clone();
     let (id, error) = match caller.topic(Operation::Describe, &TopicKey::Name(name.clone())) {
         Ok(topic) => (topic.id, ErrorCode::None),
         Err(code @ ErrorCode::TopicAuthorizationFailed) => (TopicId::ZERO, code),
         Err(_) => (TopicId::ZERO, ErrorCode::None),
     };
-    let partitions = wanted.partitions.iter().map(|index| without_offset(*index, error)).collect();
+    let partitions =
+        requested.partitions.iter().map(|index| without_offset(*index, error)).collect();
     TopicOffsets { name, id, partitions }
 }
 
@@ -76,7 +83,8 @@ async fn all_topics(
     // In this order, a partition that is initialized between the two requests is not missed.
     let added = list(broker, group, ShareRequest::AddedPartitions).await?;
     let initialized = list(broker, group, ShareRequest::Partitions).await?;
-    let keys = Vec::from_iter(added.union(&initialized));
+    let keys: Vec<_> = added.union(&initialized).collect();
+
     let entry = |key: &ShareKey| {
         let mut entry = without_offset(key.partition.0.cast_signed(), ErrorCode::None);
         if !initialized.contains(key) {
@@ -85,7 +93,7 @@ async fn all_topics(
         entry
     };
     let image = broker.image();
-    let topics = keys.chunk_by(|one, next| one.topic == next.topic).filter_map(|keys| {
+    let topics = keys.chunk_by(|left, right| left.topic == right.topic).filter_map(|keys| {
         let id = keys[0].topic;
         let name = image.topic_by_id(id)?.name.as_str();
         let partitions = keys.iter().copied().map(entry).collect();
@@ -101,7 +109,7 @@ async fn list(
     request: ShareRequest,
 ) -> Result<BTreeSet<ShareKey>, ErrorCode> {
     match ask(broker, group, request).await.map_err(|failure| failure.code) {
-        Ok(ShareResponse::Partitions(keys)) => Ok(BTreeSet::from_iter(keys)),
+        Ok(ShareResponse::Partitions(keys)) => Ok(keys.into_iter().collect()),
         Ok(_) => unreachable!("a listing is answered as one"),
         Err(ErrorCode::GroupIdNotFound | ErrorCode::InvalidGroupId) => Ok(BTreeSet::new()),
         Err(code) => Err(code),
@@ -119,27 +127,32 @@ fn without_offset(index: i32, error: ErrorCode) -> PartitionOffsets {
     }
 }
 
-/// Looks up the partitions of all groups together, so that each leader is asked once.
-async fn fill_in(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) {
+/// Fills in the start offsets and lags. The partitions of all groups are looked up together, so
+/// that each leader is asked once.
+async fn fill_in_offsets(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) {
     let image = broker.image();
     let mut keys = Vec::new();
     let mut entries = Vec::new();
-    for offsets in
-        groups.iter_mut().filter(|offsets| (1..=TEXT_BYTES_MAX).contains(&offsets.group.len()))
-    {
+    for offsets in groups {
+        let has_valid_name = (1..=TEXT_BYTES_MAX).contains(&offsets.group.len());
+        if !has_valid_name {
+            continue;
+        }
         let group: Arc<str> = offsets.group.as_str().into();
         for topic in offsets.topics.iter_mut().flatten() {
-            let Some(known) = image.topic_by_id(topic.id) else { continue };
-            for entry in topic.partitions.iter_mut().filter(|entry| known.has(entry.index)) {
+            let Some(known_topic) = image.topic_by_id(topic.id) else { continue };
+            for entry in topic.partitions.iter_mut().filter(|entry| known_topic.has(entry.index)) {
                 let partition = PartitionId(entry.index.cast_unsigned());
-                keys.push(ShareKey { group: group.clone(), topic: known.id, partition });
+                keys.push(ShareKey { group: group.clone(), topic: known_topic.id, partition });
                 entries.push(entry);
             }
         }
     }
-    for (entry, lag) in entries.into_iter().zip(share_groups::lag(broker, keys).await) {
+
+    let lags = share_groups::lag(broker, keys).await;
+    for (entry, lag) in entries.into_iter().zip(lags) {
         let Ok(mut lag) = lag else { continue };
-        // Only an added partition has a start offset before it has state.
+        // Only a partition that was added to a topic later has a start offset before it has state.
         if lag.summary.start.is_none() && entry.start.is_some() {
             lag.summary.start = entry.start;
             lag.summary.done_count = 0;

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{CodedError, admit, ask};
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::kept;
+use crate::broker::api::groups::owned_string;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
@@ -24,14 +24,14 @@ pub async fn respond(
     client: Client,
 ) -> ShareGroupHeartbeatResponse {
     let names = request.subscribed_topic_names;
-    let beat = ShareHeartbeat {
+    let heartbeat = ShareHeartbeat {
         member: request.member_id.as_str().into(),
         epoch: request.member_epoch,
-        rack: kept(request.rack_id),
+        rack: owned_string(request.rack_id),
         topics: names.map(|names| names.iter().map(|name| name.0.to_string()).collect()),
         client,
     };
-    match submit(broker, caller, &request.group_id, beat).await {
+    match submit(broker, caller, &request.group_id, heartbeat).await {
         Ok(ShareResponse::Heartbeat(beat)) => describe(beat),
         Ok(_) => unreachable!("a heartbeat is answered as one"),
         Err(CodedError { code, message }) => ShareGroupHeartbeatResponse::default()
@@ -40,18 +40,19 @@ pub async fn respond(
     }
 }
 
+/// Checks the heartbeat and the caller's rights, and sends the heartbeat to the coordinator.
 async fn submit(
     broker: &BrokerShard,
     caller: Caller<'_>,
     group: &str,
-    beat: ShareHeartbeat,
+    heartbeat: ShareHeartbeat,
 ) -> Result<ShareResponse, CodedError> {
     admit(broker, caller, Operation::Read, group)?;
-    beat.check(group)?;
-    for name in beat.topics.iter().flatten() {
+    heartbeat.check(group)?;
+    for name in heartbeat.topics.iter().flatten() {
         caller.check(Operation::Describe, Resource::Topic(name))?;
     }
-    ask(broker, group, ShareRequest::Heartbeat(beat)).await
+    ask(broker, group, ShareRequest::Heartbeat(heartbeat)).await
 }
 
 fn describe(beat: Beat) -> ShareGroupHeartbeatResponse {

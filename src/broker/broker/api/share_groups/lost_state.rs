@@ -1,4 +1,4 @@
-//! Marks the partitions of a DescribeShareGroupOffsets answer whose stored state is lost.
+//! Marks the partitions of a DescribeShareGroupOffsets response whose stored state is lost.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,7 +10,8 @@ use crate::coordinator::share::ShareKey;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::share_offsets::GroupOffsets;
 
-/// Only the partitions without a start offset cost further calls.
+/// Sets `is_lost` in a group's partitions. Only those without a start offset can be lost, so only
+/// they cost further calls.
 pub(super) async fn mark(broker: &Rc<BrokerShard>, offsets: &mut GroupOffsets) {
     let Ok(topics) = &mut offsets.topics else { return };
     let group: Arc<str> = offsets.group.as_str().into();
@@ -19,15 +20,17 @@ pub(super) async fn mark(broker: &Rc<BrokerShard>, offsets: &mut GroupOffsets) {
         topic,
         partition: PartitionId(index.cast_unsigned()),
     };
-    let mut suspects = BTreeSet::new();
+
+    let mut candidates = BTreeSet::new();
     for topic in topics.iter() {
         let without_start = topic.partitions.iter().filter(|entry| entry.start.is_none());
-        suspects.extend(without_start.map(|entry| key_of(topic.id, entry.index)));
+        candidates.extend(without_start.map(|entry| key_of(topic.id, entry.index)));
     }
-    let lost = lost::among(broker, Vec::from_iter(suspects)).await;
+
+    let lost_keys = lost::among(broker, candidates.into_iter().collect()).await;
     for topic in topics {
         for entry in &mut topic.partitions {
-            entry.is_lost = lost.binary_search(&key_of(topic.id, entry.index)).is_ok();
+            entry.is_lost = lost_keys.binary_search(&key_of(topic.id, entry.index)).is_ok();
         }
     }
 }

@@ -1,17 +1,14 @@
 //! The APIs of a share group's coordinator.
 //!
-//! Each checks its own rights, because the feature `share.version` is checked before them.
-
-mod heartbeat;
-
-mod describe;
-
-mod describe_offsets;
-mod lost_state;
+//! Each API checks the caller's rights itself, and not in `admission`, because the feature
+//! `share.version` has to be checked first.
 
 mod alter_offsets;
-
 mod delete_offsets;
+mod describe;
+mod describe_offsets;
+mod heartbeat;
+mod lost_state;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +28,7 @@ use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::RequestHeader;
 use crate::wire::{StrBytes, share_offsets};
 
-/// The longest wait for a group's tasks. Clients give a request up after 30 s.
+/// The longest wait for a busy group to finish its tasks. Clients give up on a request after 30 s.
 const TASK_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The pause before a group that has a task in flight is asked again.
@@ -60,7 +57,7 @@ impl From<ErrorCode> for CodedError {
 
 impl From<GroupError> for CodedError {
     fn from(error: GroupError) -> CodedError {
-        CodedError { code: groups::code(error), message: Some(text(&error.to_string())) }
+        CodedError { code: groups::error_code(error), message: Some(text(&error.to_string())) }
     }
 }
 
@@ -95,8 +92,8 @@ pub async fn respond(
     }
 }
 
-/// Puts a request to a group's coordinator. It waits here while the group is busy, because Kafka
-/// has no such error and not every client would try again.
+/// Sends a request to a group's coordinator, and repeats it while the group is busy. Kafka has no
+/// error for a busy group, and not every client would try again.
 pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
@@ -120,7 +117,7 @@ pub(super) async fn ask(
         .unwrap_or_else(|_| Err(GroupError::ShareGroupBusy.into()))
 }
 
-/// Requires the feature, and then a right on the group.
+/// Requires that share groups are enabled, and then a right on the group.
 fn admit(
     broker: &BrokerShard,
     caller: Caller<'_>,

@@ -1,5 +1,8 @@
-//! What a shard does from time to time: housekeeping of its logs, retention passes, and another
-//! try for partitions that ran out of space.
+//! The periodic work of a shard: housekeeping of its logs, retention passes, and resuming the
+//! partitions that ran out of space.
+//!
+//! *Housekeeping* is a log's file work apart from appends, such as flushing a sealed segment or
+//! deleting an expired one. A log runs one housekeeping plan at a time.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -20,41 +23,49 @@ use crate::shard::retention_log::RetentionLog;
 use crate::shard::runtime;
 use crate::units::{Offset, Timestamp, u64_of};
 
-/// How often the shard looks. Delays of deletion and flushing are exact to this.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The interval between checks for due work. Delays of deletion and flushing have this resolution.
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often a partition that ran out of space is tried again.
-const RESUME_EVERY: Duration = Duration::from_secs(1);
+/// The interval between attempts to resume the partitions that ran out of space.
+const RESUME_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How much longer than a try took it takes to the next one, at least.
-const RESUME_PAUSES: u32 = 20;
+/// After an attempt to resume a log, the next one waits at least this many times its duration.
+const RESUME_BACKOFF_FACTOR: u32 = 20;
 
-/// How far a producer's clock may be ahead without a warning, as far as Kafka accepts by default.
+/// A producer's clock may be this far ahead without a warning. Kafka accepts as much by default.
 const SKEW_MS_MAX: i64 = 3_600_000;
 
-/// How long housekeeping gives way between two plans, at most.
+/// The longest time for which housekeeping yields to other tasks between two plans.
 const YIELD_MAX: Duration = Duration::from_millis(20);
 
-/// Housekeeping plans that are started without giving way. Making a file can take a millisecond.
+/// The number of housekeeping plans that start without a yield. Creating a file can take a
+/// millisecond.
 const PLANS_AT_ONCE: usize = 8;
 
-/// More logs become due during a pass, and under load there may be no end of that.
+/// The limit on the passes of [`start_in_groups`]. More logs become due during a pass, and under
+/// load that may never end.
 const GROUPED_PASSES_MAX: usize = 4;
 
-/// The task; ends with the engine. Intervals don't follow the wall clock, which may be set back.
+/// Does the periodic work until the engine stops. Intervals don't follow the wall clock, which may
+/// be set back.
 pub async fn run(core: Rc<Core>) {
     let mut retention = Interval::new(core.options.first_retention_ms);
-    let mut resumption = Interval { since: Instant::now(), wait: RESUME_EVERY };
-    let mut last_look = now();
+    let mut resumption = Interval { since: Instant::now(), wait: RESUME_INTERVAL };
+    let mut previous_tick = now();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(TICK_INTERVAL).await;
         if core.is_stopped() {
             return;
         }
-        let before = std::mem::replace(&mut last_look, now());
-        if last_look < before {
-            core.cells().iter().for_each(|cell| cell.log_mut().clock_set_back(last_look));
+
+        let this_tick = now();
+        if this_tick < previous_tick {
+            for cell in &core.cells() {
+                cell.log_mut().clock_set_back(this_tick);
+            }
         }
+        previous_tick = this_tick;
+
         if retention.is_over(Instant::now()) {
             retention = Interval::new(core.options.retention_check_ms);
             core.retain(now());
@@ -64,8 +75,9 @@ pub async fn run(core: Rc<Core>) {
             core.resume(now());
             core.relieve_full_disk(now());
         }
-        core.keep_clean(now());
+        core.run_cleaner(now());
         core.background.retention_log.borrow_mut().write_due(Instant::now());
+
         start_in_groups(&core).await;
         if !core.is_stopped() {
             core.start_due_housekeeping(now());
@@ -73,27 +85,28 @@ pub async fn run(core: Rc<Core>) {
     }
 }
 
-/// Starts a crowd of due plans a few at a time, with a turn of everybody else's in between. After a
-/// crash or a retention pass thousands of logs may have one, and plain files run most of it inline.
+/// If many housekeeping plans are due, starts them a few at a time and yields in between. After a
+/// crash or a retention pass thousands of logs may have a plan, and with plain files most of a
+/// plan runs on the shard's thread.
 async fn start_in_groups(core: &Core) {
     for _ in 0..GROUPED_PASSES_MAX {
-        let began = now();
-        core.logs.borrow_mut().sort_out_quiet(began);
-        let mut due_logs = core.active_cells();
-        due_logs.retain(|cell| {
+        let pass_start = now();
+        core.logs.borrow_mut().sort_out_quiet(pass_start);
+        let mut due_cells = core.active_cells();
+        due_cells.retain(|cell| {
             let log = cell.log();
-            log.next_due().is_some_and(|due| due <= began)
-                && !log.is_cleaning()
-                && !log.is_in_flight()
+            let is_due = log.next_due().is_some_and(|due| due <= pass_start);
+            is_due && !log.is_cleaning() && !log.is_in_flight()
         });
-        if due_logs.len() <= PLANS_AT_ONCE {
+        if due_cells.len() <= PLANS_AT_ONCE {
             return;
         }
-        for few in due_logs.chunks(PLANS_AT_ONCE).take_while(|_| !core.is_stopped()) {
-            let idle = few.iter().filter(|cell| !cell.is_removed() && !cell.log().is_cleaning());
-            let plans = idle.filter_map(|cell| core.change(cell, |log| log.housekeeping(now())));
-            let started = plans.map(|plan| core.submit(plan)).count();
-            if 0 < started {
+
+        for group in due_cells.chunks(PLANS_AT_ONCE) {
+            if core.is_stopped() {
+                break;
+            }
+            if submit_housekeeping(core, group) > 0 {
                 core.enter_and_reap();
                 yield_briefly().await;
             }
@@ -101,39 +114,59 @@ async fn start_in_groups(core: &Core) {
     }
 }
 
-/// Logs that have one more housekeeping plan due when one is over, as after a retention pass.
+/// Submits the due housekeeping plans of these logs. Returns the number of plans.
+fn submit_housekeeping(core: &Core, cells: &[Rc<PartitionCell>]) -> usize {
+    let mut plan_count = 0;
+    for cell in cells {
+        // Other tasks may have run since the log was chosen.
+        if cell.is_removed() || cell.log().is_cleaning() {
+            continue;
+        }
+        if let Some(plan) = core.change(cell, |log| log.housekeeping(now())) {
+            core.submit(plan);
+            plan_count += 1;
+        }
+    }
+    plan_count
+}
+
+/// The state of a shard's periodic work.
 #[derive(Default)]
 pub struct BackgroundTasks {
-    due: RefCell<VecDeque<Rc<PartitionCell>>>,
-    begun: Notify,
+    /// The logs whose next housekeeping plan should start before the next tick. After a retention
+    /// pass, for example, a log has many plans in a row.
+    queue: RefCell<VecDeque<Rc<PartitionCell>>>,
+    /// Wakes [`run_queued`].
+    queue_wakeup: Notify,
     /// Whether there has been a retention pass.
     pub has_retained: Cell<bool>,
-    /// The deletions by retention that the process's log does not have yet.
+    /// The deletions by retention that are not yet in the process's log.
     pub(super) retention_log: RefCell<RetentionLog>,
-    /// How many looks in a row have found the disk full.
-    pub(super) full_looks: Cell<u32>,
-    /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
+    /// The number of consecutive checks that have found the disk full.
+    pub(super) full_disk_checks: Cell<u32>,
+    /// Whether logs are being opened. The cleaner waits, since one of them may be the dirtiest.
     pub is_opening: Cell<bool>,
-    /// Whether the heap belongs to another program, whose threads a trim would hold up.
+    /// Whether the engine is embedded in another program, whose threads would be held up if the
+    /// heap were trimmed.
     pub(crate) shares_heap: Cell<bool>,
-    /// Until when retention and compaction pause.
+    /// Retention and compaction pause until this time.
     pub keep_all_until: Cell<Option<Timestamp>>,
-    /// The space that a server holds for a full disk.
+    /// The space that a server sets aside for the time when the disk is full.
     pub reserve: OnceCell<Arc<Reserve>>,
 }
 
 impl BackgroundTasks {
-    /// Whether no readable record may be removed now.
+    /// Whether retention and compaction are paused, so that no readable record may be removed.
     pub fn keeps_all(&self, now: Timestamp) -> bool {
-        Some(now) < self.keep_all_until.get()
+        self.keep_all_until.get().is_some_and(|pause_end| now < pause_end)
     }
 }
 
-/// The task that starts the next housekeeping plan where one is over; ends with the engine. A turn
-/// of everybody else's comes between a plan and the next.
+/// Starts the housekeeping plans of the queued logs until the engine stops. The other tasks of the
+/// shard get a turn before each plan.
 pub async fn run_queued(core: Rc<Core>) {
     loop {
-        core.background.begun.notified().await;
+        core.background.queue_wakeup.notified().await;
         yield_briefly().await;
         if core.is_stopped() {
             return;
@@ -143,11 +176,13 @@ pub async fn run_queued(core: Rc<Core>) {
     }
 }
 
-/// For a while at most: a program that embeds the engine may have a task that never rests.
+/// Lets the other tasks run, but only for a limited time: a program that embeds the engine may have
+/// a task that is always ready.
 pub async fn yield_briefly() {
     let _ = tokio::time::timeout(YIELD_MAX, runtime::yield_to_reactor()).await;
 }
 
+/// A span of time on the monotonic clock.
 struct Interval {
     since: Instant,
     wait: Duration,
@@ -163,86 +198,110 @@ impl Interval {
     }
 }
 
+/// The segments that a deletion may remove.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deletable {
+    /// All segments that have expired, unless retention is paused.
+    Expired,
+    /// Only the segments before the log start offset.
+    Unreadable,
+}
+
 impl Core {
-    /// One retention pass over every log; the files follow through the housekeeping lane. Producers
-    /// that have been silent for long go with it.
+    /// Runs a retention pass over all logs, and expires the producers that have been silent for
+    /// long. Housekeeping plans remove the files afterwards.
     pub(crate) fn retain(&self, now: Timestamp) {
         self.background.has_retained.set(true);
         for cell in self.cells() {
             cell.log_mut().expire_producers(now);
-            if !self.is_the_cleaners(&cell) {
+            if !self.is_managed_by_cleaner(&cell) {
                 self.retain_one(&cell, now);
             }
         }
     }
 
-    /// One log's old segments go.
+    /// Deletes the expired segments of one log, and warns if a future timestamp prevents that.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        let retained = self.delete_expired(cell, false, now);
+        let retained = self.delete_segments(cell, Deletable::Expired, now);
+        let Some(blocker) = retained.blocked_by else { return };
         // A timestamp that could not be read has a warning of its own.
-        let blocked_by = retained.blocked_by.filter(|it| it.timestamp != SegmentInfo::UNREAD);
-        if let Some(future) = blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0) {
+        if blocker.timestamp == SegmentInfo::UNREAD {
+            return;
+        }
+        if blocker.timestamp.0 > now.0 + SKEW_MS_MAX {
             self.stats.retention_blocked.add(1);
             logger::warn!(
                 partition = %cell.directory.display(),
-                segment = future.segment.0,
-                timestamp = future.timestamp.0,
+                segment = blocker.segment.0,
+                timestamp = blocker.timestamp.0,
                 "a record from the future keeps this segment and all later ones from expiring"
             );
         }
     }
 
-    /// Takes a log's expired segments off it; with `keeps_readable`, only those before its start.
-    pub(super) fn delete_expired(
+    /// Takes the deletable segments out of a log.
+    pub(super) fn delete_segments(
         &self,
         cell: &Rc<PartitionCell>,
-        keeps_readable: bool,
+        deletable: Deletable,
         now: Timestamp,
     ) -> Retained {
         let retained = self.change(cell, |log| {
-            if keeps_readable || self.background.keeps_all(now) {
+            if deletable == Deletable::Unreadable || self.background.keeps_all(now) {
                 log.retain_readable(now)
             } else {
                 log.retain(now)
             }
         });
         self.note_retained(cell, retained);
-        // The active segment may be what fills the disk.
+
+        // A read-only log cannot roll, and its active segment may be the one that fills the disk.
         if retained.is_held_up || cell.log().has_only_deleted_records() {
             self.delete_all(cell, now);
         }
         retained
     }
 
+    /// Counts the segments that retention has deleted, and drops them from the loaded segments.
     fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
         self.stats.segments_deleted.add(u64_of(retained.segments));
         self.background.retention_log.borrow_mut().note(cell, retained.offsets);
-        if let Some(first) = cell.log().segments().next()
-            && 0 < retained.segments
+        if let Some(first_segment) = cell.log().segments().next()
+            && retained.segments > 0
         {
-            self.sealed.borrow_mut().forget_before(cell.number, first.base);
+            self.sealed.borrow_mut().forget_before(cell.number, first_segment.base);
         }
     }
 
     /// Starts every housekeeping plan that is due.
     fn start_due_housekeeping(&self, now: Timestamp) {
-        let has_cache = || self.logs.borrow().cache_stats().is_some_and(|it| 0 < it.bytes.0);
-        let had_cache = has_cache();
+        let had_write_cache = self.has_write_cache_memory();
         self.in_turn(|logs| logs.tick(now, nonce()));
-        if had_cache && !has_cache() && !self.background.shares_heap.get() {
-            // The shard has been idle for seconds, so the memory of its requests can go too.
+        let has_freed_write_cache = had_write_cache && !self.has_write_cache_memory();
+        if has_freed_write_cache && !self.background.shares_heap.get() {
+            // The shard has been idle for seconds, so the memory of its requests can be freed too.
             crate::sys::heap::trim_heap();
         }
         self.storage.borrow_mut().unregister_dropped();
-        // Slices of cleaning queue up: appends wait for one of them at most.
-        for cell in self.active_cells().iter().filter(|cell| cell.log().is_cleaning()) {
-            self.queue_housekeeping(cell);
+
+        // The slices of a cleaning round go through the queue, so that appends wait for at most
+        // one slice.
+        for cell in &self.active_cells() {
+            if cell.log().is_cleaning() {
+                self.queue_housekeeping(cell);
+            }
         }
-        // Plans that were submitted in passing leave, and those that a fault hook held go on.
+
+        // This also starts the plans that other code has only submitted, and continues those that
+        // a fault hook has held back.
         self.enter_and_reap();
     }
 
-    /// A housekeeping plan is over, and may have sealed or replaced segments.
+    fn has_write_cache_memory(&self) -> bool {
+        self.logs.borrow().cache_stats().is_some_and(|cache| cache.bytes.0 > 0)
+    }
+
+    /// Handles the completion of a housekeeping plan, which may have sealed or replaced segments.
     pub(crate) fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
         if completed.has_freed {
             self.take_back_reserve();
@@ -257,19 +316,22 @@ impl Core {
         if let Some((from, to)) = completed.swapped {
             self.sealed.borrow_mut().forget_range(cell.number, from, to);
         }
-        // Readers are often right behind a roll, so files stay open and indexes in memory.
+        // Readers are often still in the segment that was just sealed, so its files stay open and
+        // its indexes stay in memory.
         if !completed.sealed.is_empty() {
             self.note_loaded(cell, &completed.sealed);
         }
     }
 
-    /// Counts loaded segments of a log against the shard's limits; beyond them those that were read
-    /// longest ago are forgotten.
+    /// Counts loaded segments of a log against the shard's limits. If that exceeds the limits, the
+    /// least recently read segments are unloaded.
     pub(crate) fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
-        segments.iter().for_each(|segment| self.note_segment(cell, *segment));
-        let victims = self.sealed.borrow_mut().over_limit();
-        for (number, segment) in victims {
-            self.unload(number, segment);
+        for &segment in segments {
+            self.note_segment(cell, segment);
+        }
+        let evicted = self.sealed.borrow_mut().over_limit();
+        for (log_number, segment) in evicted {
+            self.unload(log_number, segment);
         }
     }
 
@@ -279,52 +341,61 @@ impl Core {
         }
     }
 
-    /// A housekeeping plan of this log is over: the next one need not wait for the next look.
+    /// Queues the log if it has a housekeeping plan due, so that the plan need not wait for the
+    /// next tick.
     pub(crate) fn queue_housekeeping(&self, cell: &Rc<PartitionCell>) {
         let is_due = cell.log().next_due().is_some_and(|due| due <= now());
-        if is_due {
-            let mut due = self.background.due.borrow_mut();
-            // Once is enough: its completion asks again.
-            if !due.iter().any(|it| Rc::ptr_eq(it, cell)) {
-                due.push_back(cell.clone());
-            }
-            self.background.begun.notify_one();
+        if !is_due {
+            return;
         }
+        let mut queue = self.background.queue.borrow_mut();
+        // One entry is enough, because the completion of the plan queues the log again.
+        if !queue.iter().any(|queued| Rc::ptr_eq(queued, cell)) {
+            queue.push_back(cell.clone());
+        }
+        self.background.queue_wakeup.notify_one();
     }
 
-    /// Starts the plan that has waited longest. One at a time: with plain files it is over
-    /// afterwards, and everybody else has waited for it.
+    /// Starts the plan of the log that has been queued longest. It starts only one, because with
+    /// plain files the plan runs at once while all other tasks wait.
     fn continue_housekeeping(&self, now: Timestamp) {
-        let next = self.background.due.borrow_mut().pop_front();
-        if let Some(cell) = next
+        let oldest = self.background.queue.borrow_mut().pop_front();
+        if let Some(cell) = oldest
             && let Some(plan) = self.change(&cell, |log| log.housekeeping(now))
         {
-            self.note_slice(&cell, self.logs.borrow().is_dirty());
+            self.count_cleaning_slice(&cell);
             self.submit(plan);
             self.enter_and_reap();
         }
-        if !self.background.due.borrow().is_empty() {
-            self.background.begun.notify_one();
+        if !self.background.queue.borrow().is_empty() {
+            self.background.queue_wakeup.notify_one();
         }
     }
 
-    /// Partitions that are read-only for want of space recover to their log end and serve again,
-    /// when there is space. All of a shard's lie on one file system.
+    /// Resumes the partitions that are read-only for lack of space, if there is space again. Each
+    /// recovers to its log end offset.
     pub(crate) fn resume(&self, now: Timestamp) {
-        // The reserve comes before the producers.
+        // Free space goes to the reserve before it goes to producers.
         if !self.take_back_reserve() {
             return;
         }
         for cell in self.active_cells() {
-            let is_early = cell.resume_not_before.get().is_some_and(|it| Instant::now() < it);
-            if !is_early && self.in_turn(|logs| logs.may_resume(cell.number)) {
-                match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {
-                    Ok(()) => _ = self.resume_one(&cell, now),
-                    Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
-                    Err(error) => {
-                        let partition = cell.directory.display();
-                        logger::error!(%partition, %error, "cannot resume writing");
-                    }
+            let backoff_end = cell.resume_not_before.get();
+            if backoff_end.is_some_and(|end| Instant::now() < end) {
+                continue;
+            }
+            if !self.in_turn(|logs| logs.may_resume(cell.number)) {
+                continue;
+            }
+            match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {
+                Ok(()) => {
+                    self.resume_one(&cell, now);
+                }
+                // All partitions of a shard are on one file system, so the others would fail too.
+                Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
+                Err(error) => {
+                    let partition = cell.directory.display();
+                    logger::error!(%partition, %error, "cannot resume writing");
                 }
             }
         }
@@ -332,47 +403,54 @@ impl Core {
 
     /// Tries to make read-only partitions writable again, however recently they were tried.
     pub fn resume_now(&self) {
-        self.cells().iter().for_each(|cell| cell.resume_not_before.set(None));
+        for cell in &self.cells() {
+            cell.resume_not_before.set(None);
+        }
         self.resume(now());
     }
 
-    /// Returns the shortage that keeps the log read-only, if one does.
+    /// Recovers a read-only log so that it takes appends again. If a shortage keeps the log
+    /// read-only, returns that error. Any other failure is only logged.
     pub(super) fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) -> Option<DiskError> {
         let started = Instant::now();
-        // Recovery sets the lengths of the files, which frees the blocks beyond them.
+        // Recovery sets the lengths of the files, which frees the blocks beyond their ends.
         cell.headroom.set(None);
-        let resumed = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));
-        // The others of the shard wait meanwhile, and a large log takes long.
-        cell.resume_not_before.set(Some(Instant::now() + RESUME_PAUSES * started.elapsed()));
+        let outcome = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));
+
+        // Recovery blocks the shard's other partitions, and takes long for a large log.
+        let backoff_end = Instant::now() + RESUME_BACKOFF_FACTOR * started.elapsed();
+        cell.resume_not_before.set(Some(backoff_end));
+
         let directory = cell.directory.display();
-        match resumed {
+        match outcome {
             Ok(_) => {
                 self.in_turn(|logs| logs.follow_up(cell.number, now));
-                // What the recovery synced may be visible now.
-                let end = cell.log().cursors().high_watermark;
-                cell.waiting.borrow_mut().release(end);
+                // The records that the recovery has synced may be visible now.
+                let high_watermark = cell.log().cursors().high_watermark;
+                cell.waiting.borrow_mut().release(high_watermark);
                 cell.waiting.borrow_mut().release_stored(|| cell.log().stored_end());
                 logger::warn!(partition = %directory, "there is space again: writing goes on");
+                None
             }
             Err(OpenError::Disk { error, .. })
                 if error.is_shortage() && cell.log().can_sync_segments() =>
             {
-                return Some(error);
+                Some(error)
             }
             Err(error) => {
                 logger::error!(partition = %directory, %error, "cannot resume writing");
                 self.note_unsynced(cell);
+                None
             }
         }
-        None
     }
 
-    /// Forgets a sealed segment that is over the shard's limits, unless an answer still needs it.
-    fn unload(&self, number: u32, segment: Offset) {
-        let cell = self.cell(number);
-        let Some(cell) = cell else { return };
-        if cell.pins.borrow().values().any(|pinned| pinned.segment == segment) {
-            // It stays in the list, or nobody would ever close it.
+    /// Unloads a sealed segment that is over the shard's limits, unless a response still needs it.
+    fn unload(&self, log_number: u32, segment: Offset) {
+        let Some(cell) = self.cell(log_number) else { return };
+        let is_pinned = cell.pins.borrow().values().any(|pinned| pinned.segment == segment);
+        if is_pinned {
+            // The segment returns to the list of loaded segments, or it would never be closed.
             self.note_segment(&cell, segment);
             return;
         }
@@ -392,14 +470,14 @@ mod tests {
     use crate::log::Durability;
     use crate::log::LogState;
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
-    use crate::shard::full_disk::FULL_LOOKS_MAX;
+    use crate::shard::full_disk::FULL_CHECKS_MAX;
     use crate::shard::runtime::{self, RuntimeKind};
     use crate::shard::storage::EngineKind;
     use crate::units::ByteCount;
 
     const ENOSPC: i32 = 28;
 
-    /// Thousands of segments may expire together; one a look would take an hour.
+    /// Thousands of segments may expire together. Deleting one in each tick would take an hour.
     #[test]
     fn files_of_deleted_segments_go_one_after_the_other_between_two_looks() {
         const SEGMENTS: usize = 100;
@@ -463,8 +541,8 @@ mod tests {
             while partition.cursors().recovery_point < Offset(4) {
                 yield_briefly().await;
             }
-            let loaded =
-                || [0, 1, 2].map(|it| partition.cell.log().loaded_bytes(Offset(it)).is_some());
+            let is_loaded = |base| partition.cell.log().loaded_bytes(Offset(base)).is_some();
+            let loaded = || [0, 1, 2].map(is_loaded);
             let held = partition.locate(Offset(0), ByteCount(100), true).await.expect("readable");
             partition.read(Offset(1), ByteCount(100)).await.expect("readable");
             assert_eq!(loaded(), [true, true, false]);
@@ -483,17 +561,19 @@ mod tests {
             let engine = Engine::start(options).expect("plain files need nothing");
             let reserve = Reserve::new(directory.path(), ByteCount(0));
             engine.core.background.reserve.set(reserve.clone()).expect("it has none");
-            let has_retained_after = |looks, is_full| {
+            let has_retained_after = |checks, is_full| {
                 if is_full {
                     reserve.note_no_space();
                 }
                 assert_eq!(reserve.look(), is_full);
-                (0..looks).for_each(|_| engine.core.relieve_full_disk(now()));
+                for _ in 0..checks {
+                    engine.core.relieve_full_disk(now());
+                }
                 engine.core.background.has_retained.get()
             };
-            assert!(!has_retained_after(FULL_LOOKS_MAX - 1, true));
-            assert!(!has_retained_after(FULL_LOOKS_MAX, false));
-            assert!(!has_retained_after(FULL_LOOKS_MAX - 1, true));
+            assert!(!has_retained_after(FULL_CHECKS_MAX - 1, true));
+            assert!(!has_retained_after(FULL_CHECKS_MAX, false));
+            assert!(!has_retained_after(FULL_CHECKS_MAX - 1, true));
             assert!(has_retained_after(1, true));
         });
         run.expect("a runtime");
@@ -519,7 +599,7 @@ mod tests {
             faults.fail_write(1, ENOSPC);
             let appended = partition.append(batch.build()).expect("serving");
             partition.wait_for_high_watermark(appended.due).await.expect_err("there is no room");
-            // The first write from here on is the question; a recovery would succeed.
+            // The next write is the check for room. A recovery after it would succeed.
             faults.fail_write(1, ENOSPC);
             engine.core.resume(now());
             assert!(matches!(partition.state(), LogState::ReadOnly(_)));

@@ -1,8 +1,9 @@
-//! The data path between shards: messages of one turn leave as one bundle for each addressee, and
-//! only a shard that sleeps is woken.
+//! The data path between shards. The messages of one turn leave as one *bundle* for each
+//! recipient, and a recipient is woken only if it sleeps.
 //!
-//! Messages from one shard to another arrive in their order. A mailbox is never locked, and never
-//! refuses: whoever finds it full stops reading the socket that the messages come from.
+//! Messages from one shard to another arrive in order. An inbox is never locked and never refuses
+//! a message. Instead, a sender that finds it full stops reading from the socket that the messages
+//! come from.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -18,145 +19,188 @@ use crate::shard::runtime;
 use crate::shard::stats::Count;
 use crate::units::u64_of;
 
-/// A mailbox with so many messages is full.
+/// An inbox with this many messages is full.
 pub const CHANNEL_MESSAGES_MAX: usize = 4096;
 
-/// The shard will look into its mailbox before it sleeps.
+/// The shard will check its inbox before it sleeps.
 const AWAKE: u8 = 0;
-/// It sleeps: whoever brings a bundle rings.
+/// The shard sleeps, so the sender of the next bundle has to wake it.
 const ASLEEP: u8 = 1;
-/// A bundle has come since it looked.
+/// A bundle has arrived since the shard last checked its inbox.
 const HAS_MESSAGES: u8 = 2;
 
-/// A cache line of its own, since every other shard writes to it.
+/// The part of a shard's channel that the other shards use. They all write to it, so it has a cache
+/// line of its own.
 #[repr(align(128))]
-struct Endpoint<L> {
-    bundles: mpsc::Sender<Vec<L>>,
-    messages: AtomicUsize,
+struct Endpoint<M> {
+    bundles: mpsc::Sender<Vec<M>>,
+    /// The number of messages in the inbox.
+    queued_messages: AtomicUsize,
+    /// [`AWAKE`], [`ASLEEP`] or [`HAS_MESSAGES`].
     state: AtomicU8,
-    /// From another thread this is a write to the eventfd that the shard's epoll watches.
+    /// A notification from another thread is a write to the eventfd that the shard's epoll watches.
     wakeup: Notify,
 }
 
-/// One shard's end of the post.
-pub struct Channel<L> {
+/// One shard's end of the channel between all shards.
+pub struct Channel<M> {
+    /// The index of this shard.
     shard: usize,
-    endpoints: Arc<[Endpoint<L>]>,
-    inbox: mpsc::Receiver<Vec<L>>,
-    /// Messages of this turn, by addressee.
-    outbox: RefCell<Vec<Vec<L>>>,
+    /// The endpoints of all shards, by index.
+    endpoints: Arc<[Endpoint<M>]>,
+    inbox: mpsc::Receiver<Vec<M>>,
+    /// The messages of this turn, by recipient.
+    outbox: RefCell<Vec<Vec<M>>>,
     has_outgoing: Cell<bool>,
-    /// Whether [`Channel::receive`] waits for the bell.
+    /// Whether [`Channel::receive`] is waiting for a wake-up.
     is_idle: Cell<bool>,
-    /// Messages sent.
+    /// The number of messages sent.
     pub messages: Count,
-    /// The bundles that they left in.
+    /// The number of bundles sent.
     pub bundles: Count,
-    /// Bundles whose addressee had to be woken.
+    /// The number of bundles whose recipient had to be woken.
     pub wakeups: Count,
 }
 
-impl<L: 'static> Channel<L> {
-    /// The ends of so many shards, each to be moved to its thread.
-    pub fn between(shards: usize) -> Vec<Channel<L>> {
-        let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards).map(|_| mpsc::channel()).unzip();
-        let endpoint = |bundles| Endpoint {
-            bundles,
-            messages: 0.into(),
-            state: AWAKE.into(),
-            wakeup: Notify::new(),
-        };
-        let endpoints: Arc<[_]> = senders.into_iter().map(endpoint).collect();
-        let end = |(shard, inbox)| Channel {
-            shard,
-            endpoints: endpoints.clone(),
-            inbox,
-            outbox: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
-            has_outgoing: Cell::new(false),
-            is_idle: Cell::new(false),
-            messages: Count::default(),
-            bundles: Count::default(),
-            wakeups: Count::default(),
-        };
-        inboxes.into_iter().enumerate().map(end).collect()
+impl<M: 'static> Channel<M> {
+    /// Returns one end for each shard, to be moved to that shard's thread.
+    pub fn between(shards: usize) -> Vec<Channel<M>> {
+        let mut endpoints = Vec::with_capacity(shards);
+        let mut inboxes = Vec::with_capacity(shards);
+        for _ in 0..shards {
+            let (sender, inbox) = mpsc::channel();
+            endpoints.push(Endpoint {
+                bundles: sender,
+                queued_messages: AtomicUsize::new(0),
+                state: AtomicU8::new(AWAKE),
+                wakeup: Notify::new(),
+            });
+            inboxes.push(inbox);
+        }
+        let endpoints: Arc<[Endpoint<M>]> = endpoints.into();
+
+        let mut channels = Vec::with_capacity(shards);
+        for (shard, inbox) in inboxes.into_iter().enumerate() {
+            channels.push(Channel {
+                shard,
+                endpoints: endpoints.clone(),
+                inbox,
+                outbox: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
+                has_outgoing: Cell::new(false),
+                is_idle: Cell::new(false),
+                messages: Count::default(),
+                bundles: Count::default(),
+                wakeups: Count::default(),
+            });
+        }
+        channels
     }
 
-    /// The message leaves when the tasks that are ready have run.
-    pub fn send(&self, to: usize, message: L) {
+    /// Queues a message for shard `to`. It leaves once the tasks that are ready have run.
+    pub fn send(&self, to: usize, message: M) {
         self.outbox.borrow_mut()[to].push(message);
         self.has_outgoing.set(true);
     }
 
-    /// Whether a shard is [`CHANNEL_MESSAGES_MAX`] behind.
+    /// Whether at least [`CHANNEL_MESSAGES_MAX`] messages wait for shard `to`.
     pub fn is_full(&self, to: usize) -> bool {
-        let waiting = self.endpoints[to].messages.load(Ordering::Relaxed);
-        CHANNEL_MESSAGES_MAX <= waiting + self.outbox.borrow()[to].len()
+        let in_inbox = self.endpoints[to].queued_messages.load(Ordering::Relaxed);
+        let in_outbox = self.outbox.borrow()[to].len();
+        in_inbox + in_outbox >= CHANNEL_MESSAGES_MAX
     }
 
-    /// Opens the messages that come, for ever.
-    pub async fn receive(&self, mut handle: impl FnMut(L)) {
-        let own = &self.endpoints[self.shard];
+    /// Passes each message that arrives to `handle`. Never returns.
+    pub async fn receive(&self, mut handle: impl FnMut(M)) {
+        let endpoint = &self.endpoints[self.shard];
         let mut bundles = Vec::new();
         loop {
-            while own.state.swap(AWAKE, Ordering::AcqRel) != HAS_MESSAGES {
+            loop {
+                let previous_state = endpoint.state.swap(AWAKE, Ordering::AcqRel);
+                if previous_state == HAS_MESSAGES {
+                    break;
+                }
                 self.is_idle.set(true);
-                own.wakeup.notified().await;
+                endpoint.wakeup.notified().await;
                 self.is_idle.set(false);
             }
-            // Only what is there now: a stream of mail must not starve the shard's own sockets.
+
+            // Only the bundles that are there now are handled before the yield, so that a steady
+            // stream of messages does not starve the shard's own sockets.
             bundles.extend(self.inbox.try_iter());
             for bundle in bundles.drain(..) {
-                own.messages.fetch_sub(bundle.len(), Ordering::Relaxed);
-                bundle.into_iter().for_each(&mut handle);
+                endpoint.queued_messages.fetch_sub(bundle.len(), Ordering::Relaxed);
+                for message in bundle {
+                    handle(message);
+                }
             }
             runtime::yield_to_reactor().await;
         }
     }
 
-    /// Runs `main` and all tasks that it starts. The runtime doesn't say when its thread wakes and
-    /// when it has done what was ready; a set of tasks inside one task of ours does.
+    /// Runs `main` and all tasks that it starts, and sends their messages after each turn.
+    ///
+    /// The runtime doesn't report when its thread wakes, nor when it has run the tasks that were
+    /// ready. So the tasks run in a nested `LocalSet`, whose polls mark both moments.
     pub async fn drive<T: 'static>(self: Rc<Self>, main: impl Future<Output = T> + 'static) -> T {
         if self.endpoints.len() == 1 {
             return main.await;
         }
-        let driven = tokio::task::spawn_local(async move {
+        let driver = tokio::task::spawn_local(async move {
             let tasks = LocalSet::new();
-            let mut all = pin!(tasks.run_until(main));
+            let mut running_tasks = pin!(tasks.run_until(main));
             poll_fn(|context| {
-                self.shift(ASLEEP, AWAKE);
-                let outcome = all.as_mut().poll(context);
+                self.change_state(ASLEEP, AWAKE);
+                let outcome = running_tasks.as_mut().poll(context);
                 self.send_bundles();
-                if self.is_idle.get() && !self.shift(AWAKE, ASLEEP) {
-                    self.endpoints[self.shard].wakeup.notify_one();
-                }
+                self.sleep_if_idle();
                 outcome
             })
             .await
         });
-        driven.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+        driver.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
-    fn shift(&self, from: u8, to: u8) -> bool {
+    /// Marks the shard as asleep if [`Channel::receive`] is waiting. If a bundle has arrived
+    /// meanwhile, its sender has sent no wake-up, so the shard wakes itself instead.
+    fn sleep_if_idle(&self) {
+        if !self.is_idle.get() {
+            return;
+        }
+        let is_asleep = self.change_state(AWAKE, ASLEEP);
+        if !is_asleep {
+            self.endpoints[self.shard].wakeup.notify_one();
+        }
+    }
+
+    /// Sets this shard's state to `to` if it is `from`. Returns whether it was.
+    fn change_state(&self, from: u8, to: u8) -> bool {
         let state = &self.endpoints[self.shard].state;
         state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
+    /// Empties the outbox, and wakes the recipients that sleep.
     fn send_bundles(&self) {
-        if !self.has_outgoing.replace(false) {
+        if !self.has_outgoing.get() {
             return;
         }
-        for (messages, to) in self.outbox.borrow_mut().iter_mut().zip(&*self.endpoints) {
+        self.has_outgoing.set(false);
+
+        let mut outbox = self.outbox.borrow_mut();
+        for (messages, recipient) in outbox.iter_mut().zip(self.endpoints.iter()) {
             if messages.is_empty() {
                 continue;
             }
-            self.messages.add(u64_of(messages.len()));
+            let bundle = std::mem::take(messages);
+            self.messages.add(u64_of(bundle.len()));
             self.bundles.add(1);
-            to.messages.fetch_add(messages.len(), Ordering::Relaxed);
-            // That a shard is gone shows in its watchdog.
-            let _ = to.bundles.send(std::mem::take(messages));
-            if to.state.swap(HAS_MESSAGES, Ordering::AcqRel) == ASLEEP {
+            recipient.queued_messages.fetch_add(bundle.len(), Ordering::Relaxed);
+            // This fails only if the recipient is gone, which its watchdog reports.
+            let _ = recipient.bundles.send(bundle);
+
+            let previous_state = recipient.state.swap(HAS_MESSAGES, Ordering::AcqRel);
+            if previous_state == ASLEEP {
                 self.wakeups.add(1);
-                to.wakeup.notify_one();
+                recipient.wakeup.notify_one();
             }
         }
     }
@@ -175,28 +219,33 @@ mod tests {
     fn a_turn_is_one_bundle_and_only_a_sleeper_is_woken_once() {
         let [one, other] = pair();
         let turn = |messages: std::ops::Range<u32>| {
-            messages.for_each(|message| one.send(1, message));
+            for message in messages {
+                one.send(1, message);
+            }
             one.send_bundles();
             one.wakeups.get()
         };
         assert_eq!(turn(0..3), 0, "it is awake");
-        assert!(!other.shift(AWAKE, ASLEEP), "and doesn't fall asleep over its mail");
-        assert!(other.shift(HAS_MESSAGES, ASLEEP));
+        assert!(!other.change_state(AWAKE, ASLEEP), "and doesn't fall asleep over its mail");
+        assert!(other.change_state(HAS_MESSAGES, ASLEEP));
         assert_eq!((turn(3..5), turn(5..6)), (1, 1));
-        assert_eq!(Vec::from_iter(other.inbox.try_iter()), [vec![0, 1, 2], vec![3, 4], vec![5]]);
+        let bundles: Vec<_> = other.inbox.try_iter().collect();
+        assert_eq!(bundles, [vec![0, 1, 2], vec![3, 4], vec![5]]);
     }
 
     #[test]
     fn messages_of_this_turn_count_towards_a_full_channel() {
         let [one, _other] = pair();
-        (1..CHANNEL_MESSAGES_MAX).for_each(|_| one.send(1, 0));
+        for _ in 1..CHANNEL_MESSAGES_MAX {
+            one.send(1, 0);
+        }
         one.send_bundles();
         assert!(!one.is_full(1));
         one.send(1, 0);
         assert!(one.is_full(1));
     }
 
-    /// Nothing else wakes these two, so one wake-up that is lost ends the game.
+    /// Nothing else wakes these two shards, so one lost wake-up would stop both.
     #[test]
     fn no_wake_up_is_lost() {
         const LAST: u32 = 20_000;
@@ -209,8 +258,12 @@ mod tests {
                     let other = 1 - channel.shard;
                     let over = Notify::new();
                     channel.send(other, 0);
-                    let handle = |it| {
-                        if it == LAST { over.notify_one() } else { channel.send(other, it + 1) }
+                    let handle = |count| {
+                        if count == LAST {
+                            over.notify_one();
+                        } else {
+                            channel.send(other, count + 1);
+                        }
                     };
                     tokio::select! {
                         () = channel.receive(handle) => {}

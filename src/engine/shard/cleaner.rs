@@ -1,12 +1,12 @@
-//! The shard's cleaner: which compacted log is cleaned next, and what becomes of a round
-//! (`LogCleaner`, `LogCleanerManager`).
+//! The shard's cleaner, which chooses the next log to compact and reports the result. It matches
+//! Kafka's `LogCleaner` and `LogCleanerManager`.
 //!
-//! One round at a time, the filthiest log first. A round's slices are plans of its log's
-//! housekeeping lane, so that a turn of everybody else's lies between two of them; see
-//! [`crate::log::cleaning`].
+//! A *round* is one compaction of one log. The shard runs one round at a time, and takes the
+//! dirtiest log first. A round consists of *slices*, each of which is a housekeeping plan of the
+//! log, so the other tasks get a turn between two slices. See [`crate::log::cleaning`].
 //!
-//! A log's transaction indexes are confirmed before its first round, one log at a time. If that
-//! takes long, rounds over confirmed logs go on meanwhile.
+//! Before a log's first round, its transaction indexes are *confirmed*: checked against its
+//! segments. One log is confirmed at a time. Rounds over confirmed logs continue meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,30 +22,31 @@ use crate::shard::reader::ReadError;
 use crate::shard::runtime;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
-/// Slices are no longer, whatever `log.cleaner.io.buffer.size` says: appends wait for what is made
-/// of one.
+/// The upper limit on a slice, whatever `log.cleaner.io.buffer.size` says. Appends have to wait
+/// while a slice is processed.
 const SLICE_BYTES_MAX: u64 = 512 << 10;
 
-/// Nor shorter.
+/// The lower limit on a slice.
 const SLICE_BYTES_MIN: u64 = 16 << 10;
 
-/// Least memory for keys.
+/// The lower limit on the memory for keys.
 const MEMORY_MIN: u64 = 1 << 20;
 
-/// How the cleaner works.
+/// The cleaner's settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanerOptions {
-    /// `log.cleaner.enable`.
+    /// Whether logs are compacted (`log.cleaner.enable`).
     pub is_enabled: bool,
-    /// Memory for keys (`log.cleaner.dedupe.buffer.size`), of all shards.
+    /// The memory for keys, for all shards together (`log.cleaner.dedupe.buffer.size`).
     pub memory: ByteCount,
-    /// How full it gets (`log.cleaner.io.buffer.load.factor`), in thousandths.
+    /// The highest load of the map of keys, in thousandths (`log.cleaner.io.buffer.load.factor`).
     pub load_thousandths: u64,
-    /// Memory for reading and writing (`log.cleaner.io.buffer.size`), of all shards.
+    /// The memory for reading and writing, for all shards together (`log.cleaner.io.buffer.size`).
     pub buffer: ByteCount,
-    /// Limit of reads and writes (`log.cleaner.io.max.bytes.per.second`), of all shards.
+    /// The limit on reads and writes, for all shards together
+    /// (`log.cleaner.io.max.bytes.per.second`).
     pub bytes_per_second: Option<u64>,
-    /// Pause when nothing is dirty enough (`log.cleaner.backoff.ms`).
+    /// The pause when no log is dirty enough (`log.cleaner.backoff.ms`).
     pub backoff_ms: u64,
 }
 
@@ -63,7 +64,7 @@ impl Default for CleanerOptions {
 }
 
 impl CleanerOptions {
-    /// One shard's part of them.
+    /// Divides the memory and the rate limit evenly, and returns the options for one shard.
     pub fn share(self, shards: usize) -> CleanerOptions {
         let shards = u64_of(shards.max(1));
         CleanerOptions {
@@ -74,96 +75,122 @@ impl CleanerOptions {
         }
     }
 
-    /// What a round over such a part of a log gets.
-    fn round(&self, cleanable: &Cleanable) -> RoundOptions {
+    /// The options for a round over the `cleanable` part of a log.
+    fn for_round(&self, cleanable: &Cleanable) -> RoundOptions {
         let memory = ByteCount(self.memory.0.max(MEMORY_MIN));
-        let offsets = cleanable.first_uncleanable - cleanable.first_dirty;
-        let secret = (nonce(), nonce());
-        // One half is for reading, the other for what is written of it.
-        let slice = (self.buffer.0 / 2).clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
+        let dirty_offsets = cleanable.first_uncleanable - cleanable.first_dirty;
+        let hash_secret = (nonce(), nonce());
+        // One half of the buffer is for reading, and the other half for writing.
+        let slice_bytes = (self.buffer.0 / 2).clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
         RoundOptions {
-            map: OffsetMap::for_offsets(offsets, memory, self.load_thousandths, secret),
-            slice_bytes: ByteCount(slice),
+            map: OffsetMap::for_offsets(dirty_offsets, memory, self.load_thousandths, hash_secret),
+            slice_bytes: ByteCount(slice_bytes),
             bytes_per_second: self.bytes_per_second,
         }
     }
 }
 
-/// What the cleaner is at.
+/// The state of a shard's cleaner.
 #[derive(Default)]
 pub struct Cleaner {
-    round: RefCell<Option<InFlight>>,
+    /// The current round. It stays here after its end, until its report is taken.
+    round: RefCell<Option<Round>>,
     /// The options that have replaced the engine's at run time.
     options: Cell<Option<CleanerOptions>>,
-    /// Whether it is confirming the transaction indexes of a log.
+    /// Whether the transaction indexes of a log are being confirmed.
     is_confirming: Cell<bool>,
-    not_before: Cell<Option<Instant>>,
-    /// When old segments of all compacted logs were looked for.
-    retained: Cell<Option<Instant>>,
-    /// Slices that began since the appends that wait now began to wait.
+    /// No round begins before this time.
+    backoff_end: Cell<Option<Instant>>,
+    /// The time of the last retention pass over all compacted logs.
+    last_retention: Cell<Option<Instant>>,
+    /// The number of slices that the appends of the current turn have waited for.
     turn_slices: Cell<u64>,
 }
 
 impl Cleaner {
-    /// Ends its pause: there is a log that it has not seen.
+    /// Ends the cleaner's backoff, for example because there is a log that it has not seen.
     pub fn look_soon(&self) {
-        self.not_before.set(None);
+        self.backoff_end.set(None);
     }
 
-    /// The appends of a turn wait no longer.
+    /// Notes the end of a turn, whose appends no longer wait for slices.
     pub(crate) fn turn_ends(&self) {
         self.turn_slices.set(0);
     }
 }
 
-struct InFlight {
+/// A round that has begun.
+struct Round {
     cell: Rc<PartitionCell>,
-    began: Instant,
+    started: Instant,
+}
+
+/// A log that is due for a round.
+struct Candidate {
+    cell: Rc<PartitionCell>,
+    cleanable: Cleanable,
 }
 
 impl Core {
-    /// Goes on with cleaning: takes in a round that is over, begins the next one.
-    pub(crate) fn keep_clean(self: &Rc<Self>, now: Timestamp) {
-        if !self.cleaner_options().is_enabled || self.is_stopped() || self.is_cleaning() {
+    /// Finishes the current round if it is over, and then begins the next one.
+    pub(crate) fn run_cleaner(self: &Rc<Self>, now: Timestamp) {
+        if !self.cleaner_options().is_enabled || self.is_stopped() {
             return;
         }
-        if let Some(InFlight { cell, began }) = self.cleaner.round.take() {
-            let report = cell.log_mut().take_cleaned();
-            self.stats.clean.record(began.elapsed());
-            self.cleaned(&cell, report);
-            self.retain_one(&cell, now);
-            if self.cleaner.retained.get().is_none_or(|it| self.pause() < it.elapsed()) {
-                self.retain_compacted(now);
-            }
-        }
-        let is_early = self.cleaner.not_before.get().is_some_and(|it| Instant::now() < it);
-        if is_early || self.background.is_opening.get() {
+        self.unblock_round();
+        if self.is_round_running() {
             return;
         }
-        match self.filthiest(now) {
-            Some((cell, _)) if !is_confirmed(&cell) => self.begin_confirming(cell),
-            Some((cell, cleanable)) => self.begin_cleaning(&cell, &cleanable, now),
-            // A pause would delay the round that waits for the confirmation.
+        if let Some(round) = self.cleaner.round.take() {
+            self.finish_round(&round, now);
+        }
+
+        let is_backing_off = self.cleaner.backoff_end.get().is_some_and(|end| Instant::now() < end);
+        if is_backing_off || self.background.is_opening.get() {
+            return;
+        }
+        match self.dirtiest_log(now) {
+            Some(Candidate { cell, .. }) if !is_confirmed(&cell) => self.begin_confirming(cell),
+            Some(Candidate { cell, cleanable }) => self.begin_round(&cell, &cleanable, now),
+            // A backoff would delay the round that waits for the confirmation.
             None if self.cleaner.is_confirming.get() => {}
             None => {
                 self.retain_compacted(now);
-                self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
+                self.begin_cleaner_backoff();
             }
         }
     }
 
-    /// Confirms a log's transaction indexes, and looks for a round as soon as that is done.
+    /// Reports a round that is over, and applies retention to its log. A cleaner that is never idle
+    /// also applies retention to the other compacted logs here, once in each backoff period.
+    fn finish_round(&self, round: &Round, now: Timestamp) {
+        let report = round.cell.log_mut().take_cleaned();
+        self.stats.clean.record(round.started.elapsed());
+        match report {
+            Some(report) => self.report_round(&round.cell, report),
+            // The log was recovered during the round.
+            None => self.stats.cleaner_aborted.add(1),
+        }
+
+        self.retain_one(&round.cell, now);
+        let last_retention = self.cleaner.last_retention.get();
+        if last_retention.is_none_or(|time| time.elapsed() > self.cleaner_backoff()) {
+            self.retain_compacted(now);
+        }
+    }
+
+    /// Confirms a log's transaction indexes in a task, which then runs the cleaner again.
     fn begin_confirming(self: &Rc<Self>, cell: Rc<PartitionCell>) {
         self.cleaner.is_confirming.set(true);
         let partition = Partition::new(self.clone(), cell);
         runtime::spawn(async move {
-            let confirmed = partition.confirm_all().await;
+            let outcome = partition.confirm_all().await;
             let core = &partition.core;
             core.cleaner.is_confirming.set(false);
-            match confirmed {
-                Ok(()) => core.keep_clean(now()),
+            match outcome {
+                Ok(()) => core.run_cleaner(now()),
                 Err(ReadError::Disk(error)) => {
-                    core.not_cleaned(&partition.cell, &CleanError::Disk(error));
+                    core.handle_clean_error(&partition.cell, &CleanError::Disk(error));
                 }
                 // The log no longer serves, so it is not chosen again.
                 Err(ReadError::Log(_) | ReadError::Corrupt { .. }) => {}
@@ -171,15 +198,15 @@ impl Core {
         });
     }
 
-    /// Applies new options at once: a pause ends, and a round with the old limits is given up.
+    /// Applies new options at once: ends a backoff, and aborts a round that has the old limits.
     pub fn reconfigure_cleaner(&self, options: CleanerOptions) {
         if self.cleaner_options() == options {
             return;
         }
         self.cleaner.options.set(Some(options));
         self.cleaner.look_soon();
-        if let Some(InFlight { cell, .. }) = self.cleaner.round.borrow().as_ref() {
-            cell.log_mut().abort_cleaning();
+        if let Some(round) = self.cleaner.round.borrow().as_ref() {
+            round.cell.log_mut().abort_cleaning();
         }
     }
 
@@ -187,107 +214,127 @@ impl Core {
         self.cleaner.options.get().unwrap_or(self.options.cleaner)
     }
 
-    /// Time between two looks for something to clean.
-    fn pause(&self) -> Duration {
+    /// The time for which an idle cleaner waits before it checks the logs again.
+    fn cleaner_backoff(&self) -> Duration {
         Duration::from_millis(self.cleaner_options().backoff_ms)
     }
 
-    /// A plan of the housekeeping lane begins. If it is a slice of a round and appends are waiting,
-    /// it is counted: they wait for one slice at most.
-    pub(crate) fn note_slice(&self, cell: &PartitionCell, do_appends_wait: bool) {
-        if !do_appends_wait || !cell.log().is_cleaning() {
+    fn begin_cleaner_backoff(&self) {
+        let backoff_end = Instant::now().checked_add(self.cleaner_backoff());
+        self.cleaner.backoff_end.set(backoff_end);
+    }
+
+    /// Counts the log's new housekeeping plan if it is a slice and appends are waiting. The
+    /// statistic shows whether appends ever wait for more than one slice, which they should not.
+    pub(crate) fn count_cleaning_slice(&self, cell: &PartitionCell) {
+        let are_appends_waiting = self.logs.borrow().is_dirty();
+        if !are_appends_waiting || !cell.log().is_cleaning() {
             return;
         }
         let slices = self.cleaner.turn_slices.get() + 1;
         self.cleaner.turn_slices.set(slices);
-        let most = &self.stats.cleaner_turn_slices_max;
-        most.set(most.get().max(slices));
+        let slices_max = &self.stats.cleaner_turn_slices_max;
+        slices_max.set(slices_max.get().max(slices));
     }
 
-    /// Forgets a first dirty offset that lies outside of the log, before the log grows past it.
+    /// Resets a first dirty offset that lies outside of the log, before the log grows past it.
     pub(crate) fn check_first_dirty(&self, cell: &PartitionCell, now: Timestamp) {
         let _ = self.cleanable(cell, now);
     }
 
-    /// Whether a round is in flight. One that waits until the commit journal has passed what it has
-    /// of the log asks for that.
-    fn is_cleaning(&self) -> bool {
+    /// A round may not replace segments while a replay of the commit journal would write to them.
+    /// If the current round waits for that reason, asks the journal to move its tail on.
+    fn unblock_round(&self) {
         let round = self.cleaner.round.borrow();
-        let Some(InFlight { cell, .. }) = round.as_ref() else { return false };
-        let awaited = cell.log().awaited_record();
-        if let Some(record) = awaited {
-            self.in_turn(|logs| logs.journal_mut().map(|journal| journal.pass(record)));
-        }
-        let log = cell.log();
-        // What can't go on any more is dropped with its log.
+        let Some(round) = round.as_ref() else { return };
+        let Some(record) = round.cell.log().awaited_record() else { return };
+        self.in_turn(|logs| {
+            if let Some(journal) = logs.journal_mut() {
+                journal.pass(record);
+            }
+        });
+    }
+
+    /// Whether a round has begun and can still make progress.
+    fn is_round_running(&self) -> bool {
+        let round = self.cleaner.round.borrow();
+        let Some(round) = round.as_ref() else { return false };
+        let log = round.cell.log();
+        // The round of an offline log can't continue, and is dropped with the log.
         log.is_cleaning() && !matches!(log.state(), LogState::Offline(_))
     }
 
-    /// The compacted log with the largest dirty part, if one is dirty enough or late. During a
-    /// confirmation only confirmed logs count.
-    fn filthiest(&self, now: Timestamp) -> Option<(Rc<PartitionCell>, Cleanable)> {
+    /// Among the logs that are dirty enough or overdue, finds the one with the highest dirty ratio.
+    /// During a confirmation only confirmed logs qualify. Also updates the cleaner's gauges.
+    fn dirtiest_log(&self, now: Timestamp) -> Option<Candidate> {
         if self.background.keeps_all(now) {
             return None;
         }
-        let mut best = None::<(Rc<PartitionCell>, Cleanable)>;
-        let mut most_dirty = 0;
-        let mut uncleanable = 0;
+        let mut dirtiest: Option<Candidate> = None;
+        let mut highest_ratio = 0;
+        let mut uncleanable_count = 0;
         for cell in self.compacted_cells(now) {
-            let is_corrupt = cell.log().has_corrupt_ranges() && self.is_the_cleaners(&cell);
-            uncleanable += u64::from(cell.is_uncleanable.get() || is_corrupt);
             if cell.is_uncleanable.get() {
+                uncleanable_count += 1;
                 continue;
             }
-            let Some(cleanable) = self.cleanable(&cell, now) else { continue };
-            most_dirty = most_dirty.max(cleanable.ratio_millionths());
-            let ratio = cell.log().config().cleanable_ratio_millionths;
-            let is_worse =
-                |it: &(_, Cleanable)| cleanable.ratio_millionths() <= it.1.ratio_millionths();
-            // The ratio counts a partly cleaned segment as both clean and dirty, so a log with more
-            // keys than the map holds would never be finished.
-            let is_unfinished = 0 < cleanable.dirty.0 && cell.log().is_partly_cleaned();
-            let is_due = cleanable.is_due(ratio) || is_unfinished;
-            let is_best = is_due && !best.as_ref().is_some_and(is_worse);
-            if is_best && (!self.cleaner.is_confirming.get() || is_confirmed(&cell)) {
-                best = Some((cell, cleanable));
+            if cell.log().has_corrupt_ranges() && self.is_managed_by_cleaner(&cell) {
+                uncleanable_count += 1;
             }
+            let Some(cleanable) = self.cleanable(&cell, now) else { continue };
+            let ratio = cleanable.ratio_millionths();
+            highest_ratio = highest_ratio.max(ratio);
+
+            if !is_round_due(&cell, &cleanable) {
+                continue;
+            }
+            if dirtiest.as_ref().is_some_and(|other| ratio <= other.cleanable.ratio_millionths()) {
+                continue;
+            }
+            if self.cleaner.is_confirming.get() && !is_confirmed(&cell) {
+                continue;
+            }
+            dirtiest = Some(Candidate { cell, cleanable });
         }
-        self.stats.cleaner_uncleanable_partitions.set(uncleanable);
-        self.stats.cleaner_max_dirty_percent.set(most_dirty / 10_000);
-        best
+        self.stats.cleaner_uncleanable_partitions.set(uncleanable_count);
+        self.stats.cleaner_max_dirty_percent.set(highest_ratio / 10_000);
+        dirtiest
     }
 
+    /// Returns the part of a log that a round could clean. Resets the log's first dirty offset if
+    /// that lies outside of the log.
     fn cleanable(&self, cell: &PartitionCell, now: Timestamp) -> Option<Cleanable> {
         let cleanable = cell.log().cleanable(now)?;
         if cleanable.resets_checkpoint {
             let mut log = cell.log_mut();
             let policy = log.config().cleanup_policy;
-            let known = log.first_dirty().unwrap_or_default();
+            let checkpoint = log.first_dirty().unwrap_or_default();
             log.set_first_dirty(Some(cleanable.first_dirty));
-            // With retention this is how it goes.
-            if !policy.delete || cleanable.first_dirty < known {
+
+            // It is normal for retention to move the log start offset past the checkpoint.
+            let is_due_to_retention = policy.delete && checkpoint <= cleanable.first_dirty;
+            if !is_due_to_retention {
                 logger::warn!(
                     partition = %cell.directory.display(),
-                    "it was cleaned up to {known}, which lies outside of the log; cleaning begins \
-                     at its start {}", cleanable.first_dirty
+                    "it was cleaned up to {checkpoint}, which lies outside of the log; cleaning \
+                     begins at its start {}", cleanable.first_dirty
                 );
             }
         }
         Some(cleanable)
     }
 
-    fn begin_cleaning(&self, cell: &Rc<PartitionCell>, cleanable: &Cleanable, now: Timestamp) {
-        let options = self.cleaner_options().round(cleanable);
+    fn begin_round(&self, cell: &Rc<PartitionCell>, cleanable: &Cleanable, now: Timestamp) {
+        let options = self.cleaner_options().for_round(cleanable);
         cell.log_mut().begin_cleaning(cleanable, options, now);
-        let in_flight = InFlight { cell: cell.clone(), began: Instant::now() };
-        self.cleaner.round.replace(Some(in_flight));
+        let round = Round { cell: cell.clone(), started: Instant::now() };
+        self.cleaner.round.replace(Some(round));
         self.queue_housekeeping(cell);
     }
 
-    /// Says and counts what a round has done; without a report, its log was recovered meanwhile.
-    fn cleaned(&self, cell: &PartitionCell, report: Option<RoundReport>) {
+    /// Logs and counts the result of a round.
+    fn report_round(&self, cell: &PartitionCell, report: RoundReport) {
         let partition = cell.directory.display();
-        let Some(report) = report else { return self.stats.cleaner_aborted.add(1) };
         let RoundReport { from, to, seen, mapped, read, written, .. } = report;
         self.stats.cleaner_bytes_read.add(mapped + read);
         self.stats.cleaner_bytes_written.add(written);
@@ -301,33 +348,36 @@ impl Core {
                     "cleaned from {from} to {to}: {written} of {read} bytes and {} of {} records \
                      stay", seen.kept, seen.records
                 );
-                if 0 < seen.keyless {
+                if seen.keyless > 0 {
                     logger::warn!(%partition, "{} records without a key went", seen.keyless);
                 }
             }
             RoundEnd::Aborted => self.stats.cleaner_aborted.add(1),
-            RoundEnd::Failed(error) => self.not_cleaned(cell, &error),
+            RoundEnd::Failed(error) => self.handle_clean_error(cell, &error),
         }
     }
 
-    /// Says and counts why a log was not cleaned.
-    fn not_cleaned(&self, cell: &PartitionCell, error: &CleanError) {
+    /// Logs and counts a failure to clean a log. After a transient error the cleaner backs off.
+    /// After any other error it gives the log up.
+    fn handle_clean_error(&self, cell: &PartitionCell, error: &CleanError) {
         let partition = cell.directory.display();
         if error.is_passing() {
             self.stats.cleaner_aborted.add(1);
-            self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
+            self.begin_cleaner_backoff();
             logger::warn!(%partition, %error, "not cleaned; to be tried again");
+            return;
+        }
+
+        self.stats.cleaner_failed.add(1);
+        cell.is_uncleanable.set(true);
+        if let Some(limit) = error.exceeded_decompression_limit() {
+            logger::error!(
+                %partition,
+                "this partition is not cleaned: a batch has more than {limit} bytes when \
+                 decompressed. Give the server more memory, or raise \
+                 uringlog.decompressed.bytes.max"
+            );
         } else {
-            self.stats.cleaner_failed.add(1);
-            cell.is_uncleanable.set(true);
-            if let Some(limit) = error.exceeded_decompression_limit() {
-                return logger::error!(
-                    %partition,
-                    "this partition is not cleaned: a batch has more than {limit} bytes when \
-                     decompressed. Give the server more memory, or raise \
-                     uringlog.decompressed.bytes.max"
-                );
-            }
             logger::error!(
                 %partition, %error,
                 "this partition can't be cleaned and is left alone until the next start"
@@ -335,38 +385,50 @@ impl Core {
         }
     }
 
-    /// Old segments of compacted logs go when the cleaner looks, so that no two work on one log.
+    /// Applies retention to the compacted logs. The cleaner does this between rounds, so that
+    /// retention and compaction never work on one log at the same time.
     fn retain_compacted(&self, now: Timestamp) {
-        self.cleaner.retained.set(Some(Instant::now()));
+        self.cleaner.last_retention.set(Some(Instant::now()));
         for cell in self.compacted_cells(now) {
-            if self.is_the_cleaners(&cell) {
+            if self.is_managed_by_cleaner(&cell) {
                 self.retain_one(&cell, now);
             }
         }
     }
 
     fn compacted_cells(&self, now: Timestamp) -> Vec<Rc<PartitionCell>> {
-        let numbers = Vec::from_iter(self.logs.borrow_mut().compacted(now));
-        numbers.into_iter().filter_map(|number| self.cell(number)).collect()
+        let log_numbers: Vec<u32> = self.logs.borrow_mut().compacted(now).collect();
+        log_numbers.into_iter().filter_map(|number| self.cell(number)).collect()
     }
 
-    /// Whether the cleaner looks after a log's old segments.
-    pub(crate) fn is_the_cleaners(&self, cell: &PartitionCell) -> bool {
+    /// Whether the cleaner applies retention to this log, in place of the periodic retention pass.
+    pub(crate) fn is_managed_by_cleaner(&self, cell: &PartitionCell) -> bool {
         self.cleaner_options().is_enabled && cell.log().config().cleanup_policy.compact
     }
 
-    /// A round may be over: then the next need not wait for the next look.
+    /// Runs the cleaner if its round is over, so that the next round need not wait for a tick.
     pub(crate) fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
-        let round = self.cleaner.round.borrow();
-        let is_over = round.as_ref().is_some_and(|it| !it.cell.log().is_cleaning());
-        drop(round);
-        if is_over {
-            self.keep_clean(now);
+        let is_round_over = match self.cleaner.round.borrow().as_ref() {
+            Some(round) => !round.cell.log().is_cleaning(),
+            None => false,
+        };
+        if is_round_over {
+            self.run_cleaner(now);
         }
     }
 }
 
-/// A round removes records and markers on the word of the transaction indexes.
+/// Whether a log is dirty enough, overdue, or only partly cleaned by its last round.
+fn is_round_due(cell: &PartitionCell, cleanable: &Cleanable) -> bool {
+    let ratio_min = cell.log().config().cleanable_ratio_millionths;
+    // The ratio counts a partly cleaned segment as both clean and dirty. By the ratio alone, a log
+    // with more keys than the map holds would never be finished.
+    let is_unfinished = cleanable.dirty.0 > 0 && cell.log().is_partly_cleaned();
+    cleanable.is_due(ratio_min) || is_unfinished
+}
+
+/// Whether all transaction indexes of a log are confirmed. A round relies on them when it removes
+/// records and markers.
 fn is_confirmed(cell: &PartitionCell) -> bool {
     cell.log().first_unconfirmed(Offset(0)).is_none()
 }

@@ -1,5 +1,7 @@
-//! Reads the files of `__transaction_state` for a partition that has lost markers. It blocks, and
-//! needs no coordinator: that may not be loaded yet, and `repair` has none.
+//! Finds out how transactions have ended, for a partition that has lost their markers.
+//!
+//! This module reads the files of `__transaction_state` directly, and blocks while it does. It
+//! needs no transaction coordinator, which may not be loaded yet, and which `repair` does not have.
 
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -23,95 +25,153 @@ const TOPIC: &str = "__transaction_state";
 /// A longer batch counts as damage.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
-/// Answers questions about the partition in `folder` from the data directory `root`.
+/// Returns a function that looks up transactions of the partition in `folder`, and gives one
+/// decision for each question. It reads the coordinators' logs in the data directory `root`.
 pub fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     let root = root.to_owned();
-    let partition =
-        named(folder).map(|it| TopicPartition { topic: it.topic, partition: it.partition });
-    move |questions| {
-        let mut decisions = vec![Decision::Unknown; questions.len()];
-        let Some(partition) = &partition else { return decisions };
-        let is_ours =
-            |it: PartitionDirectory| it.topic.as_str() == TOPIC && it.state == DirectoryState::Live;
-        // Which partition has a producer depends on its transactional id, which is not known here.
-        for folder in entries(&root).into_iter().filter(|it| named(it).is_some_and(is_ours)) {
-            let mut inquiries =
-                Vec::from_iter(questions.iter().map(|it| Inquiry::new(*it, partition)));
-            read_folder(&folder, &mut inquiries);
-            for (known, inquiry) in decisions.iter_mut().zip(inquiries) {
-                if *known == Decision::Unknown {
-                    *known = inquiry.decision();
-                }
-            }
-        }
-        decisions
+    let partition = parse_folder_name(folder)
+        .map(|name| TopicPartition { topic: name.topic, partition: name.partition });
+    move |questions| match &partition {
+        Some(partition) => find_decisions(&root, partition, questions),
+        None => vec![Decision::Unknown; questions.len()],
     }
 }
 
-/// Answers questions about the partition in `folder`, whose parent is the data directory.
+/// Like [`of`], with the parent of `folder` as the data directory.
 pub fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     of(folder.parent().unwrap_or(folder), folder)
 }
 
-fn named(folder: &Path) -> Option<PartitionDirectory> {
-    PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()
+/// Reads every partition of `__transaction_state`. The one that has a producer's transactions
+/// depends on the transactional id, which is not known here.
+fn find_decisions(
+    root: &Path,
+    partition: &TopicPartition,
+    questions: &[Question],
+) -> Vec<Decision> {
+    let mut decisions = vec![Decision::Unknown; questions.len()];
+    for folder in sorted_entries(root) {
+        if !is_transaction_state(&folder) {
+            continue;
+        }
+        let mut inquiries: Vec<_> =
+            questions.iter().map(|&question| Inquiry::new(question, partition)).collect();
+        read_folder(&folder, &mut inquiries);
+
+        for (decision, inquiry) in decisions.iter_mut().zip(inquiries) {
+            if *decision == Decision::Unknown {
+                *decision = inquiry.decision();
+            }
+        }
+    }
+    decisions
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let listed = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut paths: Vec<PathBuf> = listed.map(|it| folder.join(it.file_name())).collect();
+fn parse_folder_name(folder: &Path) -> Option<PartitionDirectory> {
+    let name = folder.file_name()?.to_str()?;
+    PartitionDirectory::parse(name).ok()
+}
+
+/// Whether the folder holds a live partition of `__transaction_state`.
+fn is_transaction_state(folder: &Path) -> bool {
+    let Some(name) = parse_folder_name(folder) else { return false };
+    name.topic.as_str() == TOPIC && name.state == DirectoryState::Live
+}
+
+/// Whether the path is that of a segment's `.log` file, without a further suffix.
+fn is_log_file(path: &Path) -> bool {
+    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };
+    let Some(file) = SegmentFile::parse(name) else { return false };
+    file.kind == FileKind::Log && file.suffix == Suffix::None
+}
+
+/// The paths of a folder's entries. Entries that can't be read are left out.
+fn sorted_entries(folder: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    let mut paths: Vec<PathBuf> =
+        entries.flatten().map(|entry| folder.join(entry.file_name())).collect();
     paths.dyn_sort();
     paths
 }
 
+/// Passes all transaction records of one coordinator's log to the inquiries, oldest first.
 fn read_folder(folder: &Path, inquiries: &mut [Inquiry<'_>]) {
-    let is_log = |path: &PathBuf| {
-        let file = path.file_name().and_then(|it| SegmentFile::parse(it.to_str()?));
-        file.is_some_and(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None))
-    };
-    let mut next = Offset(0);
-    for path in entries(folder).into_iter().filter(is_log) {
-        if read_segment(&path, &mut next, inquiries).is_err() {
-            inquiries.iter_mut().for_each(Inquiry::note_gap);
+    let mut next_offset = Offset(0);
+    for path in sorted_entries(folder) {
+        if !is_log_file(&path) {
+            continue;
+        }
+        if read_segment(&path, &mut next_offset, inquiries).is_err() {
+            note_gap(inquiries);
         }
     }
 }
 
-/// Reads up to a torn or preallocated end. Fails at damage that hides where the next batch begins.
-fn read_segment(path: &Path, next: &mut Offset, inquiries: &mut [Inquiry<'_>]) -> io::Result<()> {
+/// Reads a segment up to its end, which may be preallocated or a torn header. Fails at damage that
+/// hides where the next batch begins. `next_offset` is the base offset expected of the next batch.
+fn read_segment(
+    path: &Path,
+    next_offset: &mut Offset,
+    inquiries: &mut [Inquiry<'_>],
+) -> io::Result<()> {
     let mut file = BufReader::new(fs::open(path)?);
-    let mut head = [0; HEADER_BYTES];
+    let mut header_bytes = [0; HEADER_BYTES];
     loop {
-        match file.read_exact(&mut head) {
+        match file.read_exact(&mut header_bytes) {
+            Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Ok(()) if head == [0; HEADER_BYTES] => return Ok(()),
-            read => read?,
+            Err(error) => return Err(error),
         }
-        let header = BatchHeader::decode(&head).ok().filter(|it| it.size <= BATCH_BYTES_MAX);
-        let header = header.ok_or(io::ErrorKind::InvalidData)?;
-        let mut bytes = BytesMut::from(&head[..]);
-        bytes.resize(usize_of(header.size.0), 0);
-        file.read_exact(&mut bytes[HEADER_BYTES..])?;
-        if header.base() != Some(*next) {
-            inquiries.iter_mut().for_each(Inquiry::note_gap);
+        let is_preallocated = header_bytes == [0; HEADER_BYTES];
+        if is_preallocated {
+            return Ok(());
         }
-        *next = header.last_offset().map_or(*next, |last| last + 1);
-        if take_batch(bytes, inquiries).is_none() {
-            inquiries.iter_mut().for_each(Inquiry::note_gap);
+        let header = match BatchHeader::decode(&header_bytes) {
+            Ok(header) if header.size <= BATCH_BYTES_MAX => header,
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        };
+
+        let mut batch_bytes = BytesMut::from(&header_bytes[..]);
+        batch_bytes.resize(usize_of(header.size.0), 0);
+        file.read_exact(&mut batch_bytes[HEADER_BYTES..])?;
+
+        if header.base() != Some(*next_offset) {
+            note_gap(inquiries);
+        }
+        if let Some(last_offset) = header.last_offset() {
+            *next_offset = last_offset + 1;
+        }
+        if read_batch(batch_bytes, inquiries).is_none() {
+            note_gap(inquiries);
         }
     }
 }
 
-/// `None` if records of it are damaged or compacted away.
-fn take_batch(bytes: BytesMut, inquiries: &mut [Inquiry<'_>]) -> Option<()> {
+/// Passes a batch's transaction records to the inquiries. Returns `None` if some of the records are
+/// damaged or were removed by compaction.
+fn read_batch(bytes: BytesMut, inquiries: &mut [Inquiry<'_>]) -> Option<()> {
     let batch = RecordBatch::decode(bytes).ok()?;
     let header = batch.header();
-    let payload = codec::decompress(header.codec().ok()?, batch.payload(), BATCH_BYTES_MAX).ok()?;
+    let compression = header.codec().ok()?;
+    let payload = codec::decompress(compression, batch.payload(), BATCH_BYTES_MAX).ok()?;
+
     for record in RecordsIter::new(header, &payload) {
         let record = record.ok()?;
-        if let Some(transaction) = Record::decode(record.key, record.value).ok()?.transaction {
-            inquiries.iter_mut().for_each(|it| it.take(&transaction));
+        let decoded = Record::decode(record.key, record.value).ok()?;
+        if let Some(transaction) = decoded.transaction {
+            for inquiry in inquiries.iter_mut() {
+                inquiry.take(&transaction);
+            }
         }
     }
-    (header.record_count.checked_sub(1) == Some(header.last_offset_delta)).then_some(())
+
+    let has_every_offset = header.record_count.checked_sub(1) == Some(header.last_offset_delta);
+    has_every_offset.then_some(())
+}
+
+/// Tells the inquiries that records are missing at this point of the log.
+fn note_gap(inquiries: &mut [Inquiry<'_>]) {
+    for inquiry in inquiries {
+        inquiry.note_gap();
+    }
 }

@@ -1,4 +1,4 @@
-//! Making a partition: all of it, or nothing is left open.
+//! Creates a partition. If that fails, none of the partition's files stays open.
 
 use std::io;
 use std::rc::Rc;
@@ -17,48 +17,55 @@ use crate::shard::runtime;
 use crate::units::Timestamp;
 
 impl Engine {
-    /// Makes a new partition: its directory and first files are there when this returns. In a task
-    /// of its own: whoever wants it may give up, and a log whose plan nobody brings to its end
-    /// could never be closed.
+    /// Creates a partition. Its directory and first files exist when this returns.
+    ///
+    /// The work continues in a task of its own even if the caller drops the future, because a log
+    /// whose plan never completes could never be closed.
     ///
     /// # Errors
-    /// [`EngineError::Disk`], [`EngineError::Stopped`]; [`EngineError::Directory`] where records
-    /// lie in its place.
+    /// [`EngineError::Disk`] or [`EngineError::Stopped`], and [`EngineError::Directory`] if the
+    /// partition's directory already holds records.
     pub async fn create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
         self.create_with(spec, PartitionLog::create).await
     }
 
+    /// Like [`Engine::create`], with `create` to build the log and the plan for its files.
     pub(super) async fn create_with(
         &self,
         spec: PartitionSpec,
         create: fn(LogSpec, Timestamp) -> (PartitionLog, Plan),
     ) -> Result<Partition, EngineError> {
-        // Nobody would close it.
+        // A stopped engine would never close the log.
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
-        let (number, spec, directory) = self.core.name(spec);
-        if list_directory(&directory).is_ok_and(|listed| has_records(&listed)) {
+        let log_spec = self.core.new_log_spec(spec);
+        let number = log_spec.number;
+        let directory = log_spec.directory.clone();
+        if list_directory(&directory).is_ok_and(|entries| has_records(&entries)) {
             let error = io::Error::new(io::ErrorKind::AlreadyExists, "it has records: open it");
             return Err(EngineError::Directory { path: directory.to_path_buf(), error });
         }
-        let (log, plan) = create(spec, now());
+
+        let (log, plan) = create(log_spec, now());
         let cell = self.core.add(number, log, directory);
         cell.is_being_created.set(true);
+
         let core = self.core.clone();
-        let making = cell.clone();
-        let (outcome, made) = oneshot::channel();
+        let task_cell = cell.clone();
+        let (sender, receiver) = oneshot::channel();
         runtime::spawn(async move {
-            let made = core.made(&making, plan).await;
-            if made.is_err() {
-                core.forget(&making);
+            let result = core.create_files(&task_cell, plan).await;
+            if result.is_err() {
+                core.forget(&task_cell);
             }
-            making.is_being_created.set(false);
-            making.loaded.notify_waiters();
-            // Whoever waited may have given up.
-            let _ = outcome.send(made);
+            task_cell.is_being_created.set(false);
+            task_cell.loaded.notify_waiters();
+            // The caller may have dropped its future.
+            let _ = sender.send(result);
         });
-        match made.await.expect("the task lives as long as its runtime") {
+
+        match receiver.await.expect("the task lives as long as its runtime") {
             Ok(()) => Ok(Partition::new(self.core.clone(), cell)),
             Err(error) => Err(EngineError::Disk { directory: cell.directory.to_path_buf(), error }),
         }
@@ -66,8 +73,12 @@ impl Engine {
 }
 
 impl Core {
-    /// Runs the plan that makes a log, again as long as the log says that this is worth it.
-    async fn made(&self, cell: &Rc<PartitionCell>, mut plan: Plan) -> Result<(), DiskError> {
+    /// Runs the plan that creates a log's files. Retries for as long as the log offers a new plan.
+    async fn create_files(
+        &self,
+        cell: &Rc<PartitionCell>,
+        mut plan: Plan,
+    ) -> Result<(), DiskError> {
         loop {
             let finished = self.run(plan).await;
             let Err(failure) = finished.result else {
@@ -75,27 +86,31 @@ impl Core {
                 return Ok(());
             };
             let tag = finished.plan.tag;
-            let open = left_open(&finished.plan.steps[..failure.step]);
+            let close_steps = left_open(&finished.plan.steps[..failure.step]);
             self.complete(finished);
-            let again = cell.log_mut().plan(now());
-            match again {
-                Some(again) => plan = again,
-                None => {
-                    if !open.is_empty() {
-                        self.run(Plan { tag, steps: open }).await;
-                    }
-                    return Err(failure.error);
+
+            let retry = cell.log_mut().plan(now());
+            let Some(retry) = retry else {
+                if !close_steps.is_empty() {
+                    self.run(Plan { tag, steps: close_steps }).await;
                 }
-            }
+                return Err(failure.error);
+            };
+            plan = retry;
         }
     }
 }
 
-/// Closes what these steps have opened and not closed.
+/// Returns a `Close` step for each file that `steps` open and do not close.
 pub fn left_open(steps: &[Step]) -> Steps {
-    let opened = steps.iter().filter_map(|step| match step {
-        Step::Create { file, .. } | Step::Open { file, .. } => Some(Step::Close { file: *file }),
-        _ => None,
-    });
-    opened.filter(|close| !steps.contains(close)).collect()
+    let mut close_steps = Steps::new();
+    for step in steps {
+        if let Step::Create { file, .. } | Step::Open { file, .. } = step {
+            let close = Step::Close { file: *file };
+            if !steps.contains(&close) {
+                close_steps.push(close);
+            }
+        }
+    }
+    close_steps
 }

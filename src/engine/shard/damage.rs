@@ -1,5 +1,6 @@
-//! Damage that is found while a log serves, by a reader or by the scrubber: hidden at once, and
-//! reported like every other loss. A replica is [healed](super::healing) instead.
+//! Handles damage that a reader or the scrubber finds while a log serves. The damaged bytes are
+//! hidden from readers at once, and reported like every other loss. A replica is
+//! [healed](super::healing) instead.
 
 use std::path::Path;
 
@@ -13,80 +14,119 @@ use crate::shard::partition::Partition;
 use crate::shard::runtime;
 use crate::units::{ByteCount, LeaderEpoch};
 
-/// Gives a partition a higher leader epoch, where clients have to hear of it first.
+/// A hook that raises a partition's leader epoch. It is set where clients have to learn of the new
+/// epoch before the log uses it.
 pub(crate) type RaiseEpoch = Box<dyn Fn(&Partition, LeaderEpoch)>;
 
-/// A part of a segment that is not as it should be.
+/// A part of a segment that is damaged, missing or unreadable.
 pub struct Finding {
-    /// The bytes that reads go around.
+    /// The bytes that reads skip.
     pub corrupt_range: CorruptRange,
     /// The records that those bytes held.
     pub loss: Loss,
 }
 
 impl Finding {
-    /// `segment_bytes` is the length of the file, unless that still grows.
+    /// `segment_bytes` is the length of the segment's file, or `None` if the file still grows.
     pub fn new(
         kind: LossKind,
         corrupt_range: CorruptRange,
         segment_bytes: Option<ByteCount>,
     ) -> Finding {
         let CorruptRange { segment, from, to } = corrupt_range;
-        let extent = Some(Extent { segment, at: from.at, bytes: to.at - from.at });
-        let from = Some(from.offset);
-        let to = Some(to.offset);
-        let loss = Loss { kind, from, to, extent, segment_bytes, kept_in: None };
+        let loss = Loss {
+            kind,
+            from: Some(from.offset),
+            to: Some(to.offset),
+            extent: Some(Extent { segment, at: from.at, bytes: to.at - from.at }),
+            segment_bytes,
+            kept_in: None,
+        };
         Finding { corrupt_range, loss }
     }
 }
 
 impl Partition {
-    /// Hides damage now, and reports the finding unless it is known. The receiver hears when that
-    /// is done, and need not be waited for.
-    pub(crate) fn report(&self, Finding { corrupt_range, loss }: Finding) -> oneshot::Receiver<()> {
-        let (done, reported) = oneshot::channel();
-        // A read error may pass. Consumers wait at it, and skip nothing that may come back.
-        let is_known = loss.kind == LossKind::Damaged && !self.cell.log_mut().hide(corrupt_range);
-        if self.is_replica() {
-            let kept = self.keep_until_healed(loss);
-            runtime::spawn(async move {
-                kept.await;
-                let _ = done.send(());
-            });
-            return reported;
+    /// Hides damage at once, and reports the finding in a task unless it is already known. The
+    /// returned receiver resolves when the report is written. The caller need not await it.
+    pub(crate) fn report(&self, finding: Finding) -> oneshot::Receiver<()> {
+        let Finding { corrupt_range, loss } = finding;
+        let (sender, receiver) = oneshot::channel();
+
+        // Only damage is hidden. A read error may be transient, so consumers wait at it and skip
+        // no records that may come back.
+        let mut is_new = true;
+        if loss.kind == LossKind::Damaged {
+            is_new = self.cell.log_mut().hide(corrupt_range);
         }
+
+        if self.is_replica() {
+            let writing = self.keep_until_healed(loss);
+            runtime::spawn(async move {
+                writing.await;
+                let _ = sender.send(());
+            });
+            return receiver;
+        }
+
+        // The task also runs for a known loss, whose line may still be on its way to the report.
+        let new_loss = is_new.then_some(loss);
         let partition = self.clone();
         let directory = self.cell.directory.clone();
         runtime::spawn(async move {
             let core = &partition.core;
             let epoch = partition.leader_epoch();
-            // Also for what is known: whoever found it first may still be writing its line.
-            let add = move || add(&directory, (!is_known).then_some(loss), epoch);
-            let (tally, least) = on(&core.reporter, add).await;
-            tally.count(&core.stats);
-            match (least.filter(|it| partition.leader_epoch() < *it), core.raise_epoch.get()) {
-                (Some(epoch), Some(raise)) => raise(&partition, epoch),
-                (Some(epoch), None) => partition.become_leader(epoch),
-                (None, _) => {}
+            let work = move || update_report(&directory, new_loss, epoch);
+            let update = on(&core.reporter, work).await;
+
+            update.tally.count(&core.stats);
+            if let Some(epoch_min) = update.epoch_min {
+                partition.raise_epoch_to(epoch_min);
             }
-            // Nobody may be waiting.
-            let _ = done.send(());
+            // The caller may have dropped the receiver.
+            let _ = sender.send(());
         });
-        reported
+        receiver
+    }
+
+    /// Raises the leader epoch to `epoch`, unless it is that high already.
+    fn raise_epoch_to(&self, epoch: LeaderEpoch) {
+        if self.leader_epoch() >= epoch {
+            return;
+        }
+        match self.core.raise_epoch.get() {
+            Some(raise_epoch) => raise_epoch(self, epoch),
+            None => self.become_leader(epoch),
+        }
     }
 }
 
-/// Adds a loss that the report lacks. Returns the least epoch that the partition may have then.
-fn add(directory: &Path, loss: Option<Loss>, epoch: LeaderEpoch) -> (Tally, Option<LeaderEpoch>) {
-    let mut report = LossReport::load(directory);
-    let news = loss.filter(|loss| !report.losses().any(|known| explains(known, loss)));
-    report.add(Vec::from_iter(news), Some(epoch));
-    (report.tally(), report.epoch())
+/// The result of [`update_report`].
+struct ReportUpdate {
+    tally: Tally,
+    /// The lowest leader epoch that the partition may have from now on.
+    epoch_min: Option<LeaderEpoch>,
 }
 
-fn explains(known: &Loss, found: &Loss) -> bool {
-    // The segment may have been sealed since.
-    let segment_bytes = known.segment_bytes.and(found.segment_bytes);
-    *known == Loss { segment_bytes, ..found.clone() }
-        || (found.kind == LossKind::Missing && known.from == found.from)
+/// Adds a loss to the report in `directory`, unless the report already covers it.
+fn update_report(directory: &Path, loss: Option<Loss>, epoch: LeaderEpoch) -> ReportUpdate {
+    let mut report = LossReport::load(directory);
+    if let Some(loss) = loss
+        && !report.losses().any(|known_loss| covers(known_loss, &loss))
+    {
+        report.add(vec![loss], Some(epoch));
+    }
+    ReportUpdate { tally: report.tally(), epoch_min: report.epoch() }
+}
+
+/// Whether a reported loss already accounts for a new one.
+fn covers(known_loss: &Loss, new_loss: &Loss) -> bool {
+    // A loss in an active segment is reported without the segment's length. The segment may have
+    // been sealed since, so the length is then left out of the comparison.
+    let mut comparable = new_loss.clone();
+    if known_loss.segment_bytes.is_none() {
+        comparable.segment_bytes = None;
+    }
+    let is_same_gap = new_loss.kind == LossKind::Missing && known_loss.from == new_loss.from;
+    *known_loss == comparable || is_same_gap
 }

@@ -1,4 +1,4 @@
-//! What most programs that embed the log want, in one call each.
+//! Shortcuts for the most common needs of a program that embeds the engine.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -23,8 +23,9 @@ impl Engine {
     /// and closes the engine, also when `main` fails.
     ///
     /// # Errors
-    /// Those of [`Engine::open_directory`]; that of `main`; else what could not be closed. A thread
-    /// inside a tokio runtime is refused: give the engine one of `std::thread::spawn`.
+    /// The errors of [`Engine::open_directory`], and the error of `main`. If `main` succeeds, an
+    /// error names the partitions that could not be closed. A call from inside a tokio runtime is
+    /// refused: give the engine a thread from `std::thread::spawn`.
     pub fn run<T>(
         directory: impl Into<PathBuf>,
         main: impl AsyncFnOnce(&Engine) -> Result<T, Box<dyn Error>>,
@@ -32,7 +33,7 @@ impl Engine {
         Engine::run_with(EngineOptions::new(directory, EngineKind::fastest()), main)
     }
 
-    /// [`Engine::run`] with options of one's own.
+    /// Like [`Engine::run`], with the given options.
     ///
     /// # Errors
     /// As [`Engine::run`].
@@ -47,17 +48,22 @@ impl Engine {
                     .into(),
             );
         }
-        // The edge is for sockets, and there are none; the files have their own ring.
+        // The kind of runtime matters only for sockets, and there are none. The files have a ring
+        // of their own.
         runtime::run(RuntimeKind::Tokio, async {
             let engine = Engine::open_directory(options)?;
             let outcome = main(&engine).await;
-            let unclosed = engine.close().await;
+            let close_failures = engine.close().await;
+
             let value = outcome?;
-            let reasons = unclosed.iter().map(|(path, why)| format!("{}: {why}", path.display()));
-            match reasons.reduce(|all, one| format!("{all}; {one}")) {
-                Some(reasons) => Err(format!("cannot close {reasons}").into()),
-                None => Ok(value),
+            if close_failures.is_empty() {
+                return Ok(value);
             }
+            let reasons: Vec<String> = close_failures
+                .iter()
+                .map(|(path, reason)| format!("{}: {reason}", path.display()))
+                .collect();
+            Err(format!("cannot close {}", reasons.join("; ")).into())
         })?
     }
 }
@@ -65,18 +71,19 @@ impl Engine {
 impl Partition {
     /// Appends a batch and waits until it is as safe as the partition's durability promises.
     ///
-    /// Calls that follow one another cost a sync each. For throughput make larger batches, or
-    /// [`Partition::append`] many and await [`Partition::wait_for_high_watermark`] afterwards.
+    /// Consecutive calls cost one sync each. For throughput, make larger batches, or call
+    /// [`Partition::append`] many times and then await [`Partition::wait_for_high_watermark`].
     ///
     /// # Errors
-    /// Those of these two.
+    /// The errors of [`Partition::append`] and [`Partition::wait_for_high_watermark`].
     pub async fn append_and_wait(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
         let appended = self.append(batch)?;
         self.wait_for_high_watermark(appended.due).await?;
         Ok(appended)
     }
 
-    /// [`Partition::append_and_wait`] for a single record with the present time; its offset.
+    /// Like [`Partition::append_and_wait`], for a single record with the current time as its
+    /// timestamp. Returns the record's offset.
     ///
     /// # Errors
     /// As [`Partition::append_and_wait`].
@@ -87,7 +94,8 @@ impl Partition {
     ) -> Result<Offset, AppendError> {
         let mut batch = BatchBuilder::new(Codec::None);
         batch.push(&NewRecord { key, ..NewRecord::value(now(), value) });
-        Ok(self.append_and_wait(batch.build()).await?.base_offset)
+        let appended = self.append_and_wait(batch.build()).await?;
+        Ok(appended.base_offset)
     }
 }
 

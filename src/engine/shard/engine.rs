@@ -1,5 +1,8 @@
 //! One shard's engine: its partitions and the disk under them. The loop is in [`super::turn`].
-//! Everything here runs on one thread; nothing mutable is held across a wait.
+//!
+//! Everything here runs on one thread, and no mutable borrow is held across an `.await`. A *plan*
+//! is an ordered list of file operations with one outcome. A *cell* is a [`PartitionCell`], the
+//! shard's state for one partition.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::Future;
@@ -29,15 +32,18 @@ use crate::log::{
 };
 use crate::logger;
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
+use crate::shard::background_tasks::{self, BackgroundTasks};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::damage::RaiseEpoch;
 use crate::shard::error::EngineError;
+use crate::shard::journal::CloseJournalError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::reader::{Allowance, CHECKS_MAX, ReadAhead};
 use crate::shard::runtime;
+use crate::shard::sealed::SealedFiles;
 use crate::shard::shared_logs::SharedLogs;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
@@ -48,42 +54,44 @@ use crate::shard::write_behind::{self, WriteBehind};
 use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
-/// How one shard's engine is set up.
+/// The settings of one shard's engine.
 #[derive(Clone)]
 pub struct EngineOptions {
     /// The data directory.
     pub directory: PathBuf,
-    /// Which engine runs the plans.
+    /// Whether the plans run on io_uring or on plain files.
     pub kind: EngineKind,
-    /// How the ring is set up; unused by plain files.
+    /// The ring's settings. Plain files don't use them.
     pub ring: RingOptions,
-    /// Slices of at least this many bytes travel by splice; with plain files, by `sendfile`.
+    /// Slices of at least this many bytes are sent by splice, or by `sendfile` with plain files.
     pub splice_bytes_min: ByteCount,
-    /// How often retention looks (`log.retention.check.interval.ms`).
+    /// The interval between retention passes (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
-    /// When it looks for the first time (`log.initial.task.delay.ms`).
+    /// The delay before the first retention pass (`log.initial.task.delay.ms`).
     pub first_retention_ms: u64,
-    /// Heap that loaded indexes of sealed segments may take, all partitions of the shard together.
+    /// The limit on the memory for loaded indexes of sealed segments, in the whole shard.
     pub sealed_index_bytes_max: ByteCount,
-    /// Sealed segments whose files may be open at a time.
+    /// The number of sealed segments whose files may be open at a time.
     pub sealed_files_max: usize,
-    /// Descriptors that files may take; the ring's table has its size in `ring`. Both are cut down
-    /// to what the process may have, and further files are closed and opened again.
+    /// The limit on descriptors for files. The size of the ring's file table is set in `ring`. Both
+    /// are reduced to what the process may have. Beyond the limit, files are closed and reopened on
+    /// demand.
     pub files_max: usize,
-    /// How compacted logs are cleaned.
+    /// The settings for compaction.
     pub cleaner: CleanerOptions,
-    /// How [`Engine::open_directory`] makes the commit journal.
+    /// The settings with which [`Engine::open_directory`] prepares the commit journal.
     pub journals: JournalOptions,
-    /// The commit journal, made ready; `None`: every plan of the device mode syncs its own files.
+    /// The prepared commit journal. Without one, every plan of the device mode syncs its own files.
     pub journal: Option<JournalFile>,
-    /// `None`: an append is in its segment's file when it is acknowledged.
+    /// The settings for writing segments after the acknowledgement. With `None`, an append is in
+    /// its segment's file when it is acknowledged.
     pub write_behind: Option<WriteBehind>,
-    /// Faults for tests; `None` in production.
+    /// The faults that a test injects. It is `None` in production.
     pub faults: Option<FaultHook>,
 }
 
 impl EngineOptions {
-    /// Defaults for a directory.
+    /// The default settings for a directory.
     pub fn new(directory: impl Into<PathBuf>, kind: EngineKind) -> EngineOptions {
         EngineOptions {
             directory: directory.into(),
@@ -93,7 +101,7 @@ impl EngineOptions {
             retention_check_ms: 300_000,
             first_retention_ms: 30_000,
             sealed_index_bytes_max: ByteCount(32 << 20),
-            // The others of the table's are for active segments.
+            // The rest of the ring's file table is for active segments.
             sealed_files_max: 1024,
             files_max: 1 << 20,
             cleaner: CleanerOptions::default(),
@@ -105,16 +113,16 @@ impl EngineOptions {
     }
 }
 
-/// Which partition, and how it is to behave.
+/// The identity and the settings of a partition.
 #[derive(Clone, Debug)]
 pub struct PartitionSpec {
-    /// Its topic.
+    /// The topic's name.
     pub topic: TopicName,
-    /// Its number in the topic.
+    /// The partition's number in the topic.
     pub partition: PartitionId,
     /// The topic's id, which `partition.metadata` carries.
     pub topic_id: TopicId,
-    /// The settings.
+    /// The log's settings.
     pub config: LogConfig,
     /// The epoch that batches are stamped with.
     pub leader_epoch: LeaderEpoch,
@@ -133,7 +141,7 @@ impl PartitionSpec {
     }
 }
 
-/// The engine of one shard; cheap to clone, bound to its thread.
+/// The engine of one shard. It is cheap to clone, and is bound to the shard's thread.
 #[derive(Clone)]
 pub struct Engine {
     pub(crate) core: Rc<Core>,
@@ -143,40 +151,49 @@ pub struct Engine {
 pub struct Core {
     /// The options that the engine was started with.
     pub options: EngineOptions,
+    /// The disk that runs the plans.
     pub(super) storage: RefCell<Reopening<Storage>>,
-    /// By the number of their log; a number is never given twice.
+    /// The partitions, by the numbers of their logs. A number is never used twice.
     pub(super) partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
-    /// The numbers of the partitions, by their directories.
+    /// The numbers of the logs, by their directories.
     by_directory: RefCell<FxHashMap<Arc<Path>, u32>>,
-    /// The replicas that wait to be healed, so that no timer has to search for them.
+    /// The numbers of the replicas that wait to be healed, so that no timer has to search for them.
     pub(super) damaged: RefCell<FxHashSet<u32>>,
-    numbers: Cell<u32>,
-    /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
+    /// The number that the next log or journal gets.
+    next_owner: Cell<u32>,
+    /// The logs. They are changed through [`Core::in_turn`], and each cell reads its own log here.
     pub(crate) logs: Rc<SharedLogs>,
+    /// Notified when a turn gets its first work.
     pub(crate) turn_begun: Notify,
-    /// When the journal record in flight was submitted, and how many logs it has without a plan.
+    /// The time at which the journal record in flight was submitted, and the number of logs in that
+    /// record that have no plan of their own.
     pub(super) record_submitted: Cell<Option<(Instant, u64)>>,
-    /// `None` until the owner schedules background syncs.
+    /// The clock for background syncs. It is `None` until the engine's owner schedules them.
     pub(super) uptime: Cell<Option<super::syncs::Uptime>>,
-    /// Told when the write cache gets its first unwritten bytes.
+    /// Notified when the write cache gets its first unwritten bytes.
     pub(crate) unwritten_begun: Notify,
-    /// Plans that somebody waits for.
-    runs: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
-    /// Splices that somebody waits for, by token.
-    sends: RefCell<FxHashMap<u64, Sending>>,
+    /// The plans whose outcome goes to a waiting task and not to their log.
+    awaited_plans: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
+    /// The splices in flight, by token.
+    splices: RefCell<FxHashMap<u64, Splice>>,
+    /// The token that the next read or splice gets.
     next_token: Cell<u64>,
     /// The writes in flight, whose ages show a stalled disk.
     pub pending_writes: RefCell<PendingWrites>,
     /// The shard's counters and histograms.
     pub stats: Stats,
-    pub(crate) sealed: RefCell<crate::shard::sealed::SealedFiles>,
+    /// The sealed segments whose files are open and whose indexes are loaded.
+    pub(crate) sealed: RefCell<SealedFiles>,
+    /// The descriptors that are lent to other shards.
     pub(crate) loans: RefCell<Loans>,
+    /// For each plan in flight, the files that it was to close but that a response still needs.
     pub(super) spared: RefCell<Spared>,
+    /// Whether [`Engine::close`] has been called.
     stopped: Cell<bool>,
-    /// Whether it was said that the journal is out of use.
+    /// Whether the last line about the journal in the process's log said that it is out of use.
     pub(crate) is_journal_frozen: Cell<bool>,
     /// The state of retention and the other periodic tasks.
-    pub background: crate::shard::background_tasks::BackgroundTasks,
+    pub background: BackgroundTasks,
     /// The state of compaction.
     pub cleaner: Cleaner,
     /// The state that all truncations share.
@@ -185,24 +202,29 @@ pub struct Core {
     pub(super) confirmers: Workers,
     /// The threads that open partitions and do the broker's other blocking work.
     pub workers: Workers,
+    /// The shard's use of its limits on producer state.
     pub(crate) state_usage: super::state_limits::StateUsage,
-    /// One thread, so that a second try at a loss report comes after the first.
+    /// The thread that writes loss reports. There is only one, so that a second attempt at a report
+    /// runs after the first.
     pub(crate) reporter: Workers,
     /// The threads that check batches for readers.
     pub(super) checkers: Workers,
+    /// The remaining budget for checking batches a second time.
     pub(super) recheck_allowance: RefCell<Allowance>,
     pub(super) read_ahead: ReadAhead,
-    /// Without it, a loss raises the epoch of the log alone.
+    /// The hook that raises the leader epoch after a loss. Without it, only the log's own epoch is
+    /// raised.
     pub raise_epoch: OnceCell<RaiseEpoch>,
-    /// Held from [`Engine::open_directory`] until [`Engine::close`].
+    /// The data directory's lock, held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
 
-/// A splice in flight: its socket stays open until the ring is done with it.
-struct Sending {
+/// A splice in flight.
+struct Splice {
+    /// Keeps the socket open until the ring is done with it.
     _socket: Rc<OwnedFd>,
-    /// The file, if it is this shard's: it is not parked meanwhile.
-    held: Option<FileId>,
+    /// The source file, if it belongs to this shard. It is held open until the splice ends.
+    held_file: Option<FileId>,
     outcome: oneshot::Sender<Result<(), SendError>>,
 }
 
@@ -212,26 +234,23 @@ impl Engine {
     /// # Errors
     /// [`EngineError::Ring`] and [`EngineError::Runtime`].
     pub fn start(options: EngineOptions) -> Result<Engine, EngineError> {
-        let mut storage = storage(&options)?;
+        let mut storage = open_storage(&options)?;
         let completions = storage.below().completions().map_err(EngineError::Runtime)?;
-        let sealed = crate::shard::sealed::SealedFiles::new(
-            options.sealed_index_bytes_max,
-            options.sealed_files_max,
-        );
+        let sealed = SealedFiles::new(options.sealed_index_bytes_max, options.sealed_files_max);
         let core = Rc::new(Core {
             options,
             storage: RefCell::new(storage),
             partitions: RefCell::default(),
             by_directory: RefCell::default(),
             damaged: RefCell::default(),
-            numbers: Cell::new(0),
+            next_owner: Cell::new(0),
             logs: Rc::default(),
             turn_begun: Notify::new(),
             record_submitted: Cell::new(None),
             uptime: Cell::new(None),
             unwritten_begun: Notify::new(),
-            runs: RefCell::default(),
-            sends: RefCell::default(),
+            awaited_plans: RefCell::default(),
+            splices: RefCell::default(),
             next_token: Cell::new(0),
             pending_writes: RefCell::default(),
             stats: Stats::default(),
@@ -240,11 +259,11 @@ impl Engine {
             spared: RefCell::default(),
             stopped: Cell::new(false),
             is_journal_frozen: Cell::new(false),
-            background: crate::shard::background_tasks::BackgroundTasks::default(),
+            background: BackgroundTasks::default(),
             cleaner: Cleaner::default(),
             truncations: Truncations::default(),
             confirmers: Workers::new("txn-indexes", super::txn_indexes::CONFIRMATIONS_MAX),
-            // Two more for the files of the root.
+            // Two more threads are for the files at the top of the data directory.
             workers: Workers::new("opening", super::opening::OPENINGS_MAX + 2),
             state_usage: Default::default(),
             reporter: Workers::new("losses", 1),
@@ -257,36 +276,37 @@ impl Engine {
         if let Some(journal) = core.options.journal.clone() {
             core.use_journal(journal)?;
         }
+
         runtime::spawn(turn::flusher(core.clone()));
-        let watched = runtime::watch(completions).map_err(EngineError::Runtime)?;
-        runtime::spawn(turn::reaper(core.clone(), watched));
+        let completions = runtime::watch(completions).map_err(EngineError::Runtime)?;
+        runtime::spawn(turn::reaper(core.clone(), completions));
         runtime::spawn(write_behind::run(core.clone()));
-        runtime::spawn(crate::shard::background_tasks::run(core.clone()));
-        runtime::spawn(crate::shard::background_tasks::run_queued(core.clone()));
+        runtime::spawn(background_tasks::run(core.clone()));
+        runtime::spawn(background_tasks::run_queued(core.clone()));
         Ok(Engine { core })
     }
 
-    /// Starts the engine on a data directory that nobody else works on: makes it if it isn't there,
-    /// and holds its `.lock`, the one that Kafka and the server take, until [`Engine::close`].
+    /// Starts the engine as the only user of a data directory, which it creates if need be. The
+    /// engine holds the directory's `.lock` until [`Engine::close`]. Kafka and the server take the
+    /// same lock.
     ///
     /// # Errors
     /// [`EngineError::Directory`], [`EngineError::Lock`], [`EngineError::Journal`], and those of
     /// [`Engine::start`].
     pub fn open_directory(options: EngineOptions) -> Result<Engine, EngineError> {
         let path = options.directory.clone();
-        crate::disk::plain::create_directories(&path)
-            .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
+        let directory_error = |error| EngineError::Directory { path: path.clone(), error };
+        crate::disk::plain::create_directories(&path).map_err(directory_error)?;
         let lock = DirectoryLock::open(&path)?;
         let journal = journals::of_directory(&path, options.journals)?;
-        lock.take_clean_marker()
-            .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
-        let options = EngineOptions { journal, ..options };
-        let engine = Engine::start(options)?;
+        lock.take_clean_marker().map_err(directory_error)?;
+
+        let engine = Engine::start(EngineOptions { journal, ..options })?;
         engine.core.lock.replace(Some(lock));
         Ok(engine)
     }
 
-    /// Which engine runs the plans.
+    /// Whether the plans run on io_uring or on plain files.
     pub fn kind(&self) -> EngineKind {
         self.core.options.kind
     }
@@ -311,24 +331,27 @@ impl Engine {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
-        let (number, spec, directory) = self.core.name(spec);
-        let (log, report) =
-            self.core.blocking(number, |disk| PartitionLog::open(disk, spec, options, now()))?;
+        let log_spec = self.core.new_log_spec(spec);
+        let number = log_spec.number;
+        let directory = log_spec.directory.clone();
+        let (log, report) = self
+            .core
+            .blocking(number, |disk| PartitionLog::open(disk, log_spec, options, now()))?;
         let cell = self.core.add(number, log, directory);
         Ok((Partition::new(self.core.clone(), cell), report))
     }
 
-    /// Opens the partition that lies in its place, or makes it. A partition that is open already is
-    /// returned as it is. The topic id that an existing partition carries stays. Its files are
-    /// checked from the first segment on, which takes a while for a large log, since nothing says
-    /// how they were left.
+    /// Opens the partition if its directory exists, and creates it otherwise. A partition that is
+    /// already open is returned as it is.
+    ///
+    /// An existing partition keeps its topic id. Nothing records how its files were left, so they
+    /// are checked from the first segment on, which takes a while for a large log.
     ///
     /// # Errors
     /// [`EngineError::Directory`], [`EngineError::Metadata`], and those of [`Engine::create`] and
     /// [`Engine::open`].
     pub async fn open_or_create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
-        let name = format!("{}-{}", spec.topic, spec.partition);
-        let directory = self.core.options.directory.join(name);
+        let directory = self.core.directory_of(&spec);
         while let Some(cell) = self.core.cell_at(&directory) {
             if !cell.is_being_created.get() {
                 return Ok(Partition::new(self.core.clone(), cell));
@@ -338,24 +361,32 @@ impl Engine {
         if !fs::is_dir(&directory) {
             return self.create(spec).await;
         }
+        self.recover(spec, &directory)
+    }
+
+    /// Opens the partition in `directory` as after a crash, and reports its losses.
+    fn recover(&self, spec: PartitionSpec, directory: &Path) -> Result<Partition, EngineError> {
         let path = directory.join(partition_metadata::FILE_NAME);
         let topic_id = match fs::read(&path) {
             Ok(bytes) => partition_metadata::parse(&bytes)
                 .map_err(|error| EngineError::Metadata { path, error })?,
-            // Kafka before 2.8, or a kill while it was made: opening writes the file.
+            // Kafka before 2.8 has no such file, and a kill during the creation may leave none.
+            // Opening the partition writes it.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => spec.topic_id,
             Err(error) => return Err(EngineError::Directory { path, error }),
         };
+
         let opening = Opening {
             clean: false,
             recovery_point: None,
             log_start: None,
             leader_epoch_bump: true,
         };
-        writeback_errors::collect(&directory, None);
+        writeback_errors::collect(directory, None);
         let epoch = Some(spec.leader_epoch);
         let tears_unacknowledged = spec.config.durability() == Durability::Device;
         let (partition, report) = self.open(PartitionSpec { topic_id, ..spec }, opening)?;
+
         if report.is_lossy() {
             logger::error!(partition = %partition.directory().display(), "{report}");
         }
@@ -363,9 +394,9 @@ impl Engine {
         let losses =
             LossReport::after_recovery(&mut partition.cell.log_mut(), &report, evidence, epoch);
         losses.tally().count(&self.core.stats);
-        partition.become_leader(
-            partition.leader_epoch().max(losses.epoch().unwrap_or(LeaderEpoch::NONE)),
-        );
+
+        let epoch_min = losses.epoch().unwrap_or(LeaderEpoch::NONE);
+        partition.become_leader(partition.leader_epoch().max(epoch_min));
         Ok(partition)
     }
 
@@ -375,12 +406,11 @@ impl Engine {
         cells.values().map(|cell| Partition::new(self.core.clone(), cell.clone())).collect()
     }
 
-    /// Counters and stage histograms as of now.
+    /// A snapshot of the shard's counters and latency histograms.
     pub fn stats(&self) -> ShardStats {
         let ring = self.core.storage.borrow_mut().below().ring().map(|ring| ring.counters());
         let stats = &self.core.stats;
-        let cache = self.core.logs.borrow().cache_stats();
-        let cache = cache.unwrap_or_default();
+        let cache = self.core.logs.borrow().cache_stats().unwrap_or_default();
         stats.write_cache_bytes.set(cache.bytes.0);
         stats.unwritten_bytes.set(cache.unwritten.0);
         stats.unwritten_limit_bytes.set(cache.unwritten_max.0);
@@ -391,15 +421,16 @@ impl Engine {
         self.core.stats.snapshot(ring, self.core.journal_stats())
     }
 
-    /// How many descriptors its cache of open files has.
+    /// The number of descriptors in the engine's cache of open files.
     pub(crate) fn cached_descriptors(&self) -> usize {
         self.core.storage.borrow_mut().below().cached_descriptors()
     }
 
-    /// Clean stop: what is staged is written, then every log is trimmed, synced and closed. The
-    /// engine is of no further use.
+    /// Stops cleanly: writes the staged batches, and then trims, syncs and closes every log. The
+    /// engine can't be used afterwards.
     ///
-    /// Returns the partitions that could not be closed, with the reason.
+    /// Returns the directory of each partition that could not be closed, with the reason. A failure
+    /// of the journal is listed under the data directory.
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
         self.core.stopped.set(true);
         self.core.in_turn(Logs::stop_scheduling_syncs);
@@ -407,83 +438,112 @@ impl Engine {
         self.core.sync_in_pool();
         let cells = self.core.all_drained().await;
         self.core.background.retention_log.borrow_mut().write_all();
+
+        let mut failures = self.close_logs(&cells).await;
+
+        // The journal is closed last, because until now it held the newest records.
+        if let Err(reason) = self.close_and_retire_journal().await {
+            let directory = self.core.options.directory.clone();
+            failures.push((directory, format!("the journal: {reason}")));
+        }
+        self.core.lock.replace(None);
+        failures
+    }
+
+    /// Closes these logs concurrently. Returns the directory and the reason for each failure.
+    async fn close_logs(&self, cells: &[Rc<PartitionCell>]) -> Vec<(PathBuf, String)> {
         let mut closing = Vec::new();
-        let mut failed = Vec::new();
-        for cell in &cells {
+        let mut failures = Vec::new();
+        for cell in cells {
             if let LogState::ReadOnly(cause) | LogState::Offline(cause) = cell.log().state() {
-                failed.push((cell.directory.to_path_buf(), cause.to_string()));
+                failures.push((cell.directory.to_path_buf(), cause.to_string()));
             }
             let plan = cell.log_mut().close(now());
-            closing.push((cell.clone(), self.core.start(plan)));
+            let receiver = self.core.start(plan);
+            closing.push((cell, receiver));
         }
         self.core.enter_and_reap();
-        for (cell, finished) in closing {
-            let finished = finished.await.expect("the engine answers every plan");
+
+        for (cell, receiver) in closing {
+            let finished = receiver.await.expect("the engine answers every plan");
             if let Err(failure) = finished.result {
-                failed.push((cell.directory.to_path_buf(), failure.error.to_string()));
+                failures.push((cell.directory.to_path_buf(), failure.error.to_string()));
             }
-            let was_closed = finished.result.is_ok();
+            let has_plan_succeeded = finished.result.is_ok();
             cell.log_mut().complete(finished, now());
-            self.core.note_unsynced(&cell);
+
+            self.core.note_unsynced(cell);
             if let Some(unsynced) = cell.unsynced.get().cloned() {
                 on(&self.core.reporter, move || unsynced.report()).await;
             }
             let is_synced = cell.log().state() == LogState::Offline(Cause::Closed);
-            if was_closed && is_synced {
-                self.core.forget(&cell);
+            if has_plan_succeeded && is_synced {
+                self.core.forget(cell);
             }
         }
-        // Last: until here it is what holds the newest records.
-        let directory = &self.core.options.directory;
-        let is_alone = self.core.lock.borrow().is_some() && self.core.options.journal.is_some();
-        let left = match self.core.close_journal().await {
-            None if is_alone => journals::retire_journals(directory).err().map(|it| it.to_string()),
-            other => other,
-        };
-        failed.extend(left.map(|reason| (directory.clone(), format!("the journal: {reason}"))));
-        self.core.lock.replace(None);
-        failed
+        failures
+    }
+
+    /// Empties and closes the shard's journal. An engine that has locked the data directory is its
+    /// only shard, and so also retires the directory's journals.
+    async fn close_and_retire_journal(&self) -> Result<(), CloseJournalError> {
+        let options = &self.core.options;
+        let has_only_journal = self.core.lock.borrow().is_some() && options.journal.is_some();
+        self.core.close_journal().await?;
+        if has_only_journal {
+            journals::retire_journals(&options.directory).map_err(CloseJournalError::Retire)?;
+        }
+        Ok(())
     }
 }
 
-/// Waits for blocking work that one of these threads does.
+/// Runs blocking `work` on one of the `workers`, and waits for its result.
 pub async fn on<T: Send + 'static>(
     workers: &Workers,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    let (done, outcome) = oneshot::channel();
-    workers.run(move || drop(done.send(work())));
-    outcome.await.expect("a panic ends the process")
+    let (sender, receiver) = oneshot::channel();
+    workers.run(move || {
+        let outcome = work();
+        // The caller may have dropped its future.
+        let _ = sender.send(outcome);
+    });
+    receiver.await.expect("a panic ends the process")
 }
 
-fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
-    let descriptors = options.files_max.min(limits::read().descriptors_for_files());
-    Ok(match options.kind {
+/// Sets up the disk that the options ask for.
+fn open_storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
+    let descriptors_max = options.files_max.min(limits::read().descriptors_for_files());
+    match options.kind {
         EngineKind::Ring => {
-            let mut ring = RingDisk::new(RingOptions {
-                faults: options.faults.clone(),
-                ..options.ring.clone()
-            })?;
+            let faults = options.faults.clone();
+            let mut ring = RingDisk::new(RingOptions { faults, ..options.ring.clone() })?;
             let writes = options.ring.writes.unwrap_or_else(|| Writes::best_in(&options.directory));
             if writes == Writes::Inline {
-                ring.write_inline(descriptors);
+                ring.write_inline(descriptors_max);
             }
-            // Before Linux 6.9 each file of the table has a descriptor beside it.
-            let most = if ring.is_all_in_chains() { usize::MAX } else { descriptors };
-            let files_max = ring.files_max().min(most);
-            Reopening::new(Storage::Ring(Box::new(ring)), files_max)
+
+            // Before Linux 6.9, each file in the ring's table also needs an ordinary descriptor.
+            let files_max = if ring.is_all_in_chains() {
+                ring.files_max()
+            } else {
+                ring.files_max().min(descriptors_max)
+            };
+            Ok(Reopening::new(Storage::Ring(Box::new(ring)), files_max))
         }
         EngineKind::PlainFile => {
-            let mut plain = PlainDisk::new(descriptors, options.faults.clone());
-            if options.write_behind.is_some_and(|it| it.is_direct_on_plain_files) {
+            let mut plain = PlainDisk::new(descriptors_max, options.faults.clone());
+            if let Some(write_behind) = options.write_behind
+                && write_behind.is_direct_on_plain_files
+            {
                 plain.write_directly();
             }
-            Reopening::new(Storage::Plain(Box::new(plain)), descriptors)
+            Ok(Reopening::new(Storage::Plain(Box::new(plain)), descriptors_max))
         }
-    })
+    }
 }
 
-/// The wall clock, which the log gets as an argument.
+/// Reads the wall clock. A log never does that itself, but gets the time as an argument.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
@@ -511,28 +571,32 @@ impl Core {
         self.storage.borrow_mut().below().set_writeback_priority(priority);
     }
 
-    /// The next log's number and directory.
-    pub(crate) fn name(&self, spec: PartitionSpec) -> (u32, LogSpec, Arc<Path>) {
+    /// The directory of a partition's files.
+    fn directory_of(&self, spec: &PartitionSpec) -> PathBuf {
+        self.options.directory.join(format!("{}-{}", spec.topic, spec.partition))
+    }
+
+    /// Gives a partition a new log number and its directory.
+    pub(crate) fn new_log_spec(&self, spec: PartitionSpec) -> LogSpec {
         let number = self.next_number();
-        let name = format!("{}-{}", spec.topic, spec.partition);
-        let directory: Arc<Path> = self.options.directory.join(name).into();
-        let spec = LogSpec {
+        LogSpec {
             number,
-            directory: directory.clone(),
+            directory: self.directory_of(&spec).into(),
             topic_id: spec.topic_id,
             config: spec.config,
             leader_epoch: spec.leader_epoch,
             jitter_seed: u64::from(number) ^ u64::from(std::process::id()),
-        };
-        (number, spec, directory)
+        }
     }
 
-    /// A number that no other user of the disk has.
+    /// Returns a new number for a log or a journal, which identifies its files and plans.
     pub(crate) fn next_number(&self) -> u32 {
-        self.numbers.replace(self.numbers.get() + 1)
+        let number = self.next_owner.get();
+        self.next_owner.set(number + 1);
+        number
     }
 
-    /// The engine has the partition from here on.
+    /// Adds a log to the engine, and returns its cell.
     pub(crate) fn add(
         &self,
         number: u32,
@@ -547,9 +611,10 @@ impl Core {
         cell
     }
 
-    /// Takes a partition out: nothing reaches it through the engine any more.
+    /// Removes a partition from the engine. Only its existing handles can still reach it.
     pub(crate) fn forget(&self, cell: &PartitionCell) {
-        if self.cell_at(&cell.directory).is_some_and(|it| it.number == cell.number) {
+        // A newer partition may have taken over the directory.
+        if self.cell_at(&cell.directory).is_some_and(|owner| owner.number == cell.number) {
             self.by_directory.borrow_mut().remove(&cell.directory);
         }
         self.partitions.borrow_mut().remove(&cell.number);
@@ -576,15 +641,16 @@ impl Core {
     }
 
     fn cell_at(&self, directory: &Path) -> Option<Rc<PartitionCell>> {
-        self.cell(*self.by_directory.borrow().get(directory)?)
+        let number = *self.by_directory.borrow().get(directory)?;
+        self.cell(number)
     }
 
-    /// Whether a clean stop is in flight.
+    /// Whether a clean stop has begun.
     pub fn is_stopped(&self) -> bool {
         self.stopped.get()
     }
 
-    /// [`Logs::change`] for a partition that may have been taken out.
+    /// Like [`Logs::change`], but also works for a partition that was removed from the engine.
     pub fn change<T>(
         &self,
         cell: &PartitionCell,
@@ -596,38 +662,39 @@ impl Core {
         self.in_turn(|logs| logs.change(cell.number, change))
     }
 
-    /// Starts a plan whose outcome the caller waits for; it enters the kernel with the next
-    /// [`Core::enter_and_reap`].
+    /// Submits a plan whose outcome goes to the returned receiver and not to its log. The plan
+    /// enters the kernel with the next [`Core::enter_and_reap`].
     pub(crate) fn start(&self, plan: Plan) -> oneshot::Receiver<Finished> {
         let (sender, receiver) = oneshot::channel();
-        let former = self.runs.borrow_mut().insert(plan.tag, sender);
-        assert!(former.is_none(), "two plans with one tag are under way");
+        let previous_sender = self.awaited_plans.borrow_mut().insert(plan.tag, sender);
+        assert!(previous_sender.is_none(), "two plans with one tag are under way");
         self.submit(plan);
         receiver
     }
 
-    /// Brings an outcome to whoever waits for it, or else to the logs.
+    /// Hands a finished plan to the task that waits for it, or to the logs if no task does.
     fn finish(&self, finished: Finished) {
         let is_journal = self.logs.borrow().is_journal(finished.plan.tag.owner);
         self.pending_writes.borrow_mut().end(&finished.plan, is_journal);
         self.release_spared(finished.plan.tag);
-        let waits = self.runs.borrow_mut().remove(&finished.plan.tag);
-        match waits {
-            // Whoever waited may have given up; the plan is over all the same.
-            Some(waits) => drop(waits.send(finished)),
+
+        let sender = self.awaited_plans.borrow_mut().remove(&finished.plan.tag);
+        match sender {
+            // The task may have dropped its receiver.
+            Some(sender) => drop(sender.send(finished)),
             None => self.complete(finished),
         }
     }
 
-    /// Runs a plan on behalf of the caller.
+    /// Starts a plan at once, and returns a future for its outcome. The log is not told of it.
     pub(crate) fn run(&self, plan: Plan) -> impl Future<Output = Finished> + use<> {
-        let finished = self.start(plan);
+        let receiver = self.start(plan);
         self.enter_and_reap();
-        async move { finished.await.expect("the engine answers every plan") }
+        async move { receiver.await.expect("the engine answers every plan") }
     }
 
-    /// Whether a read could do without a plan, which costs as much as copying kilobytes. An
-    /// error comes again in the plan.
+    /// Tries to fill `bytes` without a plan, which costs as much as copying kilobytes. Returns
+    /// whether that succeeded. If not, the caller reads with a plan, which also reports any error.
     pub(crate) fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         let mut storage = self.storage.borrow_mut();
         if !storage.hold(file) {
@@ -638,11 +705,16 @@ impl Core {
         is_read
     }
 
-    /// Runs plans to their end on this thread, for straight-line code over the disk.
+    /// Runs synchronous code, such as a recovery, that uses the disk on behalf of `owner`. The
+    /// shard blocks meanwhile. Other plans that finish during that time are handled afterwards.
     pub(crate) fn blocking<T>(&self, owner: u32, code: impl FnOnce(&mut dyn Disk) -> T) -> T {
-        let mut others = Vec::new();
-        let outcome = code(&mut Aside::new(&mut *self.storage.borrow_mut(), &mut others, owner));
-        for finished in others {
+        let mut other_plans = Vec::new();
+        let outcome = {
+            let mut storage = self.storage.borrow_mut();
+            let mut disk = Aside::new(&mut *storage, &mut other_plans, owner);
+            code(&mut disk)
+        };
+        for finished in other_plans {
             self.finish(finished);
         }
         outcome
@@ -655,75 +727,93 @@ impl Core {
         self.storage.borrow_mut().submit(plan);
     }
 
-    /// Everything submitted enters the kernel; what is over already is completed at once, which
-    /// with plain files is all that no other thread syncs.
+    /// Passes all submitted plans to the kernel, and completes those that have already finished.
+    /// With plain files, that is every plan except those that another thread syncs.
     pub fn enter_and_reap(&self) {
         self.storage.borrow_mut().enter();
         self.reap();
     }
 
-    /// Completes everything that is over. Looking for splices may come upon plans and the other way
-    /// round, and the ring's descriptor tells of each once, so this ends when no outcome is left.
+    /// Completes every plan and splice that has finished.
+    ///
+    /// While the ring looks for a finished splice it may collect finished plans, and the other way
+    /// round. Its descriptor signals each completion only once, so none may be left behind.
     fn reap(&self) {
-        while self.reap_plan() || self.reap_send() || self.has_outcomes() {}
+        loop {
+            let has_reaped = self.reap_plan() || self.reap_splice();
+            if !has_reaped && !self.has_outcomes() {
+                return;
+            }
+        }
     }
 
     fn has_outcomes(&self) -> bool {
         self.storage.borrow_mut().below().ring().is_some_and(|ring| ring.has_outcomes())
     }
 
+    /// Completes one finished plan. Returns whether there was one.
     fn reap_plan(&self) -> bool {
-        let finished = self.storage.borrow_mut().reap(false);
+        let wait = false;
+        let finished = self.storage.borrow_mut().reap(wait);
         let Some(finished) = finished else { return false };
         self.finish(finished);
         true
     }
 
-    fn reap_send(&self) -> bool {
+    /// Completes one finished splice. Returns whether there was one.
+    fn reap_splice(&self) -> bool {
         let sent = self.storage.borrow_mut().below().ring().and_then(RingDisk::reap_send);
         let Some(sent) = sent else { return false };
-        let waits = self.sends.borrow_mut().remove(&sent.token);
-        let waits = waits.expect("every splice was started here");
-        if let Some(file) = waits.held {
+        let splice = self.splices.borrow_mut().remove(&sent.token);
+        let splice = splice.expect("every splice was started here");
+        if let Some(file) = splice.held_file {
             self.storage.borrow_mut().release(file);
         }
-        // The connection may be gone; the splice is over all the same.
-        let _ = waits.outcome.send(sent.result);
+        // The connection may be gone.
+        let _ = splice.outcome.send(sent.result);
         true
     }
 
-    /// With plain files, other threads wait for the syncs of appends from now on.
+    /// With plain files, moves the syncs of appends to other threads from now on.
     pub fn sync_in_pool(&self) {
         if let Storage::Plain(plain) = self.storage.borrow_mut().below() {
             plain.sync_appends_in_background();
         }
     }
 
-    /// A descriptor of an open file, for another thread.
+    /// Returns a new descriptor for an open file, for use on another thread.
     pub(crate) fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
-        let lent = match self.storage.borrow_mut().below() {
+        let descriptor = match self.storage.borrow_mut().below() {
             Storage::Ring(ring) => ring.lend(file),
             Storage::Plain(plain) => plain.lend(file),
         };
         self.reap();
-        lent
+        descriptor
     }
 
-    /// Starts a splice of a file's bytes to a socket; `None` when they have to be copied, for want
-    /// of a large pipe or of room for open files.
+    /// Starts a splice of a file's bytes to a socket. Returns `None` if the bytes have to be copied
+    /// instead, because there is no ring, no large pipe, or no room for another open file.
     pub fn send_slice(
         &self,
         slice: &ReadSlice,
         socket: &Rc<OwnedFd>,
     ) -> Option<oneshot::Receiver<Result<(), SendError>>> {
         let mut storage = self.storage.borrow_mut();
-        let held = slice.pin().map(|pin| pin.file);
-        if !storage.below().ring()?.has_large_pipe() || held.is_some_and(|it| !storage.hold(it)) {
+        let held_file = slice.pin().map(|pin| pin.file);
+        if !storage.below().ring()?.has_large_pipe() {
             return None;
         }
+        if let Some(file) = held_file
+            && !storage.hold(file)
+        {
+            return None;
+        }
+
         let token = self.read_number();
-        let (outcome, receiver) = oneshot::channel();
-        self.sends.borrow_mut().insert(token, Sending { _socket: socket.clone(), held, outcome });
+        let (sender, receiver) = oneshot::channel();
+        let splice = Splice { _socket: socket.clone(), held_file, outcome: sender };
+        self.splices.borrow_mut().insert(token, splice);
+
         let ring = storage.below().ring().expect("it has pipes");
         ring.send_slice(slice.source(), slice.at, slice.length, socket.as_fd(), token);
         drop(storage);
@@ -731,15 +821,15 @@ impl Core {
         Some(receiver)
     }
 
-    /// The number of a read that is told apart from all others.
+    /// Returns a new token, which identifies one read or splice.
     pub(crate) fn read_number(&self) -> u64 {
         let token = self.next_token.get();
         self.next_token.set(token + 1);
         token
     }
 
-    /// Waits until nothing of any partition is staged or in flight; returns those that are left:
-    /// while one was waited for, another may have become busy again, or be gone.
+    /// Waits until no partition has anything staged or in flight, and returns the partitions that
+    /// exist then. During the wait for one partition, another may become busy again or be removed.
     async fn all_drained(&self) -> Vec<Rc<PartitionCell>> {
         loop {
             let cells = self.cells();
@@ -752,9 +842,10 @@ impl Core {
         }
     }
 
-    /// Waits until nothing of the partition is staged or in flight.
+    /// Waits until the partition has nothing staged or in flight.
     pub(crate) async fn drained(&self, cell: &Rc<PartitionCell>) {
         while cell.is_busy() {
+            // Even an empty change gets the log's staged batches planned in this turn.
             self.change(cell, |_| ());
             cell.until_idle().await;
         }

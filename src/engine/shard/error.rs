@@ -1,4 +1,4 @@
-//! Why an engine can't do what it was asked for.
+//! The errors of an engine.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use crate::format::properties::MetaPropertiesError;
 use crate::log::{JournalError, OpenError};
 use crate::ring::RingError;
 
-/// Why an engine or a partition of it could not be had.
+/// A failure to start an engine, or to create, open or delete one of its partitions.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// [`Engine::close`](crate::Engine::close) was called.
@@ -18,7 +18,7 @@ pub enum EngineError {
     /// io_uring is refused.
     #[error(transparent)]
     Ring(#[from] RingError),
-    /// The shard's runtime or a descriptor of it.
+    /// The shard's runtime, or a descriptor that it watches, can't be set up.
     #[error("cannot set up the shard's event loop: {0}")]
     Runtime(std::io::Error),
     /// A step on the partition's files failed.
@@ -26,40 +26,40 @@ pub enum EngineError {
     Disk {
         /// The partition's directory.
         directory: PathBuf,
-        /// What went wrong.
+        /// The error of the step.
         error: DiskError,
     },
     /// An existing log can't be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A journal that was left can't be replayed, or one that was made can't be opened.
+    /// The journal of the last run can't be replayed, or the new journal can't be opened.
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// Another process works on the data directory.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// The data directory, or what names a partition in it, can't be had.
+    /// The data directory, or a directory or metadata file in it, can't be used.
     #[error("{}: {error}", .path.display())]
     Directory {
-        /// Which directory or file.
+        /// The directory or file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
-    /// `meta.properties` of the data directory makes no sense.
+    /// The data directory's `meta.properties` is invalid.
     #[error("{}: {error}", .path.display())]
     Properties {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The fault in the file.
         error: MetaPropertiesError,
     },
-    /// A partition's directory holds no `partition.metadata` that makes sense.
+    /// A partition's directory has no valid `partition.metadata`.
     #[error("{}: {error}", .path.display())]
     Metadata {
         /// The partition's directory.
         path: PathBuf,
-        /// What is wrong with the file.
+        /// The fault in the file.
         error: PartitionMetadataError,
     },
 }

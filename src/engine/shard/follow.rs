@@ -1,4 +1,4 @@
-//! Following a partition: its batches one after the other, waiting for more at the end.
+//! Follows a partition: returns its batches in order, and waits for more at the end of the log.
 
 use bytes::BytesMut;
 
@@ -8,64 +8,70 @@ use crate::shard::partition::Partition;
 use crate::shard::reader::ReadError;
 use crate::units::{ByteCount, Offset, Position};
 
-/// How much is read at a time, but for a batch that is larger.
+/// The size of one read. A larger batch is still read whole.
 const READ_BYTES: ByteCount = ByteCount(1 << 20);
 
-/// A reader that goes on for ever; made by [`Partition::follow`].
+/// The error for a batch that can't be decoded. The batch's position is not known here.
+const UNREADABLE: ReadError = ReadError::Corrupt { at: Position(0) };
+
+/// A reader that never ends. [`Partition::follow`] creates it.
 pub struct Follow {
     partition: Partition,
-    /// First offset that has not been handed out.
+    /// The first offset that has not been returned.
     next: Offset,
-    /// Whole batches that were read and not handed out.
-    read: BytesMut,
+    /// Whole batches that were read and not yet returned.
+    buffer: BytesMut,
 }
 
 impl Partition {
-    /// Follows the partition from the batch that holds `offset` on. The end is no end: there
-    /// [`Follow::next`] waits until more is visible, which is when its appender is answered.
+    /// Follows the partition, beginning with the batch that holds `offset`. At the end of the log,
+    /// [`Follow::next`] waits for a new batch, which becomes visible when it is acknowledged.
     pub fn follow(&self, offset: Offset) -> Follow {
-        Follow { partition: self.clone(), next: offset, read: BytesMut::new() }
+        Follow { partition: self.clone(), next: offset, buffer: BytesMut::new() }
     }
 }
 
 impl Follow {
-    /// The next batch, as soon as there is one. The first may begin before the offset asked for,
-    /// since a batch is never split. Damaged batches are reported in `lost.jsonl` and left out.
+    /// Returns the next batch as soon as there is one. The first batch may begin before the
+    /// requested offset, since a batch is never split. Damaged batches are reported in `lost.jsonl`
+    /// and left out.
     ///
     /// # Errors
-    /// As [`Partition::read`]: also when the partition stops serving, or when retention has
-    /// overtaken this reader. The next call tries the same offset again.
+    /// As [`Partition::read`], which includes a partition that stops serving and a reader that
+    /// retention has overtaken. The next call tries the same offset again.
     pub async fn next(&mut self) -> Result<RecordBatch, ReadError> {
-        match self.take().await {
-            Err(error) if error.shows_damage() => self.partition.distrust(),
-            outcome => return outcome,
+        match self.read_batch().await {
+            Err(error) if error.shows_damage() => {
+                // The second read checks the batches, and so finds and skips the damage.
+                self.partition.distrust();
+                self.read_batch().await
+            }
+            outcome => outcome,
         }
-        self.take().await
     }
 
-    async fn take(&mut self) -> Result<RecordBatch, ReadError> {
-        let mut beyond = self.next;
-        while self.read.is_empty() {
-            self.partition.changed(beyond).await;
-            // Should nothing stand there up to the high watermark, more is waited for.
-            beyond = beyond.max(self.partition.cursors().high_watermark);
-            self.read = self.partition.read(self.next, READ_BYTES).await?.into();
+    async fn read_batch(&mut self) -> Result<RecordBatch, ReadError> {
+        let mut awaited_offset = self.next;
+        while self.buffer.is_empty() {
+            self.partition.changed(awaited_offset).await;
+            // If the read finds no batch below the high watermark, the next wait is for more.
+            awaited_offset = awaited_offset.max(self.partition.cursors().high_watermark);
+            self.buffer = self.partition.read(self.next, READ_BYTES).await?.into();
         }
-        let limit = self.partition.config().decompressed_bytes_max;
-        let Ok(batch) = stored::take(&mut self.read, limit) else {
-            // So that the next call reads anew.
-            self.read.clear();
+
+        let decompressed_bytes_max = self.partition.config().decompressed_bytes_max;
+        let Ok(batch) = stored::take(&mut self.buffer, decompressed_bytes_max) else {
+            // The next call has to read from the log again.
+            self.buffer.clear();
             return Err(UNREADABLE);
         };
-        let last = batch.header().last_offset().ok_or(UNREADABLE)?;
-        self.next = Offset(last.0 + 1);
+        let last_offset = batch.header().last_offset().ok_or(UNREADABLE)?;
+        self.next = Offset(last_offset.0 + 1);
         Ok(batch)
     }
 
-    /// The first offset of the next batch, or one before it where offsets are missing.
+    /// The first offset of the next batch, or an earlier one if offsets are missing before it.
     pub fn position(&self) -> Offset {
         self.next
     }
 }
-
-const UNREADABLE: ReadError = ReadError::Corrupt { at: Position(0) };

@@ -1,45 +1,69 @@
-//! What a shard does while the disk is full: it deletes what it may without waiting, and spends the
-//! reserve on the few writes that freeing space and reading depend on.
+//! Handles a full disk. The shard deletes what it may without the usual delays, and spends the
+//! reserve on the few writes that are needed to free space and to keep consumers reading.
+//!
+//! The *reserve* is a file that only occupies space. Through a [`Loan`] it is given up piece by
+//! piece until a write succeeds, and it is taken back once there is space again. *Headroom* is
+//! space that is allocated beyond the end of a log's files, where no other program can take it.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::disk::DiskError;
 use crate::disk::reserve::{Loan, Need, allocate_ahead};
+use crate::disk::{DiskError, Plan};
 use crate::log::{Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
-use crate::shard::engine::Core;
-use crate::shard::engine::now;
-use crate::shard::partition::Partition;
-use crate::shard::partition::PartitionCell;
-use crate::units::{ByteCount, Timestamp, u64_of};
+use crate::shard::background_tasks::Deletable;
+use crate::shard::engine::{Core, now};
+use crate::shard::partition::{Partition, PartitionCell};
+use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
-/// Blocks that are allocated beyond the end of a log which has to take appends on a full disk. No
-/// other program can take these. They are renewed when half are used.
+/// The headroom of a log that has to take appends on a full disk. It is renewed when half is used.
 const HEADROOM_BYTES: u64 = 128 << 10;
 
-/// A coordinator's log gets as much as it has, but at least this: most are hardly used.
+/// The least headroom of a coordinator's log. Most of these logs are hardly used, so their headroom
+/// follows their size, up to [`HEADROOM_BYTES`].
 const HEADROOM_BYTES_MIN: u64 = 16 << 10;
 
-/// After so many looks at a full disk, retention no longer waits for `log.initial.task.delay.ms`.
-/// That is the time to correct a wrong retention, which a short lack of space must not end.
-pub(super) const FULL_LOOKS_MAX: u32 = 10;
+/// After this many consecutive checks have found the disk full, retention no longer waits for
+/// `log.initial.task.delay.ms`. That delay gives an operator time to correct a wrong retention
+/// setting, so a brief lack of space must not end it.
+pub(super) const FULL_CHECKS_MAX: u32 = 10;
+
+/// A log resumes only after its failed append is aborted in the journal. The wait for that takes at
+/// most this many pauses of [`ABORT_PAUSE`].
+const ABORT_PAUSES_MAX: u32 = 500;
+const ABORT_PAUSE: Duration = Duration::from_millis(10);
+
+/// The extent of a log's headroom.
+#[derive(Clone, Copy)]
+pub(crate) struct Headroom {
+    /// The base offset of the segment that has the headroom.
+    segment: Offset,
+    /// The end of the allocated blocks in the segment's `.log` file.
+    end: Position,
+}
 
 impl Core {
-    /// Runs about once a second. While the disk is full, retention does not wait for its interval,
-    /// nor deleted files for their delay.
+    /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
+    /// While the disk is full, retention does not wait for its interval, and deleted files do not
+    /// wait for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {
-        let cells = self.active_cells();
+        let active_cells = self.active_cells();
         let reserve = self.background.reserve.get();
-        let has_run_out = cells.iter().any(|cell| lacks_space(cell));
-        if let Some(reserve) = reserve.filter(|_| has_run_out) {
+        let has_failed_write = active_cells.iter().any(|cell| lacks_space(cell));
+        if has_failed_write && let Some(reserve) = reserve {
             reserve.note_no_space();
         }
-        let is_full = has_run_out || reserve.is_some_and(|it| it.is_disk_full());
-        let looks = if is_full { self.background.full_looks.get().saturating_add(1) } else { 0 };
-        let was_full = 0 < self.background.full_looks.replace(looks);
-        let cells = if is_full || was_full { self.cells() } else { cells };
-        if FULL_LOOKS_MAX <= looks && !self.background.has_retained.get() {
+        let is_full = has_failed_write || reserve.is_some_and(|reserve| reserve.is_disk_full());
+
+        let previous_full_checks = self.background.full_disk_checks.get();
+        let was_full = previous_full_checks > 0;
+        let full_checks = if is_full { previous_full_checks.saturating_add(1) } else { 0 };
+        self.background.full_disk_checks.set(full_checks);
+
+        // When the disk is no longer full, every log has to get its deletion delay back.
+        let cells = if is_full || was_full { self.cells() } else { active_cells };
+        if full_checks >= FULL_CHECKS_MAX && !self.background.has_retained.get() {
             self.retain(now);
         }
         for cell in &cells {
@@ -50,45 +74,66 @@ impl Core {
             }
             self.store_catalog(cell);
             if is_full {
-                self.change(cell, |log| log.roll_if_unreadable(now));
-                self.delete_expired(cell, !self.background.has_retained.get(), now);
+                self.free_segments(cell, now);
             }
         }
-        if let Some(reserve) = reserve.filter(|it| is_full && it.is_wanted()) {
+
+        if is_full
+            && let Some(reserve) = reserve
+            && reserve.is_wanted()
+        {
             let mut loan = reserve.loan(Need::Serving, "groups and transactions");
-            for cell in cells.iter().filter(|cell| cell.is_coordinators.get()) {
-                self.keep_writable(cell, &mut loan, now);
+            for cell in &cells {
+                if cell.is_coordinator_log.get() {
+                    self.keep_writable(cell, &mut loan, now);
+                }
             }
         }
     }
 
-    /// Takes back what was given up of the reserve; whether that was all of it.
+    /// Deletes as many segments of a log as it may. Before the first retention pass, readable
+    /// records stay.
+    fn free_segments(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
+        self.change(cell, |log| log.roll_if_unreadable(now));
+        let has_retained = self.background.has_retained.get();
+        let deletable = if has_retained { Deletable::Expired } else { Deletable::Unreadable };
+        self.delete_segments(cell, deletable, now);
+    }
+
+    /// Takes back the pieces of the reserve that were given up. Returns whether it got them all.
     pub(super) fn take_back_reserve(&self) -> bool {
-        self.background.reserve.get().is_none_or(|it| it.take_back())
+        self.background.reserve.get().is_none_or(|reserve| reserve.take_back())
     }
 
     /// Deletes all segments of a read-only log, which cannot roll.
     pub(super) fn delete_all(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        let count = u64_of(cell.log().segments().filter(|it| 0 < it.size.0).count());
-        let start = cell.log().cursors().log_start;
+        let segment_count = cell.log().segments().filter(|segment| segment.size.0 > 0).count();
+        let old_log_start = cell.log().cursors().log_start;
         if cell.log().remote_use() != RemoteUse::Off {
-            let end = cell.log().cursors().log_end;
-            // Records beyond the high watermark are refused, and the start then moves afterwards.
-            let _ = cell.log_mut().advance_log_start(end);
+            let log_end = cell.log().cursors().log_end;
+            // This fails if there are records beyond the high watermark. The log start offset
+            // then moves with the deletion.
+            let _ = cell.log_mut().advance_log_start(log_end);
             self.store_log_start(cell);
         }
+
         let mut loan = self.loan(Need::Freeing, "the deletion of an active segment");
         while self.in_turn(|logs| logs.may_resume(cell.number)) {
             match self.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
                 Ok(()) => {
-                    self.stats.segments_deleted.add(count);
+                    self.stats.segments_deleted.add(u64_of(segment_count));
                     self.sealed.borrow_mut().forget(cell.number);
                     break;
                 }
                 Err(OpenError::Disk { error, .. })
                     if error.is_shortage() && cell.log().can_sync_segments() =>
                 {
-                    if error != DiskError::NoSpace || !loan.as_mut().is_some_and(Loan::extend) {
+                    // The reserve helps only against a lack of space.
+                    if error != DiskError::NoSpace {
+                        break;
+                    }
+                    let has_more_space = loan.as_mut().is_some_and(Loan::extend);
+                    if !has_more_space {
                         break;
                     }
                 }
@@ -100,13 +145,15 @@ impl Core {
                 }
             }
         }
-        let offsets = cell.log().cursors().log_start.0 - start.0;
-        self.background.retention_log.borrow_mut().note(cell, offsets);
+
+        let deleted_offsets = cell.log().cursors().log_start.0 - old_log_start.0;
+        self.background.retention_log.borrow_mut().note(cell, deleted_offsets);
         self.in_turn(|logs| logs.follow_up(cell.number, now));
         self.queue_housekeeping(cell);
     }
 
-    /// Readers of a compaction's segments wait until all its names are changed.
+    /// Finishes the renames of an interrupted compaction. Readers of its segments wait until all
+    /// files have their new names.
     fn finish_swap(&self, cell: &PartitionCell) {
         if !cell.log().is_swap_interrupted() {
             return;
@@ -114,11 +161,12 @@ impl Core {
         let Some(mut loan) = self.loan(Need::Freeing, "the end of a compaction") else { return };
         while cell.log().can_continue_swap() && loan.extend() {
             let plan = cell.log_mut().continue_swap();
-            self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
+            self.run_and_complete(cell, plan);
         }
     }
 
-    /// A tiered log deletes no segment until its epochs say where it starts.
+    /// Writes the leader epochs of a tiered log. Such a log deletes no segment until that file
+    /// records the log start offset.
     fn store_log_start(&self, cell: &PartitionCell) {
         if !cell.log().has_unwritten_log_start() {
             return;
@@ -126,11 +174,12 @@ impl Core {
         let Some(mut loan) = self.loan(Need::Freeing, "the start of a tiered log") else { return };
         while cell.log().has_unwritten_log_start() && loan.extend() {
             let plan = cell.log_mut().retry_epochs();
-            self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
+            self.run_and_complete(cell, plan);
         }
     }
 
-    /// Uploaded segments stay on the disk until the catalog lists them.
+    /// Writes a tiered log's catalog if the last attempt found no space. Uploaded segments stay on
+    /// the disk until the catalog lists them.
     fn store_catalog(&self, cell: &PartitionCell) {
         if !cell.log().catalog_lacks_room() {
             return;
@@ -138,90 +187,119 @@ impl Core {
         let Some(mut loan) = self.loan(Need::Freeing, "the catalog of a bucket") else { return };
         while cell.log().catalog_lacks_room() && loan.extend() {
             let plan = cell.log_mut().retry_catalog();
-            self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
+            self.run_and_complete(cell, plan);
         }
     }
 
-    /// A group cannot form or commit without its coordinator's log, so its consumers would stop.
-    /// The headroom comes before the first failure if it can: a resume writes several files, and
-    /// may lose each piece of the reserve to another program.
+    /// Runs a log's plan while the shard blocks, and hands the outcome to the log.
+    fn run_and_complete(&self, cell: &PartitionCell, plan: Plan) {
+        let finished = self.blocking(cell.number, |disk| disk.run(plan));
+        self.complete(finished);
+    }
+
+    /// Keeps a coordinator's log writable. Without that log a group cannot form or commit, so its
+    /// consumers would stop.
+    ///
+    /// If possible, the headroom is allocated before an append fails. Resuming a log writes several
+    /// files, and meanwhile another program may take each piece that the reserve gives up.
     fn keep_writable(&self, cell: &Rc<PartitionCell>, loan: &mut Loan, now: Timestamp) {
         if lacks_space(cell) {
-            self.resume_on(cell, loan, ByteCount(0), now);
+            self.resume_with_loan(cell, loan, ByteCount(0), now);
         } else if cell.log().state() == LogState::Serving {
-            while !cell.allocate_headroom(ByteCount(0)) && loan.extend() {}
+            cell.allocate_headroom(ByteCount(0), loan);
         }
     }
 
-    /// Resumes a read-only log in space from the reserve, with headroom for so many bytes. Returns
-    /// whether it serves.
-    fn resume_on(
+    /// Resumes a read-only log with space from the reserve, and allocates `bytes` plus the
+    /// headroom. Returns whether the log serves.
+    fn resume_with_loan(
         &self,
         cell: &Rc<PartitionCell>,
         loan: &mut Loan,
         bytes: ByteCount,
         now: Timestamp,
     ) -> bool {
-        let is_serving = || cell.log().state() == LogState::Serving;
         while self.in_turn(|logs| logs.may_resume(cell.number)) && loan.extend() {
-            if self.resume_one(cell, now) != Some(DiskError::NoSpace) {
+            let shortage = self.resume_one(cell, now);
+            if shortage != Some(DiskError::NoSpace) {
                 break;
             }
         }
-        while is_serving() && !cell.allocate_headroom(bytes) && loan.extend() {}
-        is_serving()
+
+        let is_serving = cell.log().state() == LogState::Serving;
+        if is_serving {
+            cell.allocate_headroom(bytes, loan);
+        }
+        is_serving
     }
 
+    /// Opens a loan from the reserve, if the shard has a reserve.
     fn loan(&self, need: Need, purpose: &'static str) -> Option<Loan> {
-        self.background.reserve.get().map(|it| it.loan(need, purpose))
+        self.background.reserve.get().map(|reserve| reserve.loan(need, purpose))
     }
 }
 
 impl PartitionCell {
-    /// Whether the blocks for so many more bytes are allocated.
-    fn allocate_headroom(&self, bytes: ByteCount) -> bool {
-        let headroom = match self.is_coordinators.get() {
-            true => self.log().size().0.clamp(HEADROOM_BYTES_MIN, HEADROOM_BYTES),
-            false => HEADROOM_BYTES,
+    /// Allocates `bytes` plus the headroom. Extends the loan until that succeeds or the reserve
+    /// gives no more.
+    fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
+        while !self.try_allocate_headroom(bytes) {
+            if !loan.extend() {
+                return;
+            }
+        }
+    }
+
+    /// Allocates `bytes` plus the headroom beyond the end of the log, unless `bytes` plus half the
+    /// headroom are still allocated. Returns `false` if there is no space.
+    fn try_allocate_headroom(&self, bytes: ByteCount) -> bool {
+        let headroom_bytes = if self.is_coordinator_log.get() {
+            self.log().size().0.clamp(HEADROOM_BYTES_MIN, HEADROOM_BYTES)
+        } else {
+            HEADROOM_BYTES
         };
-        let growth = self.log().growth(ByteCount(bytes.0 + headroom));
-        let (log, at, length) = growth[0];
-        let needed = at + ByteCount(bytes.0 + headroom / 2);
-        if self.headroom.get().is_some_and(|(base, end)| base == log.base && needed <= end) {
+        // The first range is in the `.log` file, and the others are in the indexes.
+        let ranges = self.log().growth(ByteCount(bytes.0 + headroom_bytes));
+        let (log_file, log_file_end, log_file_growth) = ranges[0];
+
+        let needed_end = log_file_end + ByteCount(bytes.0 + headroom_bytes / 2);
+        if let Some(headroom) = self.headroom.get()
+            && headroom.segment == log_file.base
+            && needed_end <= headroom.end
+        {
             return true;
         }
-        let is_allocated = growth.into_iter().all(|(file, at, length)| {
-            allocate_ahead(&self.directory.join(file.to_string()), at, length)
-        });
-        if is_allocated {
-            self.headroom.set(Some((log.base, at + length)));
+
+        for (file, at, length) in ranges {
+            let path = self.directory.join(file.to_string());
+            if !allocate_ahead(&path, at, length) {
+                return false;
+            }
         }
-        is_allocated
+        let headroom = Headroom { segment: log_file.base, end: log_file_end + log_file_growth };
+        self.headroom.set(Some(headroom));
+        true
     }
 }
 
+/// Whether the log is read-only because a write has found no space.
 fn lacks_space(cell: &PartitionCell) -> bool {
     matches!(cell.log().state(), LogState::ReadOnly(Cause::Write { error: DiskError::NoSpace, .. }))
 }
 
-/// A failed append is aborted in the journal before its log resumes. That is awaited in so many
-/// pauses of this length, at most.
-const ABORT_PAUSES_MAX: u32 = 500;
-const ABORT_PAUSE: Duration = Duration::from_millis(10);
-
 impl Partition {
-    /// Marks the log as a coordinator's, which takes appends at the reserve's cost.
+    /// Marks the log as a coordinator's. On a full disk such a log gets space from the reserve.
     pub(crate) fn keep_writable(&self) {
-        self.cell.is_coordinators.set(true);
+        self.cell.is_coordinator_log.set(true);
     }
 
-    /// Allocates the blocks for so many more bytes and the headroom, as far as there is space.
+    /// Allocates `bytes` plus the headroom, as far as there is space.
     pub(crate) fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
-        while !self.cell.allocate_headroom(bytes) && loan.extend() {}
+        self.cell.allocate_headroom(bytes, loan);
     }
 
-    /// After an append of so many bytes has found no space: makes room for another attempt.
-    /// Returns whether that is worthwhile.
+    /// Makes room after an append of `bytes` has found no space. Returns whether another attempt is
+    /// worthwhile.
     pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
         let Partition { core, cell, .. } = self;
         for _ in 0..ABORT_PAUSES_MAX {
@@ -229,10 +307,11 @@ impl Partition {
                 return false;
             }
             if !lacks_space(cell) {
-                return cell.log().append_refusal().is_none() && loan.extend();
+                let takes_appends = cell.log().append_refusal().is_none();
+                return takes_appends && loan.extend();
             }
             if core.in_turn(|logs| logs.may_resume(cell.number)) {
-                return core.resume_on(cell, loan, bytes, now());
+                return core.resume_with_loan(cell, loan, bytes, now());
             }
             tokio::time::sleep(ABORT_PAUSE).await;
         }

@@ -1,7 +1,8 @@
-//! The file of the shard's commit journal while the engine runs: opened, watched, emptied.
+//! The shard's commit journal while the engine runs: opening it, reporting its state, and emptying
+//! it at a clean stop. [`super::journals`] prepares the file before that.
 
-use crate::disk::Disk;
 use crate::disk::plain::path_of;
+use crate::disk::{Disk, DiskError};
 use crate::log::journal::{JournalCounters, JournalState};
 use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
@@ -10,24 +11,40 @@ use crate::shard::journals::{JournalFile, nonce};
 use crate::shard::write_behind::check_direct_writes;
 use crate::units::ByteCount;
 
-/// How the journal is, for whoever asks.
+/// A snapshot of the journal's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalStats {
-    /// What it has done.
+    /// The counts of the journal's work so far.
     pub counters: JournalCounters,
-    /// Bytes that a replay would look at.
+    /// The bytes that a replay would read.
     pub used: ByteCount,
-    /// Bytes that the journal can hold.
+    /// The bytes that the journal can hold.
     pub capacity: ByteCount,
-    /// Whether it takes plans.
+    /// Whether the journal takes appends.
     pub is_serving: bool,
 }
 
+/// The reason why a clean stop has left a journal that the next start needs.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CloseJournalError {
+    /// Some of the journal's batches are not yet durable in their segments.
+    #[error("it has records of partitions that are not synced")]
+    UnsyncedPartitions,
+    /// The write that empties the journal has failed.
+    #[error(transparent)]
+    Empty(DiskError),
+    /// The journal is empty, but could not be retired.
+    #[error(transparent)]
+    Retire(JournalError),
+}
+
 impl JournalFile {
-    /// Opens a journal that was made ready, as user `owner` of a disk that is idle.
+    /// Opens a prepared journal on a disk that is idle. `owner` is the number that identifies the
+    /// journal's files and plans on that disk.
     ///
     /// # Errors
-    /// [`JournalError::Disk`]; it must not be left aside then, having been announced.
+    /// [`JournalError::Disk`]. The caller must not continue without the journal, because its use
+    /// has already been announced.
     pub fn open(self, disk: &mut dyn Disk, owner: u32) -> Result<Journal, JournalError> {
         let JournalFile { place, superblock, plan_bytes_max } = self;
         let directory = place.directory.to_path_buf();
@@ -45,20 +62,22 @@ impl JournalFile {
 }
 
 impl Core {
-    /// Opens the journal; before the first log.
+    /// Opens the journal. This must happen before the shard gets its first log.
     pub fn use_journal(&self, file: JournalFile) -> Result<(), JournalError> {
         assert!(self.cells().is_empty(), "a log would be lost");
         let owner = self.next_number();
         let path = path_of(&file.place);
         let journal = self.blocking(owner, |disk| file.open(disk, owner))?;
-        let preparation = journal.write_behind_plan();
+        let write_behind_plan = journal.write_behind_plan();
         let mut logs = Logs::new(Some(journal));
-        if let Some(wanted) = self.options.write_behind
+        if let Some(write_behind) = self.options.write_behind
             && check_direct_writes(&path).is_ok()
         {
-            // A full disk may have no room for a folder, and must not keep the shard from starting.
-            match self.blocking(owner, |disk| disk.run(preparation)).result {
-                Ok(()) => logs.write_behind(wanted.limits()),
+            // The plan creates a folder. A full disk may have no room for that, and must not keep
+            // the shard from starting.
+            let finished = self.blocking(owner, |disk| disk.run(write_behind_plan));
+            match finished.result {
+                Ok(()) => logs.write_behind(write_behind.limits()),
                 Err(failure) => logger::warn!(
                     "{}: {}; segments are written through the page cache until the next start",
                     path.display(),
@@ -70,12 +89,13 @@ impl Core {
         Ok(())
     }
 
-    /// Says so when the journal has gone out of use, or is back.
-    pub(crate) fn say_frozen(&self) {
+    /// Logs a line if the journal has gone out of use or come back since the last call.
+    pub(crate) fn log_journal_state_change(&self) {
         let logs = self.logs.borrow();
         let Some(journal) = logs.journal() else { return };
         let is_frozen = matches!(journal.state(), JournalState::Frozen(_));
-        if self.is_journal_frozen.replace(is_frozen) == is_frozen {
+        let was_frozen = self.is_journal_frozen.replace(is_frozen);
+        if is_frozen == was_frozen {
             return;
         }
         let path = journal.place().directory.join(&*journal.place().name);
@@ -89,35 +109,43 @@ impl Core {
         }
     }
 
-    /// Empties the journal at a clean stop. Says why it could not be.
-    pub(crate) async fn close_journal(&self) -> Option<String> {
-        // A write of it may be planned, and leave with the end of this turn only.
+    /// Empties and closes the journal at a clean stop. The file is closed even if it could not be
+    /// emptied.
+    pub(super) async fn close_journal(&self) -> Result<(), CloseJournalError> {
+        // A write to the journal may be planned, and is submitted only at the end of this turn.
         while self.logs.borrow().wants_end() {
             tokio::task::yield_now().await;
         }
-        let (owner, is_writing) =
-            self.logs.borrow().journal().map(|it| (it.owner(), it.is_writing()))?;
-        if is_writing && let Some(finished) = self.blocking(owner, |disk| disk.reap(true)) {
-            self.complete(finished);
+        let Some(owner) = self.logs.borrow().journal().map(Journal::owner) else { return Ok(()) };
+        let is_writing = self.logs.borrow().journal().is_some_and(Journal::is_writing);
+        if is_writing {
+            let wait = true;
+            if let Some(finished) = self.blocking(owner, |disk| disk.reap(wait)) {
+                self.complete(finished);
+            }
         }
-        let failure = self.empty_journal(owner);
-        // This ends the lock, which the next engine of this process may wait for.
-        let close = self.logs.borrow().journal()?.close_plan();
-        self.blocking(owner, |disk| disk.run(close));
-        failure
+
+        let result = self.empty_journal(owner);
+
+        // Closing the file releases its lock, which the next engine of this process may wait for.
+        let Some(close_plan) = self.logs.borrow().journal().map(Journal::close_plan) else {
+            return Ok(());
+        };
+        self.blocking(owner, |disk| disk.run(close_plan));
+        result
     }
 
-    fn empty_journal(&self, owner: u32) -> Option<String> {
+    fn empty_journal(&self, owner: u32) -> Result<(), CloseJournalError> {
         let Some(plan) = self.in_turn(|logs| logs.journal_mut()?.close(nonce())) else {
-            return Some("it has records of partitions that are not synced".to_owned());
+            return Err(CloseJournalError::UnsyncedPartitions);
         };
         let finished = self.blocking(owner, |disk| disk.run(plan));
-        let failure = finished.result.err().map(|failure| failure.error.to_string());
+        let result = finished.result.map_err(|failure| CloseJournalError::Empty(failure.error));
         self.complete(finished);
-        failure
+        result
     }
 
-    /// How the journal is; `None` where there is none.
+    /// The journal's state, or `None` if the shard has no journal.
     pub(crate) fn journal_stats(&self) -> Option<JournalStats> {
         let logs = self.logs.borrow();
         let journal = logs.journal()?;

@@ -1,5 +1,7 @@
-//! Before the shards start: the journals of a data directory are replayed and made ready, if
-//! writing to them in place is of any use there.
+//! Prepares the commit journals of a data directory before the shards start.
+//!
+//! The journals of the last run are replayed first. A probe then measures whether a durable write
+//! in place is faster here than an append with a sync. If it is, each shard gets a journal.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,22 +31,22 @@ use crate::units::{ByteCount, Position, TopicId, u64_of};
 /// Whether a journal is wanted (`journal.enable`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum JournalMode {
-    /// Where it is faster than syncing each file.
+    /// Use a journal where it is faster than syncing each file.
     Auto,
-    /// Wherever it is possible.
+    /// Use a journal wherever that is possible.
     Always,
-    /// Not at all.
+    /// Use no journal.
     Never,
 }
 
-/// How journals are made.
+/// The settings for the commit journals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalOptions {
-    /// Whether.
+    /// Whether journals are used.
     pub mode: JournalMode,
-    /// Length of each shard's file.
+    /// The length of each shard's journal file.
     pub bytes: ByteCount,
-    /// Larger plans sync their own files.
+    /// The largest append plan that goes through the journal. Larger plans sync their own files.
     pub plan_bytes_max: ByteCount,
 }
 
@@ -61,55 +63,61 @@ impl Default for JournalOptions {
 /// A journal that is ready to be written to.
 #[derive(Clone, Debug)]
 pub struct JournalFile {
-    /// Where it lies.
+    /// The file's directory and name.
     pub place: Place,
-    /// What its beginning says.
+    /// The header at the beginning of the file.
     pub superblock: Superblock,
-    /// Larger plans sync their own files.
+    /// The largest append plan that goes through the journal. Larger plans sync their own files.
     pub plan_bytes_max: ByteCount,
 }
 
-/// What the shards start with.
+/// The result of [`start`].
 #[derive(Default)]
 pub struct Journals {
     /// Whether the last run has left nothing to replay.
     pub were_empty: bool,
-    /// What came of the replay.
+    /// The result of the replay.
     pub replayed: JournalReplay,
-    /// One for each shard; none where journals aren't used.
+    /// One file for each shard, or none if journals aren't used.
     pub files: Vec<JournalFile>,
-    /// How the device mode's acknowledgements are made durable here, in a line.
+    /// A line for the process's log that says how appends in the device mode are made durable.
     pub line: String,
 }
 
-/// What the probe measured: the fastest try of each way, since a disturbance only ever adds time.
+/// The times of two ways to write a block durably. Each is the fastest of several attempts, since
+/// a disturbance only ever adds time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalProbe {
-    /// A block written in place, durably.
+    /// The time of a durable write in place.
     pub in_place: Duration,
-    /// A block appended to a file, and an fdatasync.
+    /// The time of an append to a file, followed by an fdatasync.
     pub appended: Duration,
 }
 
 impl JournalProbe {
-    /// One write in place stands for the syncs of many files: near a tie the journal is taken. A
-    /// directory that has journals keeps them unless they lose by far, so that the choice doesn't
-    /// change from start to start with what else the disk has to do.
+    /// Whether writing in place is too slow for a journal.
+    ///
+    /// One write in place replaces the syncs of many files, so the journal wins a near tie. A
+    /// directory that has journals keeps them unless they lose by far, so that other load on the
+    /// disk doesn't change the choice from one start to the next.
     fn is_in_place_slower(&self, has_journals: bool) -> bool {
         let limit = if has_journals { self.appended * 5 } else { self.appended * 5 / 4 };
-        limit < self.in_place
+        self.in_place > limit
     }
 
-    fn best(self, other: JournalProbe) -> JournalProbe {
-        let in_place = self.in_place.min(other.in_place);
-        JournalProbe { in_place, appended: self.appended.min(other.appended) }
+    /// Takes the shorter time for each way of writing.
+    fn fastest(self, other: JournalProbe) -> JournalProbe {
+        JournalProbe {
+            in_place: self.in_place.min(other.in_place),
+            appended: self.appended.min(other.appended),
+        }
     }
 }
 
-/// Why small plans sync their own files.
+/// The reason why no journal is used, so that even small plans sync their own files.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NoJournal {
-    /// It isn't wanted.
+    /// The settings turn the journal off.
     #[error("journal.enable is false")]
     Disabled,
     /// The file system never writes in place.
@@ -118,35 +126,41 @@ pub enum NoJournal {
     /// `O_DIRECT` is refused.
     #[error("the file system refuses direct writes ({0})")]
     Refused(DiskError),
-    /// It can't be tried.
+    /// The probe has failed for another reason.
     #[error("it can't be tried: {0}")]
     Untried(DiskError),
-    /// The probe says that it doesn't pay.
+    /// The probe has found that a journal would be slower.
     #[error(
         "the fastest direct write took {} us, the fastest append {} us; journal.enable=true \
          uses the journal all the same",
         .0.in_place.as_micros(), .0.appended.as_micros()
     )]
     Slower(JournalProbe),
-    /// The file can't be made.
+    /// A journal file can't be created.
     #[error("{0}")]
     Failed(#[from] JournalError),
 }
 
-/// Numbers of a disk's users that no log has: these disks are used for nothing else.
-const OWNER: u32 = 0;
-const PROBE: u32 = 1;
-/// How often each way is tried in a round.
-const PROBES: usize = 9;
+// The owner numbers of this module's plans and files. They can't collide with the number of a log,
+// because the disks here are used for nothing else.
+const JOURNAL_OWNER: u32 = 0;
+const PROBE_OWNER: u32 = 1;
+
+/// The number of times that one probe tries each way of writing.
+const ATTEMPTS_PER_PROBE: usize = 9;
+/// The number of probes after which the journal is rejected as too slow.
 const PROBE_ROUNDS_MAX: usize = 5;
+/// The starting value for [`JournalProbe::fastest`].
 const UNMEASURED: JournalProbe = JournalProbe { in_place: Duration::MAX, appended: Duration::MAX };
+/// The limit on the open files of this module's disks.
 const FILES_MAX: usize = 1 << 16;
 
-/// Replays the journals that are there, whatever the options say now, and makes one ready for each
-/// shard. The caller holds the directory's lock.
+/// Replays the existing journals, whatever the options say now, and prepares one for each shard.
+/// The caller holds the directory's lock.
 ///
 /// # Errors
-/// [`JournalError`]: records may be in a journal and nowhere else, so nothing may be served.
+/// [`JournalError`] if the replay fails. Records may then be only in a journal, so nothing may be
+/// served.
 pub fn start(
     root: &Path,
     directory: DirectoryId,
@@ -154,186 +168,204 @@ pub fn start(
     options: JournalOptions,
     part_bytes_max: usize,
 ) -> Result<Journals, JournalError> {
-    let replayed = replay_within(root, directory, shards, part_bytes_max)?;
-    let (files, line) = match prepare_journals(root, directory, shards, options) {
-        Ok((files, probed)) => {
+    let replayed = replay_in_parts(root, directory, shards, part_bytes_max)?;
+    let were_empty = replayed.is_uneventful();
+
+    match prepare_journals(root, directory, shards, options) {
+        Ok((files, probe)) => {
             let mib = options.bytes.0 >> 20;
-            let direct = probed.in_place.as_micros();
-            let append = probed.appended.as_micros();
+            let direct_us = probe.in_place.as_micros();
+            let append_us = probe.appended.as_micros();
             let line = format!(
                 "small appends share one journal write, {mib} MiB per shard (a direct write takes \
-                 {direct} us here, an append with fdatasync {append} us)"
+                 {direct_us} us here, an append with fdatasync {append_us} us)"
             );
-            (files, line)
+            Ok(Journals { were_empty, replayed, files, line })
         }
         Err(reason) => {
-            // A replay for no shard removes them all.
+            // A replay for zero shards removes all journals.
             if let Err(error) = replay_journals(root, directory, 0) {
                 logger::warn!("{}: empty journals can't be removed: {error}", root.display());
             }
-            (Vec::new(), format!("each file is synced by itself; no journal: {reason}"))
+            let line = format!("each file is synced by itself; no journal: {reason}");
+            Ok(Journals { were_empty, replayed, files: Vec::new(), line })
         }
-    };
-    Ok(Journals { were_empty: replayed.is_uneventful(), replayed, files, line })
+    }
 }
 
-/// Replays all journals in a directory, whoever wrote them, leaves them empty, and logs what came
-/// of it.
+/// Replays all journals in a directory, whoever wrote them, and logs the result. The journals are
+/// empty afterwards.
 ///
 /// # Errors
-/// [`JournalError`]: what is in the journals could not be put in place, and they are as they were.
+/// [`JournalError`] if the journals' batches could not be written to their segments. The journals
+/// are unchanged then.
 pub fn replay_journals(
     root: &Path,
     directory: DirectoryId,
     shards: u32,
 ) -> Result<JournalReplay, JournalError> {
-    replay_within(root, directory, shards, REPLAY_PART_BYTES_MIN)
+    replay_in_parts(root, directory, shards, REPLAY_PART_BYTES_MIN)
 }
 
-fn replay_within(
+/// Like [`replay_journals`], with a limit on the part of the journals that is replayed at a time.
+fn replay_in_parts(
     root: &Path,
     directory: DirectoryId,
     shards: u32,
     part_bytes_max: usize,
 ) -> Result<JournalReplay, JournalError> {
-    let mut disk =
-        Reopening::new(recovery_disk(FILES_MAX, None), limits::read().descriptors_for_files());
-    // Without, the files are synced one after the other.
+    let plain_disk = recovery_disk(FILES_MAX, None);
+    let mut disk = Reopening::new(plain_disk, limits::read().descriptors_for_files());
+    // If this fails, the files are synced one after the other.
     let _ = disk.below().work_in_background(crate::ring::sync_range);
     if let Some(writeback) = disk.below().writeback() {
         writeback.set_writeback_priority(WritebackPriority::Full);
     }
     let replay = Replay { root: root.into(), directory, shards, nonce: nonce(), part_bytes_max };
-    let replayed = with_progress(|| replay.run(&mut disk, OWNER))?;
+    let replayed = with_progress_lines(|| replay.run(&mut disk, JOURNAL_OWNER))?;
+
     if replayed.is_lossy() {
         logger::error!("{replayed}");
     } else if !replayed.is_uneventful() {
         logger::info!("{replayed}");
     }
-    for conflict in replayed.conflicts.iter().filter(|it| it.folder.is_none()) {
-        logger::warn!("{}", conflict.with_advice());
+    for conflict in &replayed.conflicts {
+        if conflict.folder.is_none() {
+            logger::warn!("{}", conflict.with_advice());
+        }
     }
     Ok(replayed)
 }
 
-/// Ends a conflict in favour of its folder, see [`quarantine`]. The caller holds the directory's
-/// lock.
+/// Resolves a conflict between a journal and a partition's folder in favour of the folder. See
+/// [`quarantine`]. The caller holds the directory's lock.
 ///
 /// # Errors
-/// [`JournalError`]: the conflict remains.
+/// [`JournalError`]. The conflict remains then.
 pub fn quarantine_conflict(conflict: &Conflict) -> Result<String, JournalError> {
-    quarantine(&mut PlainDisk::new(FILES_MAX, None), OWNER, conflict)
+    quarantine(&mut PlainDisk::new(FILES_MAX, None), JOURNAL_OWNER, conflict)
 }
 
-/// A replay may wait long for a dead server's last write, and nothing else is logged meanwhile.
-fn with_progress<T>(replay: impl FnOnce() -> T) -> T {
-    const SAY_EVERY: Duration = Duration::from_secs(2);
-    let (_under_way, over) = mpsc::channel::<()>();
-    // Without a thread it is silent.
+/// Runs `replay` while another thread logs a line every few seconds. A replay may wait long for a
+/// dead server's last write, and nothing else is logged meanwhile.
+fn with_progress_lines<T>(replay: impl FnOnce() -> T) -> T {
+    const LINE_INTERVAL: Duration = Duration::from_secs(2);
+    // The thread ends when the sender is dropped at the end of this function.
+    let (_sender, receiver) = mpsc::channel::<()>();
+    // If the thread can't be started, the replay runs without these lines.
     let _ = thread_group::spawn(std::thread::Builder::new(), move || {
-        while over.recv_timeout(SAY_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+        while receiver.recv_timeout(LINE_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
             logger::warn!("recovering: the commit journals are being replayed");
         }
     });
     replay()
 }
 
-/// Whether the journals are as a stop in order leaves them. Changes nothing.
+/// Whether the journals are as a clean stop leaves them. Changes nothing.
 ///
 /// # Errors
-/// [`JournalError`]: one is missing, or another's.
+/// [`JournalError`] if a journal is missing or belongs to another directory.
 pub fn are_journals_retired(root: &Path, directory: DirectoryId) -> Result<bool, JournalError> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    are_retired(&mut disk, OWNER, &root.into(), directory)
+    are_retired(&mut disk, JOURNAL_OWNER, &root.into(), directory)
 }
 
-/// Every journal was emptied in a stop in order: none of them will be missed.
+/// Records that a clean stop has emptied every journal, so that the next start does not treat a
+/// missing journal as an error.
 ///
 /// # Errors
-/// [`JournalError`]: they will be, should they go.
+/// [`JournalError`]. The next start then still expects the journals.
 pub fn retire_journals(root: &Path) -> Result<(), JournalError> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    retire(&mut disk, OWNER, &root.into())
+    retire(&mut disk, JOURNAL_OWNER, &root.into())
 }
 
-/// Makes the journals of all shards ready, after [`replay_journals`].
+/// Prepares the journals of all shards. Call it after [`replay_journals`].
 ///
 /// # Errors
-/// [`NoJournal`]: the engine does without then.
+/// [`NoJournal`]. The engine then runs without journals.
 pub fn prepare_journals(
     root: &Path,
     directory: DirectoryId,
     shards: u32,
     options: JournalOptions,
 ) -> Result<(Vec<JournalFile>, JournalProbe), NoJournal> {
-    let probed = try_journal(root, options.mode)?;
+    let probe = try_journal(root, options.mode)?;
+
     let root: Arc<Path> = root.into();
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    let wanted = JournalLayout { directory, shards, length: options.bytes };
-    let superblocks = make(&mut disk, OWNER, &root, wanted, &mut nonce)?;
-    let place = |shard| Place { directory: root.clone(), name: file_name(shard).into() };
-    let file = |(shard, superblock)| JournalFile {
-        place: place(shard),
-        superblock,
-        plan_bytes_max: options.plan_bytes_max,
-    };
-    Ok(((0..).zip(superblocks).map(file).collect(), probed))
+    let layout = JournalLayout { directory, shards, length: options.bytes };
+    let superblocks = make(&mut disk, JOURNAL_OWNER, &root, layout, &mut nonce)?;
+
+    let mut files = Vec::new();
+    for (shard, superblock) in (0..).zip(superblocks) {
+        let place = Place { directory: root.clone(), name: file_name(shard).into() };
+        files.push(JournalFile { place, superblock, plan_bytes_max: options.plan_bytes_max });
+    }
+    Ok((files, probe))
 }
 
-/// Whether a journal is of use in a directory, by trying; nothing is left there.
+/// Finds out by a probe whether a journal should be used in a directory. Leaves no file there.
 ///
 /// # Errors
-/// [`NoJournal`]: why it isn't.
+/// [`NoJournal`] with the reason against a journal.
 pub fn try_journal(root: &Path, mode: JournalMode) -> Result<JournalProbe, NoJournal> {
     if mode == JournalMode::Never {
         return Err(NoJournal::Disabled);
     }
-    if let Some(name) = copy_on_write(root) {
+    if let Some(name) = copy_on_write_file_system(root) {
         return Err(NoJournal::CopyOnWrite(name));
     }
     if mode == JournalMode::Always {
         return probe_journal(root);
     }
-    choose(fs::is_file(root.join(file_name(0))), || probe_journal(root))
+    let has_journals = fs::is_file(root.join(file_name(0)));
+    choose(has_journals, || probe_journal(root))
 }
 
-/// Measures again before it says no.
+/// Accepts the journal as soon as the fastest times so far favour it. Rejects it only after
+/// [`PROBE_ROUNDS_MAX`] probes.
 fn choose(
     has_journals: bool,
     mut probe: impl FnMut() -> Result<JournalProbe, NoJournal>,
 ) -> Result<JournalProbe, NoJournal> {
-    let mut best = UNMEASURED;
+    let mut fastest = UNMEASURED;
     for _ in 0..PROBE_ROUNDS_MAX {
-        best = best.best(probe()?);
-        if !best.is_in_place_slower(has_journals) {
-            return Ok(best);
+        fastest = fastest.fastest(probe()?);
+        if !fastest.is_in_place_slower(has_journals) {
+            return Ok(fastest);
         }
     }
-    Err(NoJournal::Slower(best))
+    Err(NoJournal::Slower(fastest))
 }
 
-/// [`start`] for a directory that a program of its own works on, which cannot settle a conflict.
+/// Like [`start`], for a program that embeds the engine. Such a program cannot resolve a conflict
+/// between a journal and a partition's folder, so a conflict is an error.
 ///
 /// # Errors
-/// [`EngineError::Journal`]: what was left can't be put in place; [`EngineError::Directory`] and
-/// [`EngineError::Properties`]: whose journals they are can't be read.
+/// [`EngineError::Journal`] if the journals can't be replayed. [`EngineError::Directory`] or
+/// [`EngineError::Properties`] if the directory's id can't be read.
 pub(crate) fn for_shards(
     root: &Path,
     shards: u32,
     options: JournalOptions,
 ) -> Result<Journals, EngineError> {
-    let mut journals = start(root, directory_id(root)?, shards, options, REPLAY_PART_BYTES_MIN)?;
-    let mut conflicts = std::mem::take(&mut journals.replayed.conflicts).into_iter();
-    if let Some(error) = conflicts.find_map(|Conflict { file: path, folder, offset, .. }| {
-        Some(JournalError::Foreign { path, partition: folder?, offset })
-    }) {
-        return Err(error.into());
+    let directory = directory_id(root)?;
+    let mut journals = start(root, directory, shards, options, REPLAY_PART_BYTES_MIN)?;
+
+    let conflicts = std::mem::take(&mut journals.replayed.conflicts);
+    for conflict in conflicts {
+        if let Some(partition) = conflict.folder {
+            let path = conflict.file;
+            return Err(JournalError::Foreign { path, partition, offset: conflict.offset }.into());
+        }
     }
     logger::debug!("{}", journals.line);
     Ok(journals)
 }
 
-/// Makes the journal ready for a directory that one engine works on; `None` where it does without.
+/// Prepares the journal of a directory that has a single engine. Returns `None` if the engine is to
+/// run without a journal.
 ///
 /// # Errors
 /// [`EngineError::Journal`], [`EngineError::Directory`], [`EngineError::Properties`].
@@ -341,103 +373,115 @@ pub fn of_directory(
     root: &Path,
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
-    Ok(for_shards(root, 1, options)?.files.pop())
+    let mut journals = for_shards(root, 1, options)?;
+    Ok(journals.files.pop())
 }
 
-/// All zeros where there is no `meta.properties`: only a server makes one.
+/// Reads the directory's id from `meta.properties`. Only a server writes that file, and without it
+/// the id is all zeros.
 fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
+    const NO_ID: DirectoryId = DirectoryId([0; 16]);
     let path = root.join(properties::FILE_NAME);
-    let none = DirectoryId([0; 16]);
-    match fs::read(&path) {
-        Ok(bytes) => match properties::parse(&bytes) {
-            Ok(found) => Ok(found.directory_id.unwrap_or(none)),
-            Err(error) => Err(EngineError::Properties { path, error }),
-        },
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(none),
-        Err(error) => Err(EngineError::Directory { path, error }),
+    let bytes = match fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(NO_ID),
+        Err(error) => return Err(EngineError::Directory { path, error }),
+    };
+    match properties::parse(&bytes) {
+        Ok(meta_properties) => Ok(meta_properties.directory_id.unwrap_or(NO_ID)),
+        Err(error) => Err(EngineError::Properties { path, error }),
     }
 }
 
-/// Measures with two small files in a directory what a durable write in place costs, and what it is
-/// compared with.
+/// Times a durable write in place and an append with a sync, using two small files in `root`.
 ///
 /// # Errors
 /// [`NoJournal::Refused`], [`NoJournal::Untried`].
 pub fn probe_journal(root: &Path) -> Result<JournalProbe, NoJournal> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let place = |name: &str| Place { directory: root.into(), name: name.into() };
-    let in_place = place("in-place.journal.tmp");
+    let overwritten = place("in-place.journal.tmp");
     let appended = place("appended.journal.tmp");
-    let measured = measure(&mut disk, &in_place, &appended);
-    // What failed may have made neither.
-    let removed = [in_place, appended].map(|place| run(&mut disk, Step::Remove { place }));
-    let measured = measured?;
-    removed.into_iter().collect::<Result<(), _>>().map_err(NoJournal::Untried)?;
-    Ok(measured)
+    let measurement = measure(&mut disk, &overwritten, &appended);
+
+    // A failed measurement may not have created the files, so its error takes precedence.
+    let first_removal = run_step(&mut disk, Step::Remove { place: overwritten });
+    let second_removal = run_step(&mut disk, Step::Remove { place: appended });
+    let probe = measurement?;
+    first_removal.map_err(NoJournal::Untried)?;
+    second_removal.map_err(NoJournal::Untried)?;
+    Ok(probe)
 }
 
-/// Turn and turn about, so that a disturbance hits both.
+/// Alternates between the two ways of writing, so that a disturbance affects both.
 fn measure(
     disk: &mut PlainDisk,
-    in_place: &Place,
+    overwritten: &Place,
     appended: &Place,
 ) -> Result<JournalProbe, NoJournal> {
-    let mut run = |step| run(disk, step).map_err(NoJournal::Untried);
-    let refused = |error| match error {
-        NoJournal::Untried(error) => NoJournal::Refused(error),
-        other => other,
-    };
-    let written = file(0);
-    let direct = file(1);
-    let by_append = file(2);
-    // What a copy has left under these names may be read-only, or a link.
-    run(Step::Remove { place: in_place.clone() })?;
-    run(Step::Remove { place: appended.clone() })?;
-    run(Step::Create { file: written, place: in_place.clone() })?;
-    let zeros = Parts::from_iter([vec![0; PROBES * BLOCK_BYTES].into()]);
-    run(Step::Write { file: written, at: Position(0), parts: zeros })?;
-    run(Step::Sync { file: written })?;
-    run(Step::OpenDirect { file: direct, place: in_place.clone() }).map_err(refused)?;
-    run(Step::Create { file: by_append, place: appended.clone() })?;
-    let mut best = UNMEASURED;
+    let run = |disk: &mut PlainDisk, step| run_step(disk, step).map_err(NoJournal::Untried);
+    let run_direct = |disk: &mut PlainDisk, step| run_step(disk, step).map_err(NoJournal::Refused);
+    // The overwritten file is opened twice: once to fill it, and once for direct writes.
+    let buffered_file = probe_file(0);
+    let direct_file = probe_file(1);
+    let appended_file = probe_file(2);
+
+    // A copy of the directory may have left read-only files or links under these names.
+    run(disk, Step::Remove { place: overwritten.clone() })?;
+    run(disk, Step::Remove { place: appended.clone() })?;
+
+    run(disk, Step::Create { file: buffered_file, place: overwritten.clone() })?;
+    let zeros = Parts::from_iter([vec![0; ATTEMPTS_PER_PROBE * BLOCK_BYTES].into()]);
+    run(disk, Step::Write { file: buffered_file, at: Position(0), parts: zeros })?;
+    run(disk, Step::Sync { file: buffered_file })?;
+    run_direct(disk, Step::OpenDirect { file: direct_file, place: overwritten.clone() })?;
+    run(disk, Step::Create { file: appended_file, place: appended.clone() })?;
+
+    let mut fastest = UNMEASURED;
     let block = bytes::Bytes::from(vec![0; BLOCK_BYTES]);
-    for number in 0..PROBES {
+    for attempt in 0..ATTEMPTS_PER_PROBE {
+        let at = Position(u64_of(attempt * BLOCK_BYTES));
+
         let mut buffer = Box::new(Aligned::new(BLOCK_BYTES));
         buffer.set_length(BLOCK_BYTES);
-        let at = Position(u64_of(number * BLOCK_BYTES));
         let started = Instant::now();
-        run(Step::WriteDurable { file: direct, at, buffer }).map_err(refused)?;
-        let in_place = started.elapsed();
+        run_direct(disk, Step::WriteDurable { file: direct_file, at, buffer })?;
+        let in_place_time = started.elapsed();
+
         let parts = Parts::from_iter([block.clone()]);
         let started = Instant::now();
-        run(Step::Write { file: by_append, at, parts })?;
-        run(Step::Sync { file: by_append })?;
-        best = best.best(JournalProbe { in_place, appended: started.elapsed() });
+        run(disk, Step::Write { file: appended_file, at, parts })?;
+        run(disk, Step::Sync { file: appended_file })?;
+        let append_time = started.elapsed();
+
+        fastest = fastest.fastest(JournalProbe { in_place: in_place_time, appended: append_time });
     }
-    Ok(best)
+    Ok(fastest)
 }
 
-fn run(disk: &mut PlainDisk, step: Step) -> Result<(), DiskError> {
-    let tag = PlanTag { owner: PROBE, lane: Lane::Append, number: 0 };
-    disk.run(Plan { tag, steps: Steps::from_iter([step]) }).result.map_err(|failure| failure.error)
+fn run_step(disk: &mut PlainDisk, step: Step) -> Result<(), DiskError> {
+    let tag = PlanTag { owner: PROBE_OWNER, lane: Lane::Append, number: 0 };
+    let finished = disk.run(Plan { tag, steps: Steps::from_iter([step]) });
+    finished.result.map_err(|failure| failure.error)
 }
 
-fn file(number: u32) -> FileId {
-    FileId { owner: PROBE, number }
+fn probe_file(number: u32) -> FileId {
+    FileId { owner: PROBE_OWNER, number }
 }
 
-/// The name of a file system that puts what is overwritten elsewhere, so that "in place" costs what
-/// an append costs, or more.
-fn copy_on_write(root: &Path) -> Option<&'static str> {
-    let kinds: [(u32, &str); 5] = [
+/// Returns the name of the directory's file system if that puts overwritten blocks elsewhere. A
+/// write in place then costs as much as an append, or more.
+fn copy_on_write_file_system(root: &Path) -> Option<&'static str> {
+    let names_by_magic: [(u32, &str); 5] = [
         (0x9123_683e, "btrfs"),
         (0x2fc1_2fc1, "ZFS"),
         (0xca45_1a4e, "bcachefs"),
         (0xf2f5_2010, "F2FS"),
         (0x3434, "NILFS2"),
     ];
-    let found = file_system_type(root)?;
-    kinds.into_iter().find(|(kind, _)| *kind == found).map(|(_, name)| name)
+    let root_magic = file_system_type(root)?;
+    let (_, name) = names_by_magic.into_iter().find(|&(magic, _)| magic == root_magic)?;
+    Some(name)
 }
 
 /// A random number; see [`crate::format::journal::Generation`].
@@ -450,13 +494,16 @@ pub fn nonce() -> u64 {
 mod tests {
     use super::*;
 
-    /// Whether the journal is used when rounds measure these microseconds, the last one for good.
+    /// Whether the journal is chosen when the probes measure these times, in microseconds, for a
+    /// write in place and for an append. The last pair repeats for ever.
     fn check(has_journals: bool, rounds: &[(u64, u64)]) -> bool {
         let mut rounds = rounds.iter().chain(rounds.last().into_iter().cycle());
         let probe = || {
-            let round = <[u64; 2]>::from(*rounds.next().expect("it cycles"));
-            let [in_place, appended] = round.map(Duration::from_micros);
-            Ok(JournalProbe { in_place, appended })
+            let &(in_place_us, appended_us) = rounds.next().expect("it cycles");
+            Ok(JournalProbe {
+                in_place: Duration::from_micros(in_place_us),
+                appended: Duration::from_micros(appended_us),
+            })
         };
         choose(has_journals, probe).is_ok()
     }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::log::{AppendError, ReadLimit};
+use crate::log::{AppendError, PartitionLog, ReadLimit};
 use crate::shard::partition::Partition;
 use crate::shard::reader::ReadError;
 use crate::shard::slice::ReadSlice;
@@ -11,47 +11,52 @@ use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 #[doc(hidden)]
 impl Partition {
-    /// The epoch in which it takes own appends. A standalone partition always does.
+    /// The epoch in which the partition leads, or `None` if it does not lead. A standalone
+    /// partition always leads.
     pub fn leadership(&self) -> Option<LeaderEpoch> {
         self.cell.log().leadership()
     }
 
-    /// [`PartitionLog::lead`](crate::log::PartitionLog::lead). Producers that wait from the epoch
-    /// before go on waiting if it was leading then, since their batches stay where they are.
+    /// Makes the replica the leader in `epoch`, and returns the result of
+    /// [`PartitionLog::lead`]. If the replica also led in the
+    /// previous epoch, its producers keep waiting, since their batches stay where they are.
     pub fn lead(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        let is_new = self.leadership() != Some(epoch);
-        let start = self.cell.log_mut().lead(epoch)?;
-        if is_new {
+        let is_new_leadership = self.leadership() != Some(epoch);
+        let epoch_start = self.cell.log_mut().lead(epoch)?;
+        if is_new_leadership {
             self.cell.waiting.borrow_mut().interrupt_readers();
             self.core.queue_housekeeping(&self.cell);
         }
-        Some(start)
+        Some(epoch_start)
     }
 
-    /// Ends its leadership, if it has one. Whoever waits for an offset that is not reached gets
-    /// [`AppendError::not_leader`], because another leader may give it to other records.
+    /// Ends the partition's leadership, if it leads. A wait for an offset that is not yet reached
+    /// fails with [`AppendError::not_leader`], because another leader may assign that offset to
+    /// other records.
     pub fn resign(&self) {
-        if self.cell.log_mut().resign() {
+        let was_leading = self.cell.log_mut().resign();
+        if was_leading {
             self.cell.waiting.borrow_mut().interrupt_readers();
             self.cell.end_term(AppendError::not_leader());
         }
     }
 
-    /// [`PartitionLog::limit_high_watermark`](crate::log::PartitionLog::limit_high_watermark), and
-    /// wakes those who waited for it.
+    /// Calls [`PartitionLog::limit_high_watermark`].
+    /// If the high watermark moves, wakes the producers and consumers that waited for that.
     pub fn limit_high_watermark(&self, limit: Offset) {
-        // Each fetch of a follower comes here for each of its partitions, also the quiet ones.
+        // This shortcut matters: every fetch of a follower calls this function for each of its
+        // partitions, including the idle ones.
         if self.cell.log().is_committed_with_limit(limit) {
             return;
         }
-        let moved = self.cell.log_mut().limit_high_watermark(limit);
-        if let Some(high_watermark) = moved {
+        let new_high_watermark = self.cell.log_mut().limit_high_watermark(limit);
+        if let Some(high_watermark) = new_high_watermark {
             self.cell.waiting.borrow_mut().release(high_watermark);
         }
     }
 
-    /// [`Partition::locate`] up to [`Partition::stored_end`]. A slice that reaches beyond the high
-    /// watermark is never spliced, and reading it fails once a truncation has begun.
+    /// Like [`Partition::locate`], but up to [`Partition::stored_end`]. A slice that reaches beyond
+    /// the high watermark is never spliced, and reading it fails once a truncation has begun.
     ///
     /// # Errors
     /// As [`Partition::locate`].
@@ -68,7 +73,8 @@ impl Partition {
         Ok(slice.map(ReadSlice::guarded))
     }
 
-    /// The bytes that [`Partition::locate_stored`] names; empty when there are none yet.
+    /// Reads the slice that [`Partition::locate_stored`] finds. The result is empty if there is no
+    /// such slice yet.
     ///
     /// # Errors
     /// As [`Partition::locate`].
@@ -77,18 +83,20 @@ impl Partition {
         offset: Offset,
         bytes_max: ByteCount,
     ) -> Result<Bytes, ReadError> {
-        match self.locate_stored(offset, bytes_max, true).await? {
+        let at_least_one = true;
+        match self.locate_stored(offset, bytes_max, at_least_one).await? {
             Some(slice) => slice.bytes().await,
             None => Ok(Bytes::new()),
         }
     }
 
-    /// Waits until [`Partition::stored_end`] is beyond `offset`, the partition does not lead in the
-    /// same epoch, or it stops serving.
+    /// Waits until [`Partition::stored_end`] is greater than `beyond`. The wait also ends when the
+    /// partition no longer leads in the same epoch, or stops serving.
     pub async fn changed_stored(&self, beyond: Offset) {
-        self.wait_as_reader(ReadLimit::Stored, |log| {
-            (log.stored_end() <= beyond && log.leadership().is_some()).then_some(beyond)
-        })
-        .await;
+        let awaited_offset = |log: &PartitionLog| {
+            let must_wait = log.stored_end() <= beyond && log.leadership().is_some();
+            must_wait.then_some(beyond)
+        };
+        self.wait_as_reader(ReadLimit::Stored, awaited_offset).await;
     }
 }

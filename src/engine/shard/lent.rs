@@ -1,6 +1,7 @@
-//! Reading a file that another shard has lent, where it can't be spliced (TLS). This shard's ring
-//! doesn't know the file, so what the page cache has is taken at once, and a thread waits for the
-//! rest.
+//! Reads a file that another shard has lent, for a connection that can't use splice (TLS).
+//!
+//! This shard's ring doesn't know the file. So the bytes that are in the page cache are read at
+//! once, and another thread does a blocking read for the rest.
 
 use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;
@@ -14,26 +15,33 @@ use crate::disk::{DiskError, plain};
 use crate::tasks;
 use crate::units::{Position, byte_count};
 
-/// Reads of the whole process that wait for the disk at a time.
+/// The limit on concurrent blocking reads in the whole process.
 const THREADS_MAX: usize = 32;
 
+/// Fills `buffer` with the file's bytes from position `at`, and returns it.
 pub async fn read(
     file: Arc<OwnedFd>,
     at: Position,
     mut buffer: BytesMut,
 ) -> Result<BytesMut, DiskError> {
     static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
-    // A real error comes again below.
-    let cached = preadv2(&file, &mut [IoSliceMut::new(&mut buffer)], at.0, ReadWriteFlags::NOWAIT)
-        .unwrap_or(0);
-    if cached == buffer.len() {
+    // An error is ignored here. If it is more than a cache miss, the blocking read gets it too.
+    let cached_bytes =
+        preadv2(&file, &mut [IoSliceMut::new(&mut buffer)], at.0, ReadWriteFlags::NOWAIT)
+            .unwrap_or(0);
+    if cached_bytes == buffer.len() {
         return Ok(buffer);
     }
-    let _turn = THREADS.acquire().await;
-    let rest = move || {
-        plain::read_at(&file, at + byte_count(cached), &mut buffer[cached..]).map(|()| buffer)
+
+    let _permit = THREADS.acquire().await;
+    let read_rest = move || {
+        let rest_at = at + byte_count(cached_bytes);
+        match plain::read_at(&file, rest_at, &mut buffer[cached_bytes..]) {
+            Ok(()) => Ok(buffer),
+            Err((_bytes_read, error)) => Err(error),
+        }
     };
-    tasks::spawn_blocking(rest).await.expect("a read doesn't panic").map_err(|it| it.1)
+    tasks::spawn_blocking(read_rest).await.expect("a read doesn't panic")
 }
 
 #[cfg(test)]
@@ -47,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_bytes_are_the_same_however_many_are_cached() {
-        let bytes = Vec::from_iter((0..251).cycle().take(8 << 20));
+        let bytes: Vec<u8> = (0..251).cycle().take(8 << 20).collect();
         let mut file = tempfile::tempfile().expect("a file");
         file.write_all(&bytes).and_then(|()| file.sync_all()).expect("written");
         let file = Arc::new(OwnedFd::from(file));

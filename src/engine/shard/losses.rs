@@ -1,5 +1,7 @@
-//! Every loss is told in one way: a line in `lost.jsonl`, one in the log, the metrics, and a higher
-//! leader epoch. Reading and writing the file blocks.
+//! Reports lost records. Every loss gets a line in the partition's `lost.jsonl`, a line in the
+//! process's log, a count in the metrics, and a higher leader epoch.
+//!
+//! The functions that read and write the report block.
 
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -21,64 +23,71 @@ use crate::shard::partition::PartitionCell;
 use crate::shard::stats::Stats;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of};
 
-/// A report grows no further, at about 20,000 lines.
+/// The limit on a report's size, which is about 20,000 lines.
 const REPORT_BYTES_MAX: u64 = 4 << 20;
 
-/// The report in one directory.
+/// The `lost.jsonl` of one directory.
 pub struct LossReport {
     path: PathBuf,
     entries: Vec<Entry>,
-    /// How many of them the file had.
-    old: usize,
+    /// The index of the first entry that counts as added since the file was read.
+    first_added: usize,
 }
 
-/// What the metrics take from a report.
+/// A report's contribution to the metrics.
 #[derive(Clone, Copy, Default)]
 pub struct Tally {
     losses: u64,
     offsets: u64,
+    /// The time of the newest loss, in seconds since the Unix epoch.
     newest_seconds: u64,
 }
 
-/// Acknowledged records that a failed sync may have taken. The next start can't always tell: their
-/// file may be as short as it was before them, or end in zeros that pass for preallocated room.
+/// Acknowledged records that may be lost because a sync has failed.
+///
+/// The next start can't always detect such a loss. The file may be as short as it was before the
+/// records, or end in zeros that look like preallocated space.
 pub(crate) struct Unsynced {
     directory: PathBuf,
     loss: Loss,
     epoch: Option<LeaderEpoch>,
-    /// The file can't tell: after a failed sync the page cache has a line that the device lacks.
+    /// Whether the loss is durably in the report. Reading the report would not show that: after a
+    /// failed sync, the page cache has a line that the device lacks.
     is_reported: AtomicBool,
 }
 
 impl LossReport {
-    /// Reads it. What can't be read is named and left as it is.
+    /// Reads the report in `directory`. A file or a line that can't be read causes a warning, and
+    /// is left as it is.
     pub fn load(directory: &Path) -> LossReport {
         let path = directory.join(FILE_NAME);
         let mut bytes = Vec::new();
-        // A pipe of that name must not hold up the partition.
-        let file = fs::open_with(&path, File::options().read(true).custom_flags(libc::O_NONBLOCK));
-        if let Err(error) = file.and_then(|it| it.take(REPORT_BYTES_MAX).read_to_end(&mut bytes))
+        if let Err(error) = read_report(&path, &mut bytes)
             && error.kind() != io::ErrorKind::NotFound
         {
             logger::warn!("{}: {error}; earlier losses are not known", path.display());
         }
-        if let lines @ 1.. = loss_report::correct(&mut bytes) {
+
+        let corrected_lines = loss_report::correct(&mut bytes);
+        if corrected_lines > 0 {
             logger::warn!(
-                "{}: lines with a flipped bit, read as they were: {lines}",
+                "{}: lines with a flipped bit, read as they were: {corrected_lines}",
                 path.display()
             );
         }
+
         let text = String::from_utf8_lossy(&bytes);
         let lines = text.lines().filter(|line| !line.trim().is_empty());
         let entries: Vec<Entry> = lines.clone().filter_map(Entry::parse).collect();
-        if let others @ 1.. = lines.count() - entries.len() {
-            logger::warn!("{}: lines that are not understood: {others}", path.display());
+        let invalid_lines = lines.count() - entries.len();
+        if invalid_lines > 0 {
+            logger::warn!("{}: lines that are not understood: {invalid_lines}", path.display());
         }
-        LossReport { path, old: entries.len(), entries }
+        LossReport { path, first_added: entries.len(), entries }
     }
 
-    /// For a log that was just opened: adds what its recovery has lost, which ends `epoch`, and
-    /// hides what is still damaged.
+    /// Loads the report of a log that was just opened. Hides the reported ranges that are still
+    /// damaged, and adds the losses of the recovery, which end `epoch`.
     pub fn after_recovery(
         log: &mut PartitionLog,
         recovery: &RecoveryReport,
@@ -86,19 +95,20 @@ impl LossReport {
         epoch: Option<LeaderEpoch>,
     ) -> LossReport {
         let mut report = LossReport::load(log.directory());
-        report.entries.iter().for_each(|entry| hide_again(log, &entry.loss));
+        for loss in report.losses() {
+            hide_if_still_damaged(log, loss);
+        }
         report.add_recovered(recovery, evidence, epoch);
         report
     }
 
     /// The offsets whose damaged batches a recovery has moved out of their segments.
     pub(crate) fn quarantined(&self) -> Vec<std::ops::Range<Offset>> {
-        let losses = self.entries.iter().map(|entry| &entry.loss);
-        let moved = losses.filter(|loss| loss.kind == LossKind::Quarantined);
-        moved.filter_map(|loss| Some(loss.from?..loss.to?)).collect()
+        let quarantined = self.losses().filter(|loss| loss.kind == LossKind::Quarantined);
+        quarantined.filter_map(|loss| Some(loss.from?..loss.to?)).collect()
     }
 
-    /// Adds what a recovery has lost, as far as it is news.
+    /// Adds those losses of a recovery that the report does not have yet.
     pub fn add_recovered(
         &mut self,
         recovery: &RecoveryReport,
@@ -106,17 +116,27 @@ impl LossReport {
         epoch: Option<LeaderEpoch>,
     ) {
         let mut losses = recovery.losses(evidence, &self.entries);
-        losses.retain(|loss| !self.entries.iter().any(|it| is_same_end(it, loss, epoch)));
-        // What the recovery has reported on its way still counts as added.
-        let is_its = |it: &&Entry| is_doubt(&it.loss) && losses.contains(&it.loss);
-        self.old -= self.entries[..self.old].iter().rev().take_while(is_its).count();
-        losses.retain(|loss| !(is_doubt(loss) && self.losses().any(|it| it == loss)));
+        losses
+            .retain(|loss| !self.entries.iter().any(|entry| is_same_lost_end(entry, loss, epoch)));
+
+        // The recovery has already written its transactions in doubt to the end of the file. They
+        // count as added, but are not written again.
+        let is_from_recovery = |loss: &Loss| is_doubt(loss) && losses.contains(loss);
+        let newest_first = self.entries[..self.first_added].iter().rev();
+        let written_count = newest_first.take_while(|entry| is_from_recovery(&entry.loss)).count();
+        self.first_added -= written_count;
+        losses.retain(|loss| {
+            let is_known_doubt = is_doubt(loss) && self.contains(loss);
+            !is_known_doubt
+        });
+
         self.add(losses, epoch);
     }
 
-    /// Reports transactions in doubt, as far as they are news.
+    /// Adds those transactions in doubt that the report does not have yet. A transaction is *in
+    /// doubt* if its marker is lost and its outcome can't be found out.
     pub fn add_doubts(&mut self, mut doubts: Vec<Loss>) {
-        doubts.retain(|doubt| !self.losses().any(|it| it == doubt));
+        doubts.retain(|doubt| !self.contains(doubt));
         self.add(doubts, None);
     }
 
@@ -125,7 +145,7 @@ impl LossReport {
         LossReport::load(directory).add_doubts(doubts);
     }
 
-    /// For a log that was just opened: ends the transactions that are open only because their
+    /// In a log that was just opened, ends the transactions that are open only because their
     /// markers are lost. Those in doubt are reported first, so that a kill can't hide them.
     pub fn end_transactions(
         &mut self,
@@ -135,20 +155,20 @@ impl LossReport {
         end_loss: EndLoss,
         coordinator: &CoordinatorLog,
     ) -> Result<(), OpenError> {
-        let reported = self.entries.iter().map(|it| &it.loss);
-        let lost = log.markers_lost_at_end(disk, end_loss, coordinator, reported)?;
-        self.add_doubts(lost.iter().filter_map(LostMarker::loss).collect());
-        log.append_lost_markers(disk, &lost, now())?;
-        recovery.lost_markers.extend(lost);
+        let reported_losses = self.entries.iter().map(|entry| &entry.loss);
+        let lost_markers = log.markers_lost_at_end(disk, end_loss, coordinator, reported_losses)?;
+        self.add_doubts(lost_markers.iter().filter_map(LostMarker::loss).collect());
+
+        log.append_lost_markers(disk, &lost_markers, now())?;
+        recovery.lost_markers.extend(lost_markers);
         recovery.log_end = log.cursors().log_end;
         Ok(())
     }
 
-    /// Tells of losses that end `epoch`. The log has them even if the disk has no room; says
-    /// whether the device has.
+    /// Reports losses. If they end an `epoch`, their entries demand a higher one. Returns whether
+    /// the entries are on the device. The process's log gets them even if the disk is full.
     pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) -> bool {
-        let ended = epoch.and(epoch.max(self.epoch()));
-        let epoch = ended.map(|it| LeaderEpoch(it.0.saturating_add(1)));
+        let next_epoch = epoch.map(|ended_epoch| self.epoch_after(ended_epoch));
         let path = self.path.display();
         let mut text = String::new();
         for loss in losses {
@@ -157,122 +177,153 @@ impl LossReport {
                 LossKind::Unsynced => logger::error!("{path}: records may be lost: {loss}"),
                 _ => logger::error!("{path}: records are lost: {loss}"),
             }
-            let entry = Entry { loss, time: now(), epoch };
+            let entry = Entry { loss, time: now(), epoch: next_epoch };
             text += &entry.print();
             self.entries.push(entry);
         }
-        if !text.is_empty()
-            && let Err(error) = append(&self.path, text)
-        {
+
+        if text.is_empty() {
+            return true;
+        }
+        if let Err(error) = append_durably(&self.path, text) {
             logger::error!("{path} can't be written, so only this log has the loss: {error}");
             return false;
         }
         true
     }
 
-    /// Adds what a replica lacks until it has fetched it again. Nothing is lost, and no epoch ends.
+    /// The first epoch that is higher than `ended_epoch` and than every epoch in the report.
+    fn epoch_after(&self, ended_epoch: LeaderEpoch) -> LeaderEpoch {
+        let highest = self.epoch().map_or(ended_epoch, |reported| reported.max(ended_epoch));
+        LeaderEpoch(highest.0.saturating_add(1))
+    }
+
+    /// Adds records that a replica lacks until it has fetched them again. They are not lost, so no
+    /// epoch ends.
     pub fn keep_until_healed(&mut self, loss: Loss) {
-        if self.losses().any(|it| *it == loss) {
+        if self.contains(&loss) {
             return;
         }
         let path = self.path.display();
         logger::warn!("{path}: to be fetched again: {loss}");
         let entry = Entry { loss, time: now(), epoch: None };
-        if let Err(error) = append(&self.path, entry.print()) {
+        if let Err(error) = append_durably(&self.path, entry.print()) {
             logger::warn!("{path} can't be written, so a restart would forget that: {error}");
         }
         self.entries.push(entry);
     }
 
-    /// The lowest offset that a line names as lost.
+    /// The lowest offset that the report names as lost, apart from torn writes.
     pub fn first_offset(&self) -> Option<Offset> {
-        self.losses().filter(|it| it.kind != LossKind::Torn).filter_map(|it| it.from).min()
+        self.losses().filter(|loss| was_acknowledged(loss)).filter_map(|loss| loss.from).min()
     }
 
-    /// Removes the report of a replica that was cut before all that it names.
+    /// Removes the report of a replica that was truncated before all the losses in the report.
     pub fn remove(directory: &Path) {
         let path = directory.join(FILE_NAME);
-        let removed = fs::remove_file(&path).and_then(|()| fs::open(directory)?.sync_all());
-        if let Some(error) = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
+        let result = fs::remove_file(&path).and_then(|()| fs::open(directory)?.sync_all());
+        if let Err(error) = result
+            && error.kind() != io::ErrorKind::NotFound
+        {
             logger::warn!("{}: {error}; the next start cuts the replica again", path.display());
         }
     }
 
     /// All losses, oldest first.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
-        self.entries.iter().map(|it| &it.loss)
+        self.entries.iter().map(|entry| &entry.loss)
     }
 
-    /// Those that were added since it was read.
+    fn contains(&self, loss: &Loss) -> bool {
+        self.losses().any(|known_loss| known_loss == loss)
+    }
+
+    /// The losses that were added since the report was read.
     pub fn added(&self) -> impl Iterator<Item = &Loss> {
-        self.losses().skip(self.old)
+        self.losses().skip(self.first_added)
     }
 
-    /// The least leader epoch that the partition may have. A crash may have kept it from the
-    /// metadata.
+    /// The lowest leader epoch that the partition may have. After a crash, the metadata may still
+    /// have a lower one.
     pub fn epoch(&self) -> Option<LeaderEpoch> {
-        self.entries.iter().filter_map(|it| it.epoch).max()
+        self.entries.iter().filter_map(|entry| entry.epoch).max()
     }
 
-    /// When something acknowledged was last lost.
+    /// The time of the newest loss of acknowledged records.
     pub fn newest(&self) -> Option<Timestamp> {
-        self.entries.iter().filter(|it| it.loss.kind != LossKind::Torn).map(|it| it.time).max()
+        let entries = self.entries.iter().filter(|entry| was_acknowledged(&entry.loss));
+        entries.map(|entry| entry.time).max()
     }
 
-    /// Counts what was added since it was read.
+    /// Counts the losses of acknowledged records that were added since the report was read.
     pub fn tally(&self) -> Tally {
-        let counts = |it: &&Entry| it.loss.kind != LossKind::Torn;
-        let new = self.entries[self.old..].iter().filter(counts);
-        Tally {
-            losses: u64_of(new.clone().count()),
-            offsets: new.map(|it| it.loss.offsets()).fold(0, u64::saturating_add),
-            newest_seconds: self.newest().map_or(0, seconds),
+        let newest_seconds = self.newest().map_or(0, seconds);
+        let mut tally = Tally { losses: 0, offsets: 0, newest_seconds };
+        for loss in self.added() {
+            if was_acknowledged(loss) {
+                tally.losses += 1;
+                tally.offsets = tally.offsets.saturating_add(loss.offsets());
+            }
         }
+        tally
     }
 }
 
 impl Tally {
-    /// Adds it to a shard's metrics.
+    /// Adds the tally to a shard's metrics.
     pub fn count(self, stats: &Stats) {
         stats.losses.add(self.losses);
         stats.lost_offsets.add(self.offsets);
-        let newest = &stats.last_loss_timestamp_seconds;
-        newest.set(newest.get().max(self.newest_seconds));
+        let last_loss = &stats.last_loss_timestamp_seconds;
+        last_loss.set(last_loss.get().max(self.newest_seconds));
     }
 }
 
 impl Unsynced {
-    /// `None` unless a failed sync has stopped the log while it had such records. A replica gets
-    /// them from its leader again.
+    /// Returns the log's unsynced records if a failed sync has stopped it. A replica has none,
+    /// since it fetches them from its leader again.
     fn of(log: &PartitionLog) -> Option<Unsynced> {
-        let from = Some(log.cursors().durable_end);
-        let to = Some(log.stored_end());
-        let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
-        (has_failed && from < to && !log.is_replica()).then(|| Unsynced {
+        let durable_end = log.cursors().durable_end;
+        let stored_end = log.stored_end();
+        let has_failed_sync = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
+        if !has_failed_sync || stored_end <= durable_end || log.is_replica() {
+            return None;
+        }
+        Some(Unsynced {
             directory: log.directory().to_path_buf(),
-            loss: Loss { kind: LossKind::Unsynced, from, to, ..Loss::default() },
+            loss: Loss {
+                kind: LossKind::Unsynced,
+                from: Some(durable_end),
+                to: Some(stored_end),
+                ..Loss::default()
+            },
             epoch: Some(log.leader_epoch()),
             is_reported: AtomicBool::new(false),
         })
     }
 
-    /// Adds them to the report, unless that has succeeded before.
+    /// Adds the records to the report, unless an earlier call has succeeded.
     pub fn report(&self) {
-        if !self.is_reported.load(Ordering::Relaxed) {
-            let mut report = LossReport::load(&self.directory);
-            let is_reported = report.add(vec![self.loss.clone()], self.epoch);
-            self.is_reported.store(is_reported, Ordering::Relaxed);
+        if self.is_reported.load(Ordering::Relaxed) {
+            return;
         }
+        let mut report = LossReport::load(&self.directory);
+        let is_reported = report.add(vec![self.loss.clone()], self.epoch);
+        self.is_reported.store(is_reported, Ordering::Relaxed);
     }
 }
 
 impl Core {
-    /// A log has stopped: reports what a failed sync may have taken of it, once.
+    /// If a failed sync has stopped the log, reports the records that may be lost. Only the first
+    /// such call for a log has an effect.
     pub(crate) fn note_unsynced(&self, cell: &PartitionCell) {
-        let Some(unsynced) = Unsynced::of(&cell.log()).map(Arc::new) else { return };
-        if cell.unsynced.set(unsynced.clone()).is_ok() {
+        let Some(unsynced) = Unsynced::of(&cell.log()) else { return };
+        let unsynced = Arc::new(unsynced);
+        let is_first_call = cell.unsynced.set(unsynced.clone()).is_ok();
+        if is_first_call {
             // No offset is known to be lost.
-            Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }.count(&self.stats);
+            let tally = Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) };
+            tally.count(&self.stats);
             self.reporter.run(move || unsynced.report());
         }
     }
@@ -282,87 +333,115 @@ fn seconds(time: Timestamp) -> u64 {
     u64::try_from(time.0 / 1_000).unwrap_or(0)
 }
 
-/// A segment's `.index`; empty if it can't be read.
-pub fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
-    let path = directory.join(SegmentFile::new(segment, FileKind::Index).to_string());
-    fs::read(path).unwrap_or_default()
+fn segment_path(directory: &Path, segment: Offset, kind: FileKind) -> PathBuf {
+    directory.join(SegmentFile::new(segment, kind).to_string())
 }
 
-/// Whether a fresh reading finds nothing but good batches there.
+/// Reads a segment's `.index` file. The result is empty if the file can't be read.
+pub fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
+    fs::read(segment_path(directory, segment, FileKind::Index)).unwrap_or_default()
+}
+
+/// Reads the range again, bypassing the page cache, and returns whether it has only valid batches.
+/// `admit` is passed to [`Uncached::open`].
 pub fn is_whole(
     directory: &Path,
     corrupt_range: CorruptRange,
     admit: &dyn Fn(ByteCount) -> bool,
 ) -> bool {
-    let path = directory.join(SegmentFile::new(corrupt_range.segment, FileKind::Log).to_string());
-    Uncached::open(&path, admit).is_ok_and(|(mut file, _)| {
-        Scrub::new(&mut file, corrupt_range.from, corrupt_range.to).pass_good() == Ok(true)
-    })
+    let path = segment_path(directory, corrupt_range.segment, FileKind::Log);
+    let Ok((mut file, _)) = Uncached::open(&path, admit) else { return false };
+    Scrub::new(&mut file, corrupt_range.from, corrupt_range.to).pass_good() == Ok(true)
 }
 
 fn is_doubt(loss: &Loss) -> bool {
     matches!(loss.kind, LossKind::InDoubt(_))
 }
 
-/// Whether a lost end is the one that a repair or a killed start has reported: the epoch that they
-/// asked for has not begun, so its offsets were given again only to markers.
-fn is_same_end(known: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
-    [known.loss.kind, loss.kind] == [LossKind::Truncated; 2]
-        && loss.extent.is_none()
-        && known.loss.from <= loss.from
-        && loss.to <= known.loss.to
-        && epoch.is_some()
-        && epoch < known.epoch
+/// Whether the lost records may have been acknowledged. Those of a torn write never were.
+fn was_acknowledged(loss: &Loss) -> bool {
+    loss.kind != LossKind::Torn
 }
 
-/// The segment may have been deleted, repaired or restored since.
-fn hide_again(log: &mut PartitionLog, loss: &Loss) {
+/// Whether `loss` is the lost end of a log that a repair or a killed start has already reported in
+/// `entry`. That holds only while the epoch that the entry demands has not begun, because until
+/// then the lost offsets were assigned again only to markers.
+fn is_same_lost_end(entry: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
+    let are_both_ends = entry.loss.kind == LossKind::Truncated && loss.kind == LossKind::Truncated;
+    let is_within_entry = entry.loss.from <= loss.from && loss.to <= entry.loss.to;
+    let is_before_new_epoch = epoch.is_some() && epoch < entry.epoch;
+    are_both_ends && loss.extent.is_none() && is_within_entry && is_before_new_epoch
+}
+
+/// Hides the bytes of a reported loss from readers, unless the segment has been deleted, repaired
+/// or restored since the report.
+fn hide_if_still_damaged(log: &mut PartitionLog, loss: &Loss) {
     let Loss { kind: LossKind::Damaged, from: Some(from), to: Some(to), .. } = *loss else {
         return;
     };
-    let Some(Extent { segment, at, bytes }) = loss.extent else { return };
-    let Some(found) = log.resting_segment(segment).or_else(|| log.segments().last()) else {
+    let Some(Extent { segment: base, at, bytes }) = loss.extent else { return };
+    let Some(segment) = log.resting_segment(base).or_else(|| log.segments().last()) else {
         return;
     };
-    let end = Position((at.0 + bytes.0).min(found.size.0));
-    let fits =
-        found.base == segment && at < end && [segment, from, to, found.next_base].is_sorted();
-    let from = Boundary { at, offset: from };
-    let to = Boundary { at: end, offset: to };
-    let corrupt_range = CorruptRange { segment, from, to };
-    let is_same = || match loss.segment_bytes {
-        Some(length) => length == found.size,
-        // It was active, and may have been cut there and written anew.
-        None if end.0 == found.size.0 => to.offset == found.next_base,
-        None => begins_batch(log.directory(), segment, to),
+
+    let end = Position((at.0 + bytes.0).min(segment.size.0));
+    let has_bytes = segment.base == base && at < end;
+    let has_offsets = base <= from && from <= to && to <= segment.next_base;
+    if !has_bytes || !has_offsets {
+        return;
+    }
+
+    let corrupt_range = CorruptRange {
+        segment: base,
+        from: Boundary { at, offset: from },
+        to: Boundary { at: end, offset: to },
     };
-    if fits && is_same() && !is_whole(log.directory(), corrupt_range, &|_| true) {
+    let is_same_segment = match loss.segment_bytes {
+        Some(reported_size) => reported_size == segment.size,
+        // The segment was active, so it may have been truncated and written again. The end of the
+        // range must still be a boundary between batches, with the same offset.
+        None if end.0 == segment.size.0 => to == segment.next_base,
+        None => begins_batch(log.directory(), base, corrupt_range.to),
+    };
+    if is_same_segment && !is_whole(log.directory(), corrupt_range, &|_| true) {
         logger::warn!("{}: not served: {loss}", log.directory().display());
         log.hide(corrupt_range);
     }
 }
 
-/// Whether a segment has the boundary's offset at its position, as a batch that begins there does.
-fn begins_batch(directory: &Path, segment: Offset, Boundary { at, offset }: Boundary) -> bool {
-    let path = directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
-    let mut base = [0; size_of::<u64>()];
-    let read = fs::open(path).and_then(|file| file.read_exact_at(&mut base, at.0));
-    read.is_ok() && u64::from_be_bytes(base) == offset.0
+/// Whether a batch seems to begin at the boundary: the bytes at the boundary's position, read as a
+/// base offset, equal the boundary's offset.
+fn begins_batch(directory: &Path, segment: Offset, boundary: Boundary) -> bool {
+    let Ok(file) = fs::open(segment_path(directory, segment, FileKind::Log)) else { return false };
+    let mut base_offset = [0; size_of::<u64>()];
+    let result = file.read_exact_at(&mut base_offset, boundary.at.0);
+    result.is_ok() && u64::from_be_bytes(base_offset) == boundary.offset.0
 }
 
-fn append(path: &Path, mut text: String) -> io::Result<()> {
+/// Reads the report's file into `bytes`, which keeps the part that was read before an error.
+fn read_report(path: &Path, bytes: &mut Vec<u8>) -> io::Result<usize> {
+    // Without `O_NONBLOCK`, a named pipe in place of the file would hold up the partition.
+    let file = fs::open_with(path, File::options().read(true).custom_flags(libc::O_NONBLOCK))?;
+    file.take(REPORT_BYTES_MAX).read_to_end(bytes)
+}
+
+/// Appends lines to the report's file, and syncs the file and its directory.
+fn append_durably(path: &Path, mut text: String) -> io::Result<()> {
     let mut file = fs::open_with(path, File::options().read(true).append(true).create(true))?;
     let length = file.metadata()?.len();
-    let mut last = *b"\n";
-    if REPORT_BYTES_MAX <= length + u64_of(text.len()) {
+    if length + u64_of(text.len()) >= REPORT_BYTES_MAX {
         return Err(io::Error::other(format!(
             "it may have {REPORT_BYTES_MAX} bytes; move it away"
         )));
     }
-    // A crash or an editor may have left the last line without its end.
-    if file.read_at(&mut last, length.saturating_sub(1))? == 1 && last != *b"\n" {
+
+    // A crash or an editor may have left the last line without its newline.
+    let mut last_byte = [0];
+    let bytes_read = file.read_at(&mut last_byte, length.saturating_sub(1))?;
+    if bytes_read == 1 && last_byte != *b"\n" {
         text.insert(0, '\n');
     }
+
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::open(path.parent().expect("it lies in a directory"))?.sync_all()

@@ -3,10 +3,10 @@
 
 use tokio::sync::mpsc;
 
-/// Messages that may wait in one mailbox; a sender beyond that waits.
+/// The capacity of a mailbox. A sender waits while the mailbox is full.
 pub const MAILBOX_MESSAGES_MAX: usize = 1024;
 
-/// The sending end; cheap to clone, usable from any thread.
+/// The sending end of a mailbox. It is cheap to clone, and any thread may use it.
 pub struct Mailbox<M> {
     sender: mpsc::Sender<M>,
 }
@@ -23,13 +23,13 @@ impl<M> Clone for Mailbox<M> {
 pub struct ShardStopped;
 
 impl<M> Mailbox<M> {
-    /// A mailbox and its receiving end.
+    /// Creates a mailbox and its receiving end.
     pub fn new() -> (Mailbox<M>, Inbox<M>) {
         let (sender, receiver) = mpsc::channel(MAILBOX_MESSAGES_MAX);
         (Mailbox { sender }, Inbox { receiver })
     }
 
-    /// Puts a message in, waiting while the mailbox is full.
+    /// Sends a message. Waits while the mailbox is full.
     ///
     /// # Errors
     /// [`ShardStopped`].
@@ -37,12 +37,12 @@ impl<M> Mailbox<M> {
         self.sender.send(message).await.map_err(|_| ShardStopped)
     }
 
-    /// Puts a message in, or drops it when the mailbox is full or its shard has stopped.
+    /// Sends a message without waiting. Drops it if the mailbox is full or its shard has stopped.
     pub fn offer(&self, message: M) {
         drop(self.sender.try_send(message));
     }
 
-    /// Puts a message in from a thread that may block.
+    /// Sends a message from a thread that may block.
     ///
     /// # Errors
     /// [`ShardStopped`].
@@ -51,13 +51,13 @@ impl<M> Mailbox<M> {
     }
 }
 
-/// The receiving end.
+/// The receiving end of a [`Mailbox`].
 pub struct Inbox<M> {
     receiver: mpsc::Receiver<M>,
 }
 
 impl<M> Inbox<M> {
-    /// The next message; `None` when every sender is gone.
+    /// Waits for the next message. Returns `None` when every sender is gone.
     pub async fn receive(&mut self) -> Option<M> {
         self.receiver.recv().await
     }

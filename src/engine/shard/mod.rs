@@ -35,8 +35,6 @@ mod retention_log;
 pub mod runtime;
 mod sealed;
 mod shared_logs;
-mod watchdog;
-
 pub(crate) mod slice;
 pub(crate) mod state_limits;
 pub(crate) mod stats;
@@ -49,8 +47,8 @@ mod turn;
 mod txn_indexes;
 mod waiting;
 mod watch;
+mod watchdog;
 pub mod write_behind;
-
 pub(crate) mod writeback_errors;
 
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};

@@ -1,5 +1,7 @@
-//! Opening and making partitions on other threads. Recovery reads before it decides and so blocks:
-//! it runs on another thread, on any core, and the finished log moves in.
+//! Opens and creates partitions on other threads.
+//!
+//! Recovery has to read before it can decide its next step, and so it blocks. It therefore runs on
+//! a worker thread, on any core, and the shard takes over the finished log.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +19,7 @@ use crate::shard::partition::Partition;
 use crate::shard::writeback_errors::recovery_disk;
 use crate::units::{ByteCount, Position};
 
-/// Partitions that one shard opens at a time. They mostly wait for the device.
+/// The number of partitions that one shard opens at a time. The threads mostly wait for the device.
 pub const OPENINGS_MAX: usize = 32;
 
 impl Engine {
@@ -29,43 +31,52 @@ impl Engine {
         on(&self.core.workers, work).await
     }
 
-    /// Takes in the log that `work` opens or makes on one of these threads.
+    /// Runs `work` on one of the `workers` to open or create a log, and adds that log to the shard.
+    /// Returns the partition, and the other value that `work` has returned.
     ///
     /// # Errors
-    /// Those of `work`; [`EngineError::Disk`], [`EngineError::Stopped`].
+    /// The error of `work`, [`EngineError::Disk`] or [`EngineError::Stopped`].
     pub(crate) async fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
         spec: PartitionSpec,
         workers: &Workers,
         work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
     ) -> Result<(Partition, T), E> {
-        let (number, spec, directory) = self.core.name(spec);
+        let log_spec = self.core.new_log_spec(spec);
+        let number = log_spec.number;
+        let directory = log_spec.directory.clone();
         let faults = self.core.options.faults.clone();
         if let Some(faults) = &faults {
             faults.before_opening();
         }
-        let (log, outcome) =
-            on(workers, move || work(&mut recovery_disk(usize::MAX, faults), spec)).await?;
+        let open_log = move || work(&mut recovery_disk(usize::MAX, faults), log_spec);
+        let (log, outcome) = on(workers, open_log).await?;
+
+        // The worker had a disk of its own, so the shard's disk has to open the files again.
         let Finished { plan, result } = self.core.run(log.move_in()).await;
-        if let Err(StepFailure { step, error, .. }) = result {
-            if 0 < step {
-                self.core.run(Plan { tag: plan.tag, steps: left_open(&plan.steps[..step]) }).await;
+        if let Err(StepFailure { step: failed_step, error, .. }) = result {
+            if failed_step > 0 {
+                let close_steps = left_open(&plan.steps[..failed_step]);
+                self.core.run(Plan { tag: plan.tag, steps: close_steps }).await;
             }
             return Err(EngineError::Disk { directory: directory.to_path_buf(), error }.into());
         }
         if self.core.is_stopped() {
             return Err(EngineError::Stopped.into());
         }
-        let partition = Partition::new(self.core.clone(), self.core.add(number, log, directory));
+
+        let cell = self.core.add(number, log, directory);
+        let partition = Partition::new(self.core.clone(), cell);
         partition.check_opened_indexes();
         Ok((partition, outcome))
     }
 }
 
 impl Partition {
-    /// Makes up for the looks of retention and cleaner that it has missed while it was not open.
+    /// Makes up for the passes of retention and of the cleaner that ran before the partition was
+    /// open.
     pub(crate) fn catch_up(&self) {
-        if self.core.is_the_cleaners(&self.cell) {
+        if self.core.is_managed_by_cleaner(&self.cell) {
             self.core.cleaner.look_soon();
         } else if self.core.background.has_retained.get() {
             self.core.retain_one(&self.cell, now());
@@ -73,26 +84,37 @@ impl Partition {
     }
 }
 
-/// A disk that runs no further plan once a flag is set. Any step of a recovery may be its last.
+/// Wraps a disk, and fails every [`Disk::run`] once the flag is set. This is safe because a
+/// recovery may be interrupted after any step.
 pub struct Interruptible<'a>(pub &'a mut PlainDisk, pub &'a AtomicBool);
+
+impl Interruptible<'_> {
+    fn disk(&mut self) -> &mut PlainDisk {
+        self.0
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.1.load(Ordering::Relaxed)
+    }
+}
 
 impl Disk for Interruptible<'_> {
     fn submit(&mut self, plan: Plan) {
-        self.0.submit(plan);
+        self.disk().submit(plan);
     }
 
     fn enter(&mut self) {}
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
-        self.0.reap(wait)
+        self.disk().reap(wait)
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
-        self.0.list(directory)
+        self.disk().list(directory)
     }
 
     fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
-        self.0.length(directory, name)
+        self.disk().length(directory, name)
     }
 
     fn sample(
@@ -101,12 +123,12 @@ impl Disk for Interruptible<'_> {
         places: &[(String, Position)],
         length: usize,
     ) -> Vec<Option<Box<[u8]>>> {
-        self.0.sample(directory, places, length)
+        self.disk().sample(directory, places, length)
     }
 
     fn run(&mut self, plan: Plan) -> Finished {
-        if !self.1.load(Ordering::Relaxed) {
-            return self.0.run(plan);
+        if !self.is_interrupted() {
+            return self.disk().run(plan);
         }
         let error = DiskError::Transient(Errno::CANCELED.raw_os_error());
         Finished { plan, result: Err(StepFailure { step: 0, partial: false, error }) }

@@ -23,6 +23,7 @@ use crate::log::{
 use crate::logger;
 use crate::shard::engine::{Clocks, Core, now};
 use crate::shard::error::EngineError;
+use crate::shard::full_disk::Headroom;
 use crate::shard::losses::Unsynced;
 use crate::shard::reader::Trust;
 use crate::shard::runtime;
@@ -32,68 +33,86 @@ use crate::shard::stats::{Meter, Stats};
 use crate::shard::truncation::Cuts;
 use crate::shard::waiting::Waiting;
 use crate::sys::prefetch::prefetch;
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, TopicId};
+use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, TopicId};
 
-/// How the log stopped serving: what had been reached by then, and the reason.
+/// The end of a [`Term`]: the offsets that the log had reached by then, and the reason.
 pub(super) struct Stop {
     high_watermark: Offset,
     pub stored_end: Offset,
     pub error: AppendError,
 }
 
-/// A time of serving, with its end when it is over. Offsets beyond what was reached by then may be
-/// given again after a resume, so acknowledgements belong to one of these times.
+/// A period in which a log serves without interruption. The cell is empty until the term ends.
+///
+/// The offsets that the log had not reached by then may be assigned again in the next term. So each
+/// acknowledgement belongs to the term of its append.
 pub(super) type Term = Rc<OnceCell<Stop>>;
 
-/// A partition and what waits on it. Borrowed for moments only, never across a wait.
-/// The fields that an append uses come first, to share cache lines.
+/// The facts about an append plan in flight that the latency histograms need.
+#[derive(Clone, Copy)]
+struct Submission {
+    time: Instant,
+    /// Whether the plan waits for a sync or for a journal record.
+    is_durable: bool,
+}
+
+/// The shard's state for one partition, including the tasks that wait on it.
+///
+/// Its fields are borrowed only briefly, never across an `.await`. The fields that an append uses
+/// come first, so that they share cache lines.
 #[repr(C)]
 pub struct PartitionCell {
     /// The number of the log in its shard.
     pub number: u32,
+    /// Whether a task waits for `idle`.
     is_idle_awaited: Cell<bool>,
+    /// All logs of the shard, including this partition's until it is removed.
     logs: Rc<SharedLogs>,
+    /// The log, once it has been removed from `logs`.
     removed: OnceCell<Box<RefCell<PartitionLog>>>,
-    /// The time of serving that is not over yet.
+    /// The current term.
     term: RefCell<Term>,
-    /// When the oldest staged batch of the next plan was appended.
+    /// The time at which the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
     /// The partition's traffic counters.
     pub meter: Meter,
-    /// When the append plan in flight was submitted, and whether it ends in a sync.
-    submitted: Cell<Option<(Instant, bool)>>,
+    /// The append plan in flight.
+    submitted: Cell<Option<Submission>>,
+    /// The producers and readers that wait for an offset.
     pub(crate) waiting: RefCell<Waiting>,
 
     /// The directory that holds the partition's files.
     pub directory: Arc<Path>,
-    /// Where the log ended when the shard got it.
+    /// The end of the log at the time when the shard got it.
     opened_end: Offset,
-    /// While it is read-only: when it may be tried again whether there is space.
+    /// The earliest time for the next attempt to resume the log while it is read-only.
     pub(crate) resume_not_before: Cell<Option<Instant>>,
-    /// Whether the plan that makes its files is in flight. `loaded` is told when that is over.
+    /// Whether the plan that creates the log's files is in flight.
     pub(super) is_being_created: Cell<bool>,
-    /// Whether a coordinator appends to it.
-    pub(crate) is_coordinators: Cell<bool>,
-    /// The segment whose blocks are allocated in advance, and up to where.
-    pub(crate) headroom: Cell<Option<(Offset, Position)>>,
-    /// Whether a round over it has failed for good: it is left alone until the next start.
+    /// Whether a coordinator appends to the log.
+    pub(crate) is_coordinator_log: Cell<bool>,
+    /// The blocks that are allocated in advance, for appends on a full disk.
+    pub(crate) headroom: Cell<Option<Headroom>>,
+    /// Whether compaction has failed permanently. The cleaner skips the log until the next start.
     pub(crate) is_uncleanable: Cell<bool>,
-    /// What a failed sync may have taken.
+    /// The records that may be lost because a sync has failed.
     pub(crate) unsynced: OnceCell<Arc<Unsynced>>,
     /// The first offset of a replica that is known to be damaged or missing.
     pub(super) damaged_from: Cell<Option<Offset>>,
     /// Whether the log has been told that one of its indexes is wrong.
     pub(crate) has_wrong_index: Cell<bool>,
-    /// What readers get without a check.
+    /// The parts of the log that readers get without a check.
     pub(super) trust: RefCell<Trust>,
-    /// Told when a load of a sealed segment's index is over.
+    /// Notified when the load or check of a sealed segment's index ends, when compaction has
+    /// swapped segments, when the log stops, and when its creation ends.
     pub(crate) loaded: Notify,
     /// Held while a transaction index is being confirmed.
     pub(crate) confirming: Arc<Mutex<()>>,
+    /// The state of the partition's truncations.
     pub(super) cuts: Cuts,
-    /// Told when no plan of the append lane is in flight and nothing is staged.
+    /// Notified when the partition is no longer [busy](PartitionCell::is_busy).
     idle: Notify,
-    /// Files that an answer still needs.
+    /// The files that a response still needs.
     pub(crate) pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
 }
 
@@ -113,7 +132,7 @@ impl PartitionCell {
             submitted: Cell::new(None),
             resume_not_before: Cell::new(None),
             is_being_created: Cell::new(false),
-            is_coordinators: Cell::new(false),
+            is_coordinator_log: Cell::new(false),
             headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),
             unsynced: OnceCell::new(),
@@ -129,7 +148,7 @@ impl PartitionCell {
         }
     }
 
-    /// The log. All logs of the shard are borrowed meanwhile.
+    /// Borrows the log. This borrows all logs of the shard.
     pub fn log(&self) -> Ref<'_, PartitionLog> {
         match self.removed.get() {
             Some(log) => log.borrow(),
@@ -145,17 +164,19 @@ impl PartitionCell {
         }
     }
 
-    /// The log has left the shard's; handles that remain still learn how it ended.
+    /// Keeps the log after its removal from the shard, so that the remaining handles can still
+    /// learn how it ended.
     pub(crate) fn keep_removed(&self, log: PartitionLog) {
-        assert!(self.removed.set(Box::new(RefCell::new(log))).is_ok(), "a log is removed once");
+        let is_first_removal = self.removed.set(Box::new(RefCell::new(log))).is_ok();
+        assert!(is_first_removal, "a log is removed once");
     }
 
-    /// Whether the log has left the shard.
+    /// Whether the log has been removed from the shard.
     pub fn is_removed(&self) -> bool {
         self.removed.get().is_some()
     }
 
-    /// Whether something is staged or in flight in the lanes that change files.
+    /// Whether the log has batches to write, or a plan in flight that changes its files.
     pub(crate) fn is_busy(&self) -> bool {
         is_busy(&self.log())
     }
@@ -166,25 +187,42 @@ impl PartitionCell {
         self.idle.notified().await;
     }
 
-    /// The staged batches were planned; `syncs` if their plan has a sync.
-    pub(crate) fn planned(&self, submitted: Instant, syncs: bool, stats: &Stats) {
-        self.submitted.set(Some((submitted, syncs || self.log().is_journaled())));
-        if let Some(staged) = self.staged_at.take() {
-            stats.wait_for_turn.record(submitted - staged);
+    /// Notes that a plan for the staged batches is submitted, and records how long they waited.
+    pub(crate) fn planned(&self, submitted_at: Instant, has_sync: bool, stats: &Stats) {
+        let is_durable = has_sync || self.log().is_journaled();
+        self.submitted.set(Some(Submission { time: submitted_at, is_durable }));
+        if let Some(staged_at) = self.staged_at.take() {
+            stats.wait_for_turn.record(submitted_at - staged_at);
         }
         stats.plans.add(1);
     }
 
-    /// A journal record with batches of the log has completed. If they had no plan, their wait is
-    /// counted only now, which saves a visit. Later batches count from the record's submission.
-    pub(crate) fn recorded(&self, log: &PartitionLog, submitted: Option<Instant>, stats: &Stats) {
-        let Some(submitted) = submitted.filter(|_| self.submitted.get().is_none()) else { return };
-        if let Some(staged) = self.staged_at.replace(log.has_staged().then_some(submitted)) {
-            stats.wait_for_turn.record(submitted - staged);
+    /// Notes that a journal record with batches of the log has completed.
+    ///
+    /// If the batches had no plan of their own, their wait for the turn is recorded only now, which
+    /// saves an access to the cell at the submission. For batches that were staged later, the wait
+    /// counts from the record's submission.
+    pub(crate) fn recorded(
+        &self,
+        log: &PartitionLog,
+        submitted_at: Option<Instant>,
+        stats: &Stats,
+    ) {
+        let Some(submitted_at) = submitted_at else { return };
+        let has_own_plan = self.submitted.get().is_some();
+        if has_own_plan {
+            return;
+        }
+        if let Some(staged_at) = self.staged_at.take() {
+            stats.wait_for_turn.record(submitted_at - staged_at);
+        }
+        if log.has_staged() {
+            self.staged_at.set(Some(submitted_at));
         }
     }
 
-    /// Wakes whoever waited for a plan or a record of the log. `high_watermark` is set if it moved.
+    /// Wakes the tasks that waited for a plan or a journal record of the log. `high_watermark` is
+    /// set if it has moved.
     pub(crate) fn release(
         &self,
         log: &PartitionLog,
@@ -192,25 +230,27 @@ impl PartitionCell {
         stats: &Stats,
     ) {
         if !log.is_planned()
-            && let Some((started, syncs)) = self.submitted.take()
+            && let Some(submission) = self.submitted.take()
         {
-            let stage = if syncs { &stats.sync } else { &stats.write };
-            stage.record(started.elapsed());
+            let histogram = if submission.is_durable { &stats.sync } else { &stats.write };
+            histogram.record(submission.time.elapsed());
         }
+
         self.waiting.borrow_mut().release_stored(|| log.stored_end());
-        if let Some(end) = high_watermark {
-            self.waiting.borrow_mut().release(end);
+        if let Some(high_watermark) = high_watermark {
+            self.waiting.borrow_mut().release(high_watermark);
         }
         if self.is_idle_awaited.get() && !is_busy(log) {
-            self.told_idle();
+            self.notify_idle();
         }
     }
 
-    /// A plan of the log is over.
+    /// Handles the completion of one of the log's plans: wakes the tasks that waited for it, and
+    /// ends the term if the log has stopped serving.
     pub(crate) fn moved(&self, completed: &Completed, stats: &Stats) {
         self.release(&self.log(), completed.high_watermark, stats);
         if completed.swapped.is_some() || completed.stopped.is_some() {
-            // They wait until the segments have their names again.
+            // Readers wait while compaction renames the files of their segments.
             self.loaded.notify_waiters();
         }
         if let Some(LogState::ReadOnly(cause) | LogState::Offline(cause)) = completed.stopped {
@@ -220,22 +260,25 @@ impl PartitionCell {
         }
     }
 
-    /// The time of serving that is not over yet.
+    /// The current term.
     pub(super) fn term(&self) -> Term {
         self.term.borrow().clone()
     }
 
-    /// The offsets that are not reached now may be given again: whoever waits for one gets `error`.
+    /// Ends the current term and begins the next. The offsets that are not yet reached may be
+    /// assigned again, so every wait for one of them fails with `error`.
     pub(super) fn end_term(&self, error: AppendError) {
         let log = self.log();
         let high_watermark = log.cursors().high_watermark;
-        let stored_end = log.stored_end();
-        let over = std::mem::take(&mut *self.term.borrow_mut());
-        assert!(over.set(Stop { high_watermark, stored_end, error }).is_ok(), "a time ends once");
+        let stop = Stop { high_watermark, stored_end: log.stored_end(), error };
+
+        let ended_term = self.term.replace(Term::default());
+        let was_running = ended_term.set(stop).is_ok();
+        assert!(was_running, "a time ends once");
         self.waiting.borrow_mut().release_all();
     }
 
-    fn told_idle(&self) {
+    fn notify_idle(&self) {
         self.is_idle_awaited.set(false);
         self.idle.notify_waiters();
     }
@@ -245,12 +288,12 @@ fn is_busy(log: &PartitionLog) -> bool {
     log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
 }
 
-/// A handle on a partition; cheap to clone, bound to its shard's thread.
+/// A handle on a partition. It is cheap to clone, and is bound to its shard's thread.
 #[derive(Clone)]
 pub struct Partition {
     pub(crate) core: Rc<Core>,
     pub(crate) cell: Rc<PartitionCell>,
-    /// The cell's number, by which the log is found without a cache miss for the cell.
+    /// A copy of the cell's number, so that finding the log causes no cache miss on the cell.
     pub(super) number: u32,
 }
 
@@ -259,22 +302,25 @@ impl Partition {
         Partition { core, number: cell.number, cell }
     }
 
-    /// Prepares the processor's caches for an append that comes after the next one.
+    /// Loads the cell and the log into the processor's caches. Call it two appends ahead.
     #[doc(hidden)]
     pub fn prefetch(&self) {
-        prefetch(Rc::as_ptr(&self.cell), std::mem::offset_of!(PartitionCell, submitted));
+        let hot_bytes = std::mem::offset_of!(PartitionCell, submitted);
+        prefetch(Rc::as_ptr(&self.cell), hot_bytes);
         self.core.logs.borrow().prefetch(self.number);
     }
 
-    /// Prefetches what the memory of [`Partition::prefetch`] points to, for a batch of this size.
+    /// Follows [`Partition::prefetch`]: loads the memory that the cell and the log point to, as far
+    /// as the append of a batch of `bytes` needs it.
     #[doc(hidden)]
     pub fn prefetch_tail(&self, bytes: usize) {
         prefetch(Rc::as_ptr(&self.cell.term.borrow()), 1);
         self.core.logs.borrow().prefetch_tail(self.number, bytes);
     }
 
-    /// Appends a batch: offsets are assigned now, the bytes are written at the end of this turn.
-    /// [`Partition::wait_for_high_watermark`] with the returned `due` is the acknowledgement.
+    /// Appends a batch. Its offsets are assigned now, and its bytes are written at the end of this
+    /// turn. For the acknowledgement, pass the returned `due` to
+    /// [`Partition::wait_for_high_watermark`].
     ///
     /// # Errors
     /// As Kafka's append, see [`AppendError`].
@@ -308,12 +354,13 @@ impl Partition {
         })
     }
 
-    /// Lets the partition's appends pass those of producers when the shard is short of space.
+    /// Gives the partition's appends priority over those of producers when the shard is short of
+    /// space.
     pub(crate) fn prioritize(&self) {
         self.core.logs.borrow_mut().prioritize(self.cell.number);
     }
 
-    // These two are names of release 0.1.0.
+    // This method and the next remain for programs that were written for release 0.1.0.
     #[doc(hidden)]
     pub fn append_verified(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
         self.append_guarded(batch, AppendOrigin::Verified)
@@ -336,6 +383,7 @@ impl Partition {
         })
     }
 
+    /// Runs `append` with the shard's logs and this log's number, and counts the staged batch.
     fn append_with(
         &self,
         bytes: ByteCount,
@@ -345,12 +393,13 @@ impl Partition {
         self.check_attached()?;
         let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
         if !appended.duplicate {
-            self.count_staged(1, bytes, appended.last_offset.0 - appended.base_offset.0 + 1, now);
+            let records = appended.last_offset.0 - appended.base_offset.0 + 1;
+            self.count_staged(1, bytes, records, now);
         }
         Ok(appended)
     }
 
-    /// Fails when the shard no longer plans for this log.
+    /// Fails if the engine is stopping or the log has been removed from it.
     pub(super) fn check_attached(&self) -> Result<(), AppendError> {
         if self.core.is_stopped() {
             return Err(AppendError::Offline { reason: "the server is being stopped".to_owned() });
@@ -361,6 +410,7 @@ impl Partition {
         Ok(())
     }
 
+    /// Counts newly staged batches, and notes the time if they are the first of their plan.
     pub(super) fn count_staged(&self, batches: u64, bytes: ByteCount, records: u64, now: Instant) {
         self.core.stats.batches.add(batches);
         self.core.stats.bytes_in.add(bytes.0);
@@ -371,48 +421,56 @@ impl Partition {
         }
     }
 
-    /// Waits until the high watermark is `due` or more: the batch that ends there is as durable as
-    /// the partition's mode promises, and visible. To be called when the batch was appended, even
-    /// if it is awaited later: should the partition stop serving and resume in between, the offset
-    /// may belong to another batch by then.
+    /// Waits until the high watermark is `due` or more. The batch that ends there is then visible,
+    /// and as durable as the partition's mode promises.
+    ///
+    /// Call this right after the append, even if you await the future later. If the partition stops
+    /// serving and resumes before the call, the offset may belong to another batch.
     ///
     /// # Errors
-    /// The future's [`AppendError`] when the partition stopped serving before that.
+    /// The future returns an [`AppendError`] if the partition stops serving before `due`.
     pub fn wait_for_high_watermark(&self, due: Offset) -> HighWatermarkWait {
         HighWatermarkWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
     }
 
-    /// Waits until the high watermark is beyond `offset`, or the partition stops serving.
+    /// Waits until the high watermark is greater than `beyond`, or the partition stops serving.
     pub async fn changed(&self, beyond: Offset) {
-        let awaited =
-            |log: &PartitionLog| (log.cursors().high_watermark <= beyond).then_some(beyond);
-        self.wait_as_reader(ReadLimit::HighWatermark, awaited).await;
+        let awaited_offset = |log: &PartitionLog| {
+            let must_wait = log.cursors().high_watermark <= beyond;
+            must_wait.then_some(beyond)
+        };
+        self.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
     }
 
-    /// Waits until the last stable offset is beyond `offset`, or the partition stops serving.
+    /// Waits until the last stable offset is greater than `beyond`, or the partition stops serving.
     #[doc(hidden)]
     pub async fn changed_stable(&self, beyond: Offset) {
-        // It only ever moves with the high watermark: a marker counts when that has passed it.
-        self.wait_as_reader(ReadLimit::HighWatermark, |log| {
-            (log.last_stable() <= beyond).then(|| log.cursors().high_watermark)
-        })
-        .await;
+        // The last stable offset moves only when the high watermark does, because a marker takes
+        // effect once the high watermark has passed it.
+        let awaited_offset = |log: &PartitionLog| {
+            let must_wait = log.last_stable() <= beyond;
+            must_wait.then(|| log.cursors().high_watermark)
+        };
+        self.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
     }
 
-    /// Waits for as long as `awaited` names an offset that the limit has yet to pass. In a replica
-    /// the wait also ends with a new leader or epoch.
+    /// Waits until `awaited_offset` returns `None`. While it returns an offset, the task sleeps
+    /// until `limit` has passed that offset, and then asks again. The wait also ends when the log
+    /// is no longer readable, or when a replica gets a new leader or epoch.
     pub(super) async fn wait_as_reader(
         &self,
         limit: ReadLimit,
-        awaited: impl Fn(&PartitionLog) -> Option<Offset>,
+        awaited_offset: impl Fn(&PartitionLog) -> Option<Offset>,
     ) {
         let place = self.cell.waiting.borrow_mut().place();
-        let waits = Waits { cell: &self.cell, place };
+        let reader = WaitingReader { cell: &self.cell, place };
         poll_fn(|context| {
-            let log = waits.cell.log();
-            let mut waiting = waits.cell.waiting.borrow_mut();
-            let goes_on = log.check_readable().is_ok() && !waiting.is_interrupted(place);
-            let Some(beyond) = awaited(&log).filter(|_| goes_on) else { return Poll::Ready(()) };
+            let log = reader.cell.log();
+            let mut waiting = reader.cell.waiting.borrow_mut();
+            if log.check_readable().is_err() || waiting.is_interrupted(place) {
+                return Poll::Ready(());
+            }
+            let Some(beyond) = awaited_offset(&log) else { return Poll::Ready(()) };
             waiting.for_more(place, limit, beyond, context.waker());
             Poll::Pending
         })
@@ -431,7 +489,7 @@ impl Partition {
         self.producer_state(producer_id)
     }
 
-    /// Where a producer stands; `None` when the partition doesn't know it.
+    /// The state of a producer, or `None` if the partition doesn't know the producer.
     #[doc(hidden)]
     pub fn producer_state(&self, producer_id: ProducerId) -> Option<ProducerState> {
         self.cell.log().producers().producer_state(producer_id)
@@ -443,24 +501,24 @@ impl Partition {
         self.cell.log().producers().entries()
     }
 
-    /// Where readers of committed records stop.
+    /// The last stable offset, at which readers of committed records stop.
     #[doc(hidden)]
     pub fn last_stable(&self) -> Offset {
         self.cell.log().last_stable()
     }
 
-    /// Where the log ended when it was opened.
+    /// The end of the log at the time when it was opened.
     #[doc(hidden)]
     pub fn opened_end(&self) -> Offset {
         self.cell.opened_end
     }
 
-    /// Where the partition's offsets stand.
+    /// The log start offset, the high watermark and the partition's other offsets.
     pub fn cursors(&self) -> Cursors {
         self.cell.log().cursors()
     }
 
-    /// Whether it serves, and why not.
+    /// Whether the partition serves, with the cause if it does not.
     pub fn state(&self) -> LogState {
         self.cell.log().state()
     }
@@ -481,7 +539,7 @@ impl Partition {
         &self.cell.directory
     }
 
-    /// Bytes of all `.log` files.
+    /// The total size of the `.log` files.
     pub fn size(&self) -> ByteCount {
         self.cell.log().size()
     }
@@ -492,37 +550,38 @@ impl Partition {
         self.cell.log().leader_epoch()
     }
 
-    /// The settings.
+    /// The log's settings.
     pub fn config(&self) -> LogConfig {
         self.cell.log().config().clone()
     }
 
-    /// First offset that no cleaning has gone over, if one has gone over any.
+    /// The first offset that compaction has not covered, or `None` if it has covered none.
     #[doc(hidden)]
     pub fn first_dirty(&self) -> Option<Offset> {
         self.cell.log().first_dirty()
     }
 
-    /// Takes what `cleaner-offset-checkpoint` says.
+    /// Sets the first dirty offset to the value from `cleaner-offset-checkpoint`.
     #[doc(hidden)]
     pub fn set_first_dirty(&self, first_dirty: Option<Offset>) {
         self.cell.log_mut().set_first_dirty(first_dirty);
         self.core.check_first_dirty(&self.cell, now());
     }
 
-    /// New settings from now on.
+    /// Applies new settings from now on.
     pub fn reconfigure(&self, config: LogConfig) {
-        // What was written in the page-cache mode is synced as soon as the device mode goes.
+        // This may need a plan: a change to the device mode syncs the records that were written in
+        // the page-cache mode.
         self.core.change(&self.cell, |log| log.reconfigure(config));
     }
 
-    /// The partition gets its leader: batches carry `epoch` from now on.
+    /// Begins a leader epoch. Batches carry `epoch` from now on.
     #[doc(hidden)]
     pub fn become_leader(&self, epoch: LeaderEpoch) {
         self.cell.log_mut().become_leader(epoch, now());
     }
 
-    /// Kafka's answer to OffsetForLeaderEpoch: the epoch found, and where it ends.
+    /// Kafka's response to OffsetForLeaderEpoch: the epoch that was found, and its end offset.
     #[doc(hidden)]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
         self.cell.log().end_offset_for_epoch(epoch)
@@ -540,41 +599,45 @@ impl Partition {
         self.cell.log().needs_log_start_checkpoint()
     }
 
-    /// Records below `to` are no longer readable; whole segments go with the next retention pass.
+    /// Makes the records below `to` unreadable. The next retention pass deletes the segments that
+    /// have only such records.
     ///
     /// # Errors
-    /// [`AdvanceError`] beyond the high watermark.
+    /// [`AdvanceError`] if `to` is beyond the high watermark.
     pub fn advance_log_start(&self, to: Offset) -> Result<(), AdvanceError> {
         self.cell.log_mut().advance_log_start(to)
     }
 
-    /// The topic is deleted: the directory takes Kafka's `-delete` name, waiters are told. The
-    /// files are removed later, by whoever sweeps such directories. Once begun it is carried out,
-    /// even if whoever wants it gives up.
+    /// Deletes the partition: gives its directory Kafka's `-delete` name, and wakes all waiting
+    /// tasks. The files stay until such directories are swept. Once the rename has begun, the
+    /// deletion completes even if the caller drops the future.
     ///
     /// # Errors
     /// [`EngineError::Disk`] when the renaming fails.
     pub async fn retire(&self, renamed: Place) -> Result<(), EngineError> {
         self.resign();
         self.core.drained(&self.cell).await;
-        // Answers that are under way go on from the file. On a full disk they fail instead.
+        // Responses in progress continue from the file, so the write cache is written out. On a
+        // full disk this fails, and so do those responses.
         let _ =
             self.core.blocking(self.cell.number, |disk| self.cell.log_mut().write_out_now(disk));
+
         let plan = self.cell.log_mut().retire(renamed);
         self.cell.waiting.borrow_mut().release_all();
-        let running = self.core.run(plan);
+        let renaming = self.core.run(plan);
+
         let partition = self.clone();
-        let (outcome, retired) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         runtime::spawn(async move {
-            let finished = running.await;
+            let finished = renaming.await;
             let result = finished.result;
             partition.cell.log_mut().complete(finished, now());
             partition.core.forget(&partition.cell);
-            partition.cell.told_idle();
-            // Whoever waited may have given up.
-            let _ = outcome.send(result);
+            partition.cell.notify_idle();
+            // The caller may have dropped its future.
+            let _ = sender.send(result);
         });
-        let result = retired.await.expect("the task lives as long as its runtime");
+        let result = receiver.await.expect("the task lives as long as its runtime");
         result.map_err(|failure| self.disk_error(failure.error))
     }
 
@@ -583,13 +646,13 @@ impl Partition {
     }
 }
 
-/// A place among those that wait for more; given up when the wait ends, however it does.
-struct Waits<'a> {
+/// A guard for a reader's place in [`Waiting`]. It frees the place however the wait ends.
+struct WaitingReader<'a> {
     cell: &'a PartitionCell,
     place: u64,
 }
 
-impl Drop for Waits<'_> {
+impl Drop for WaitingReader<'_> {
     fn drop(&mut self) {
         self.cell.waiting.borrow_mut().forget(self.place);
     }
@@ -599,9 +662,9 @@ impl Drop for Waits<'_> {
 pub struct HighWatermarkWait {
     pub(super) cell: Rc<PartitionCell>,
     pub(super) due: Offset,
-    /// When the batch was appended.
+    /// The term in which the batch was appended.
     pub(super) term: Term,
-    /// Who is woken already when it is due.
+    /// The waker that is registered in [`Waiting`], if there is one.
     waker: Option<Waker>,
 }
 
@@ -632,19 +695,17 @@ impl Future for HighWatermarkWait {
     type Output = Result<(), AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        match self.outcome() {
-            Some(outcome) => {
-                self.waker = None;
-                Poll::Ready(outcome)
-            }
-            None => {
-                let known = self.waker.as_ref().is_some_and(|it| it.will_wake(context.waker()));
-                if !known {
-                    self.cell.waiting.borrow_mut().for_ack(self.due, context.waker());
-                    self.waker = Some(context.waker().clone());
-                }
-                Poll::Pending
-            }
+        if let Some(outcome) = self.outcome() {
+            self.waker = None;
+            return Poll::Ready(outcome);
         }
+
+        let waker = context.waker();
+        let is_registered = self.waker.as_ref().is_some_and(|earlier| earlier.will_wake(waker));
+        if !is_registered {
+            self.cell.waiting.borrow_mut().for_ack(self.due, waker);
+            self.waker = Some(waker.clone());
+        }
+        Poll::Pending
     }
 }

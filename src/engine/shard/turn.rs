@@ -128,6 +128,6 @@ impl Core {
                 partition.release(log, high_watermark, &self.stats);
             });
         });
-        self.say_frozen();
+        self.log_journal_state_change();
     }
 }

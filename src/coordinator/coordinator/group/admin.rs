@@ -1,4 +1,4 @@
-//! The requests about groups as a whole, and what becomes of groups that nobody uses.
+//! ListGroups and DeleteGroups, and the removal of offsets and groups that are no longer used.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use crate::format::group_records::{CommittedOffset, Key};
 use crate::units::{Timestamp, TopicId};
 
 impl GroupCoordinator {
+    /// Lists the classic groups, then those with the consumer protocol, then the share groups.
     pub(super) fn list(&self) -> Vec<ListedGroup> {
         let classic = self.groups.values().map(|group| ListedGroup {
             group: group.id.to_string(),
@@ -34,134 +35,162 @@ impl GroupCoordinator {
         classic.chain(consumers).chain(shares).collect()
     }
 
+    /// Handles DeleteGroups for one group.
     pub(super) fn delete(&mut self, ticket: Ticket, name: &str) -> GroupOutput {
-        let refused = |error| GroupOutput::respond(ticket, GroupResponse::Delete(Err(error)));
-        if let Err(error) = self.check_kind(name) {
-            return refused(error);
-        }
-        if let Some(group) = self.consumers.get(name) {
-            if !group.is_empty() {
-                return refused(GroupError::NonEmptyGroup);
+        match self.delete_group_and_offsets(name) {
+            Ok(tombstones) => {
+                let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
+                self.write_all(&mut output, tombstones);
+                output
             }
-            let id = group.id.clone();
-            let mut records = self.forget_all(&id);
-            records.append(&mut self.remove_consumer_group(&id));
-            let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
-            self.write_all(&mut output, records);
-            return output;
+            Err(error) => GroupOutput::respond(ticket, GroupResponse::Delete(Err(error))),
         }
-        let Some(group) = self.group(name) else { return refused(GroupError::GroupIdNotFound) };
-        if group.state() != State::Empty {
-            return refused(GroupError::NonEmptyGroup);
-        }
-        let id = group.id.clone();
-        let mut records = self.forget_all(&id);
-        records.push(self.remove_group(&id));
-        let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
-        self.write_all(&mut output, records);
-        output
     }
 
-    /// Forgets a group without members; the records say so.
-    fn remove_consumer_group(&mut self, id: &Arc<str>) -> Vec<Record> {
-        self.sizes.touch(id);
+    /// Deletes an empty group of either protocol with its offsets, and returns the tombstones.
+    fn delete_group_and_offsets(&mut self, name: &str) -> Result<Vec<Record>, GroupError> {
+        self.check_kind(name)?;
+
+        if let Some(group) = self.consumers.get(name) {
+            if !group.is_empty() {
+                return Err(GroupError::NonEmptyGroup);
+            }
+            let id = group.id.clone();
+            let mut tombstones = self.delete_all_offsets(&id);
+            tombstones.extend(self.delete_consumer_group(&id));
+            return Ok(tombstones);
+        }
+
+        let group = self.classic_group(name).ok_or(GroupError::GroupIdNotFound)?;
+        if group.state() != State::Empty {
+            return Err(GroupError::NonEmptyGroup);
+        }
+        let id = group.id.clone();
+        let mut tombstones = self.delete_all_offsets(&id);
+        tombstones.push(self.delete_classic_group(&id));
+        Ok(tombstones)
+    }
+
+    /// Deletes an empty group with the consumer protocol, and returns its tombstones.
+    fn delete_consumer_group(&mut self, id: &Arc<str>) -> Vec<Record> {
+        self.sizes.mark_stale(id);
         let group = self.consumers.remove(id);
         group.map(|group| group.tombstones()).unwrap_or_default()
     }
 
-    fn forget_all(&mut self, group: &Arc<str>) -> Vec<Record> {
-        let partitions = self.offsets.partitions(group);
-        partitions.iter().map(|partition| self.forget(group, partition)).collect()
-    }
-
-    /// Forgets a group; the record says so.
-    pub(super) fn remove_group(&mut self, id: &Arc<str>) -> Record {
-        self.drop_group(id);
+    /// Deletes a classic group, and returns its tombstone. The group's offsets stay.
+    pub(super) fn delete_classic_group(&mut self, id: &Arc<str>) -> Record {
+        self.drop_classic_group(id);
         Record { key: Key::Group(id.to_string()).encode(), value: None }
     }
 
-    /// Topics are gone, and the offsets that groups have of them go, too.
+    /// Deletes all offsets of a group, and returns their tombstones.
+    fn delete_all_offsets(&mut self, group: &Arc<str>) -> Vec<Record> {
+        let partitions = self.offsets.partitions(group);
+        self.delete_offsets_of(group, &partitions)
+    }
+
+    /// Deletes the offsets that groups have in topics which were deleted.
     pub(super) fn topics_deleted(
         &mut self,
         topics: &[(String, TopicId)],
         now: Timestamp,
     ) -> GroupOutput {
-        let topics = topics.iter().map(|(name, id)| (name.as_str(), *id)).collect();
-        let gone = self.offsets.of_topics(&topics).into_iter();
-        let records = gone.map(|(group, partition)| self.forget(&group, &partition)).collect();
+        let ids_by_name = topics.iter().map(|(name, id)| (name.as_str(), *id)).collect();
+        let mut tombstones = Vec::new();
+        for (group, partition) in self.offsets.of_topics(&ids_by_name) {
+            tombstones.push(self.delete_offset(&group, &partition));
+        }
+
         let mut output = GroupOutput::nothing();
-        self.write_all(&mut output, records);
+        self.write_all(&mut output, tombstones);
         self.forget_deleted_share_topics(now, &mut output);
         output
     }
 
-    /// Offsets that nobody has used for long go, and groups without members and offsets
-    /// (`GroupCoordinatorShard#cleanupGroupMetadata`).
+    /// Deletes the offsets whose retention has ended, and then the groups that have neither members
+    /// nor offsets (Kafka's `GroupCoordinatorShard#cleanupGroupMetadata`).
     pub(super) fn expire_offsets(&mut self, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
-        for id in ids {
-            let mut records = self.expire_of_group(&id, now);
-            let is_empty = self.group(&id).is_some_and(|group| group.state() == State::Empty);
+
+        let classic_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
+        for id in classic_ids {
+            let mut tombstones = self.expire_classic_offsets(&id, now);
+            let is_empty =
+                self.classic_group(&id).is_some_and(|group| group.state() == State::Empty);
             if is_empty && !self.offsets.has_any(&id) {
-                records.push(self.remove_group(&id));
+                tombstones.push(self.delete_classic_group(&id));
             }
-            self.write_all(&mut output, records);
+            self.write_all(&mut output, tombstones);
         }
-        let ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
-        for id in ids {
-            let mut records = self.expire_of_consumers(&id, now);
+
+        let consumer_ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
+        for id in consumer_ids {
+            let mut tombstones = self.expire_consumer_offsets(&id, now);
             let is_empty = self.consumers.get(&id).is_some_and(ConsumerGroup::is_empty);
             if is_empty && !self.offsets.has_any(&id) {
-                records.append(&mut self.remove_consumer_group(&id));
+                tombstones.extend(self.delete_consumer_group(&id));
             }
-            self.write_all(&mut output, records);
+            self.write_all(&mut output, tombstones);
         }
         output
     }
 
-    fn expire_of_consumers(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
+    /// Deletes the expired offsets of a classic group, and returns their tombstones.
+    fn expire_classic_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
+        let Some(group) = self.classic_group(id) else { return Vec::new() };
+        let mut expired = Vec::new();
+        for (partition, committed) in self.offsets.of_group(id) {
+            let Some(unused_since) = group.unused_since(committed.commit_timestamp) else {
+                continue;
+            };
+            let (topic, _) = partition;
+            let is_in_use = group.is_subscribed(topic) || self.offsets.is_open(id, partition);
+            if !is_in_use && self.has_retention_ended(committed, unused_since, now) {
+                expired.push(partition.clone());
+            }
+        }
+        self.delete_offsets_of(id, &expired)
+    }
+
+    /// Deletes the expired offsets of a group with the consumer protocol, and returns their
+    /// tombstones.
+    fn expire_consumer_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
         let Some(group) = self.consumers.get(id) else { return Vec::new() };
         let mut expired = Vec::new();
         for (partition, committed) in self.offsets.of_group(id) {
-            let is_over = self.is_over(committed, committed.commit_timestamp, now);
-            let is_used = group.is_subscribed(&partition.0) || self.offsets.is_open(id, partition);
-            if is_over && !is_used {
+            let (topic, _) = partition;
+            let is_in_use = group.is_subscribed(topic) || self.offsets.is_open(id, partition);
+            if !is_in_use && self.has_retention_ended(committed, committed.commit_timestamp, now) {
                 expired.push(partition.clone());
             }
         }
-        expired.iter().map(|partition| self.forget(id, partition)).collect()
+        self.delete_offsets_of(id, &expired)
     }
 
-    fn is_over(&self, committed: &CommittedOffset, since: Timestamp, now: Timestamp) -> bool {
-        match committed.expire_timestamp {
-            Timestamp::NONE => now.0.saturating_sub(since.0) >= self.settings.retention_ms,
-            // The client has said so itself.
-            expires => expires <= now,
+    fn has_retention_ended(
+        &self,
+        committed: &CommittedOffset,
+        unused_since: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        if committed.expire_timestamp == Timestamp::NONE {
+            now.0.saturating_sub(unused_since.0) >= self.settings.retention_ms
+        } else {
+            // The client has chosen a retention time of its own.
+            committed.expire_timestamp <= now
         }
     }
 
-    fn expire_of_group(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
-        let Some(group) = self.group(id) else { return Vec::new() };
-        let mut expired = Vec::new();
-        for (partition, committed) in self.offsets.of_group(id) {
-            let Some(since) = group.unused_since(committed.commit_timestamp) else { continue };
-            let is_over = self.is_over(committed, since, now);
-            let is_used = group.is_subscribed(&partition.0) || self.offsets.is_open(id, partition);
-            if is_over && !is_used {
-                expired.push(partition.clone());
-            }
-        }
-        expired.iter().map(|partition| self.forget(id, partition)).collect()
-    }
-
-    /// Writes records, in as many batches as they take. They come in an order that a crash may cut
-    /// off anywhere: what is lost is done again.
+    /// Writes records in as many batches as they need.
+    ///
+    /// A crash may lose the later batches. The caller must therefore order the records so that any
+    /// prefix of them is a valid state, from which the lost work is done again.
     pub(super) fn write_all(&self, output: &mut GroupOutput, records: Vec<Record>) {
         let mut batch = Vec::new();
         let mut size = BatchSize::default();
         for record in records {
-            if self.settings.write_bytes_max < size.with(&record) {
+            if size.with(&record) > self.settings.write_bytes_max {
                 output.write(std::mem::take(&mut batch));
                 size = BatchSize::default();
             }

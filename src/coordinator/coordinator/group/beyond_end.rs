@@ -1,13 +1,14 @@
 //! A committed offset beyond the end of its log, and the command that resets it.
 //!
-//! A log that was restored or has lost its end gives the same offsets to new records, and the group
-//! skips those. The server, `group describe` and `verify` all say so in these words.
+//! A log that was restored or has lost its end gives offsets that it has used before to new
+//! records. A group that has committed a later offset skips those records. The server,
+//! `group describe` and `verify` all report this with the texts of this module.
 
 use std::sync::Arc;
 
 use crate::internals::text::steers;
 
-/// One such offset.
+/// A committed offset that lies beyond the end of its partition's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BeyondEnd {
     /// The group's name.
@@ -16,45 +17,53 @@ pub struct BeyondEnd {
     pub topic: Arc<str>,
     /// The partition's number.
     pub partition: i32,
-    /// What the group has committed.
+    /// The offset that the group has committed.
     pub committed: i64,
-    /// Where the log ended when this was found.
+    /// The log end offset at the time when the problem was found.
     pub end: i64,
 }
 
 impl BeyondEnd {
-    /// The command for a shell; `None` for a group whose name no argument can carry. It names the
-    /// offset, because `--to-latest` would skip what has been appended since.
+    /// The shell command that resets the offset, or `None` if the group's name cannot be passed as
+    /// an argument. The command names the offset, because `--to-latest` would skip the records that
+    /// have been appended since.
     pub fn command(&self) -> Option<String> {
         let BeyondEnd { group, topic, partition, end, .. } = self;
         if group.is_empty() || group.contains('\0') {
             return None;
         }
-        // A word that begins with a hyphen would be taken for an option.
-        let joint = if topic.starts_with('-') { '=' } else { ' ' };
+
+        // A word that begins with a hyphen would be taken for an option. Such a topic therefore
+        // follows `=`, and such a group follows `--`.
+        let separator = if topic.starts_with('-') { '=' } else { ' ' };
         let selection = shell_word(&format!("{topic}:{partition}"));
-        let options = format!("--topic{joint}{selection} --to-offset {end} --execute");
-        Some(match group.starts_with('-') {
-            true => format!("uringlog group reset {options} -- {}", shell_word(group)),
-            false => format!("uringlog group reset {} {options}", shell_word(group)),
-        })
+        let options = format!("--topic{separator}{selection} --to-offset {end} --execute");
+        let quoted_group = shell_word(group);
+        if group.starts_with('-') {
+            Some(format!("uringlog group reset {options} -- {quoted_group}"))
+        } else {
+            Some(format!("uringlog group reset {quoted_group} {options}"))
+        }
     }
 
-    /// What is wrong, ending in the command. A name above `name_bytes_max` is cut, and then there
-    /// is no command: half of a quoted word is not safe to paste.
+    /// Describes the problem, and ends with the command that mends it. A group name longer than
+    /// `name_bytes_max` is shortened. The command is then left out, because half of a quoted word
+    /// is not safe to paste.
     pub fn sentence(&self, name_bytes_max: usize) -> String {
         let BeyondEnd { topic, partition, committed, end, .. } = self;
         let mut name = shell_word(&self.group);
+        let is_name_too_long = name.len() > name_bytes_max;
+        if is_name_too_long {
+            name = format!("{}...", &name[..name.floor_char_boundary(name_bytes_max)]);
+        }
+
         let remedy = match self.command() {
             None => "Reset it with a Kafka client".to_owned(),
-            Some(_) if name_bytes_max < name.len() => {
+            Some(_) if is_name_too_long => {
                 "`uringlog group describe` prints the command that resets it".to_owned()
             }
             Some(command) => format!("Stop its members and run: {command}"),
         };
-        if name_bytes_max < name.len() {
-            name = format!("{}...", &name[..name.floor_char_boundary(name_bytes_max)]);
-        }
         format!(
             "Group {name} has committed offset {committed} in {topic}-{partition}, beyond the \
              log's end at {end}, and skips new records up to there. {remedy}"
@@ -62,19 +71,24 @@ impl BeyondEnd {
     }
 }
 
-/// The text as one word of a POSIX shell, without characters that steer a terminal.
+/// Quotes a text as one word of a POSIX shell, and escapes characters that control a terminal.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:/@+,".contains(it);
-    if !text.is_empty() && text.chars().all(is_plain) {
+    if !text.is_empty() && text.chars().all(needs_no_quotes) {
         return text.to_owned();
     }
     if !text.contains(steers) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
-    // No quote stays inside, so a shell that doesn't know `$'...'` still reads one word.
-    let escaped = text.bytes().map(|byte| match char::from(byte) {
-        plain if is_plain(plain) => plain.to_string(),
-        _ => format!("\\{byte:03o}"),
-    });
-    format!("$'{}'", String::from_iter(escaped))
+
+    // Quotes are escaped in octal too, so a shell that doesn't know `$'...'` still reads one word.
+    let escape = |byte: u8| {
+        let character = char::from(byte);
+        if needs_no_quotes(character) { character.to_string() } else { format!("\\{byte:03o}") }
+    };
+    let escaped: String = text.bytes().map(escape).collect();
+    format!("$'{escaped}'")
+}
+
+fn needs_no_quotes(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-:/@+,".contains(character)
 }

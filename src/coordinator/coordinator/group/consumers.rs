@@ -1,141 +1,129 @@
-//! The requests about groups with the consumer protocol.
+//! Passes requests and timeouts to the groups that have the consumer protocol (KIP-848).
+//!
+//! Such a group may also have *classic members*, which still send JoinGroup, SyncGroup, Heartbeat
+//! and LeaveGroup.
 
 use std::sync::Arc;
 
 use crate::coordinator::Ticket;
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::consumer::{
-    ConsumerGroup, Transition, check_heartbeat, check_pattern, leaves,
+    ConsumerGroup, Departure, Transition, check_heartbeat, check_pattern, is_leaving,
 };
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
-use crate::coordinator::group::request::{
-    ConsumerHeartbeat, Identity, Join, Leave, NewOffset, Sync,
-};
+use crate::coordinator::group::request::{ConsumerHeartbeat, Identity, Join, Leave, Sync};
 use crate::coordinator::group::response::{
     Beat, DescribedConsumerGroup, GroupResponse, Joined, Synced,
 };
 use crate::format::group_records::TEXT_BYTES_MAX;
-use crate::units::{Timestamp, TopicId};
+use crate::units::Timestamp;
 
 impl GroupCoordinator {
-    /// Has one event happen to a group, if it is there; writes what has changed.
+    /// Applies one event to a group with the consumer protocol, and writes the records of its
+    /// changes. Returns `None` if there is no such group.
     pub(super) fn consumer_transition<T>(
         &mut self,
-        group: &str,
+        name: &str,
         now: Timestamp,
         out: &mut GroupOutput,
         event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
-        let group = self.consumers.get_mut(group)?;
-        let timers = &mut self.timers;
-        let settings = &self.settings;
-        let topics = &*self.topics;
-        let records = Vec::new();
-        let room_bytes = self.room.existing_bytes;
-        let mut transition =
-            Transition { group, timers, settings, topics, now, room_bytes, records };
+        let mut transition = Transition {
+            group: self.consumers.get_mut(name)?,
+            timers: &mut self.timers,
+            settings: &self.settings,
+            topics: &*self.topics,
+            now,
+            room_bytes: self.room.existing_bytes,
+            records: Vec::new(),
+        };
         let outcome = event(&mut transition);
+
         let Transition { group, records, .. } = transition;
         if !records.is_empty() {
-            self.sizes.touch(&group.id);
+            self.sizes.mark_stale(&group.id);
         }
         self.write_all(out, records);
         Some(outcome)
     }
 
-    /// Whether a group has the consumer protocol.
-    pub(super) fn is_modern(&self, group: &str) -> bool {
-        self.consumers.contains_key(group)
+    pub(super) fn uses_consumer_protocol(&self, name: &str) -> bool {
+        self.consumers.contains_key(name)
     }
 
-    pub(super) fn describe_consumers(&self, group: &str) -> Option<DescribedConsumerGroup> {
-        let default = self.settings.consumer.assignors[0].name();
-        self.consumers.get(group).map(|it| it.describe(default))
+    /// Handles ConsumerGroupDescribe for one group.
+    pub(super) fn describe_consumer_group(&self, name: &str) -> Option<DescribedConsumerGroup> {
+        let default_assignor = self.settings.consumer.assignors[0].name();
+        self.consumers.get(name).map(|group| group.describe(default_assignor))
     }
 
-    /// A classic member's synchronization, of a group that [`GroupCoordinator::is_modern`].
-    pub(super) fn sync_consumer(
-        &mut self,
-        sync: &Sync,
-        now: Timestamp,
-        out: &mut GroupOutput,
-    ) -> Result<Synced, GroupError> {
-        let group = sync.identity.group.as_str();
-        let synced = self.consumer_transition(group, now, out, |transition| transition.sync(sync));
-        synced.unwrap_or(Err(GroupError::UnknownMemberId))
-    }
-
-    /// A classic member's heartbeat, of a group that [`GroupCoordinator::is_modern`].
-    pub(super) fn classic_heartbeat(
-        &mut self,
-        identity: &Identity,
-        now: Timestamp,
-        out: &mut GroupOutput,
-    ) -> Result<(), GroupError> {
-        let event = |transition: &mut Transition<'_>| transition.classic_heartbeat(identity);
-        let outcome = self.consumer_transition(&identity.group, now, out, event);
-        outcome.unwrap_or(Err(GroupError::UnknownMemberId))
-    }
-
+    /// Handles ConsumerGroupHeartbeat.
     pub(super) fn consumer_heartbeat(
         &mut self,
         ticket: Ticket,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         now: Timestamp,
     ) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let response = self.try_heartbeat(beat, now, &mut output);
-        self.drop_if_nothing(&beat.group);
+        let response = self.try_consumer_heartbeat(heartbeat, now, &mut output);
+        self.drop_if_unused(&heartbeat.group);
         output.responses.push((ticket, GroupResponse::ConsumerHeartbeat(response)));
         output
     }
 
-    fn try_heartbeat(
+    fn try_consumer_heartbeat(
         &mut self,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<Beat, GroupError> {
-        check_heartbeat(beat)?;
-        self.check_assignor(beat.assignor.as_deref())?;
-        if leaves(beat) {
-            return self.leave_consumer(beat, now, out);
+        check_heartbeat(heartbeat)?;
+        self.check_assignor(heartbeat.assignor.as_deref())?;
+        if is_leaving(heartbeat) {
+            return self.leave_by_heartbeat(heartbeat, now, out);
         }
-        self.admit_heartbeat(beat)?;
-        let name = beat.group.as_str();
-        if !self.consumers.contains_key(name) {
-            if beat.epoch != 0 {
+        self.admit_heartbeat(heartbeat)?;
+
+        let name = heartbeat.group.as_str();
+        if !self.uses_consumer_protocol(name) {
+            // Only a member that joins, and so sends epoch 0, creates the group.
+            if heartbeat.epoch != 0 {
                 return Err(GroupError::GroupIdNotFound);
             }
-            if let Some(regex) = beat.regex.as_deref().filter(|regex| !regex.is_empty()) {
+            if let Some(regex) = heartbeat.regex.as_deref()
+                && !regex.is_empty()
+            {
                 check_pattern(regex)?;
             }
-            self.make_consumer_group(name, now, out)?;
+            self.create_consumer_group(name, now, out)?;
         }
+
         let outcome =
-            self.consumer_transition(name, now, out, |transition| transition.heartbeat(beat));
+            self.consumer_transition(name, now, out, |transition| transition.heartbeat(heartbeat));
         outcome.expect("the group is there")
     }
 
     fn check_assignor(&self, name: Option<&str>) -> Result<(), GroupError> {
         let Some(name) = name else { return Ok(()) };
-        let is_known = self.settings.consumer.assignors.iter().any(|it| it.name() == name);
-        if is_known { Ok(()) } else { Err(GroupError::UnsupportedAssignor) }
+        let assignors = &self.settings.consumer.assignors;
+        let is_configured = assignors.iter().any(|assignor| assignor.name() == name);
+        if is_configured { Ok(()) } else { Err(GroupError::UnsupportedAssignor) }
     }
 
-    /// A group for the first member with the consumer protocol: a new one, or a classic one that
-    /// becomes one.
-    fn make_consumer_group(
+    /// Creates the group for its first member with the consumer protocol. A classic group of that
+    /// name is converted if it has members, and replaced if it has none.
+    fn create_consumer_group(
         &mut self,
         name: &str,
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<(), GroupError> {
-        if TEXT_BYTES_MAX < name.len() {
+        if name.len() > TEXT_BYTES_MAX {
             return Err(GroupError::InvalidRequest("GroupId is longer than it may be."));
         }
         self.check_kind(name)?;
+
         let Some(classic) = self.groups.get(name) else {
             self.admit_group(name)?;
             let id: Arc<str> = name.into();
@@ -146,91 +134,148 @@ impl GroupCoordinator {
         if classic.len() > 0 {
             return self.upgrade(&id, now, out);
         }
-        // Joins that wait for ids which were given out have nobody to wait for.
+
+        // The classic group may have given out member ids, but without members it has no request
+        // that waits for a response.
         assert!(classic.state() != State::Stable);
-        let tombstone = self.remove_group(&id);
+        let tombstone = self.delete_classic_group(&id);
         out.write(vec![tombstone]);
         self.consumers.insert(id.clone(), ConsumerGroup::new(id));
         Ok(())
     }
 
-    /// A group that has come to be for a request that was refused.
-    fn drop_if_nothing(&mut self, name: &str) {
-        if self.consumers.get(name).is_some_and(ConsumerGroup::is_nothing)
-            && !self.offsets.has_any(name)
-        {
+    /// Drops a group that was created for a request which was then refused.
+    fn drop_if_unused(&mut self, name: &str) {
+        let has_no_records = self.consumers.get(name).is_some_and(ConsumerGroup::has_no_records);
+        if has_no_records && !self.offsets.has_any(name) {
             self.consumers.remove(name);
         }
     }
 
-    fn leave_consumer(
+    /// Handles the heartbeat with which a member leaves.
+    fn leave_by_heartbeat(
         &mut self,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<Beat, GroupError> {
+        let name = heartbeat.group.as_str();
         let outcome =
-            self.consumer_transition(&beat.group, now, out, |transition| transition.leave(beat));
-        if outcome.ok_or(GroupError::GroupIdNotFound)?? {
-            self.take_out(&beat.group, &[beat.member.as_str().into()], now, out);
+            self.consumer_transition(name, now, out, |transition| transition.leave(heartbeat));
+        let departure = outcome.unwrap_or(Err(GroupError::GroupIdNotFound))?;
+        if departure == Departure::Permanent {
+            self.remove_members(name, &[heartbeat.member.as_str().into()], now, out);
         }
-        let member = beat.member.clone();
-        let epoch = beat.epoch;
-        Ok(Beat { member, epoch, interval_ms: 0, assignment: None })
+        Ok(Beat {
+            member: heartbeat.member.clone(),
+            epoch: heartbeat.epoch,
+            interval_ms: 0,
+            assignment: None,
+        })
     }
 
-    /// A member with the classic protocol joins.
-    pub(super) fn join_consumer(
+    /// Handles the JoinGroup of a classic member.
+    pub(super) fn classic_member_join(
         &mut self,
         ticket: Ticket,
         join: &Join,
         now: Timestamp,
     ) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let consumer = &self.settings.consumer;
-        let joined = if consumer.can_upgrade || consumer.can_downgrade {
-            let had_others = self.has_consumers(&join.group);
-            let joined = self.consumer_transition(&join.group, now, &mut output, |transition| {
-                transition.join(join)
-            });
-            let joined = joined.expect("the group was looked up");
-            if had_others && joined.is_ok() && self.may_become_classic(&join.group, &[]) {
-                self.downgrade(&join.group, &[], now, &mut output);
-            }
-            joined
-        } else {
-            Err(GroupError::InconsistentGroupProtocol)
-        };
-        let joined = joined.unwrap_or_else(|error| Joined::refused(&join.member, error));
-        output.responses.push((ticket, GroupResponse::Join(joined)));
+        let outcome = self.try_classic_member_join(join, now, &mut output);
+        let response = outcome.unwrap_or_else(|error| Joined::refused(&join.member, error));
+        output.responses.push((ticket, GroupResponse::Join(response)));
         output
     }
 
-    /// Whether a group has members with the consumer protocol.
-    fn has_consumers(&self, group: &str) -> bool {
-        self.consumers.get(group).is_some_and(|it| it.members().any(|it| !it.is_classic()))
+    fn try_classic_member_join(
+        &mut self,
+        join: &Join,
+        now: Timestamp,
+        out: &mut GroupOutput,
+    ) -> Result<Joined, GroupError> {
+        let settings = &self.settings.consumer;
+        let is_migration_allowed = settings.can_upgrade || settings.can_downgrade;
+        if !is_migration_allowed {
+            return Err(GroupError::InconsistentGroupProtocol);
+        }
+
+        let name = join.group.as_str();
+        let had_consumer_protocol_members = self.has_consumer_protocol_members(name);
+        let outcome = self.consumer_transition(name, now, out, |transition| transition.join(join));
+        let response = outcome.expect("the group was looked up")?;
+
+        // A static classic member may have replaced the last member with the consumer protocol.
+        if had_consumer_protocol_members && self.may_become_classic(name, &[]) {
+            self.downgrade(name, &[], now, out);
+        }
+        Ok(response)
     }
 
-    /// Members leave with LeaveGroup, or an administrator takes them out.
-    pub(super) fn leave_consumers(
+    fn has_consumer_protocol_members(&self, name: &str) -> bool {
+        let Some(group) = self.consumers.get(name) else { return false };
+        group.members().any(|member| !member.is_classic())
+    }
+
+    /// Handles the SyncGroup of a classic member.
+    pub(super) fn classic_member_sync(
+        &mut self,
+        sync: &Sync,
+        now: Timestamp,
+        out: &mut GroupOutput,
+    ) -> Result<Synced, GroupError> {
+        let name = sync.identity.group.as_str();
+        let outcome = self.consumer_transition(name, now, out, |transition| transition.sync(sync));
+        outcome.unwrap_or(Err(GroupError::UnknownMemberId))
+    }
+
+    /// Handles the Heartbeat of a classic member.
+    pub(super) fn classic_member_heartbeat(
+        &mut self,
+        identity: &Identity,
+        now: Timestamp,
+        out: &mut GroupOutput,
+    ) -> Result<(), GroupError> {
+        let outcome = self.consumer_transition(&identity.group, now, out, |transition| {
+            transition.classic_heartbeat(identity)
+        });
+        outcome.unwrap_or(Err(GroupError::UnknownMemberId))
+    }
+
+    /// Handles LeaveGroup, with which classic members leave and administrators remove members of
+    /// either protocol. Returns the outcome for each member.
+    pub(super) fn leave_consumer_group(
         &mut self,
         leave: &Leave,
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Vec<Result<(), GroupError>> {
-        let left = self.consumer_transition(&leave.group, now, out, |transition| {
-            transition.leavers(&leave.members)
+        let checked = self.consumer_transition(&leave.group, now, out, |transition| {
+            transition.check_leave(&leave.members)
         });
-        let (outcomes, ids) = left.expect("the group was looked up");
-        self.take_out(&leave.group, &ids, now, out);
-        outcomes
+        let checked = checked.expect("the group was looked up");
+        self.remove_members(&leave.group, &checked.leaving_ids, now, out);
+        checked.outcomes
     }
 
-    /// Takes members out of a group; should none with the consumer protocol be left it becomes a
-    /// classic one.
-    pub(super) fn take_out(
+    /// Removes a member for which one of its timers has expired.
+    pub(super) fn remove_timed_out_member(
         &mut self,
-        group: &str,
+        name: &str,
+        member_id: &Arc<str>,
+        now: Timestamp,
+        out: &mut GroupOutput,
+    ) {
+        let Some(group) = self.consumers.get(name) else { return };
+        if group.member(member_id).is_some() {
+            self.remove_members(name, std::slice::from_ref(member_id), now, out);
+        }
+    }
+
+    /// Removes members. If only classic members remain, the group may become a classic group.
+    fn remove_members(
+        &mut self,
+        name: &str,
         ids: &[Arc<str>],
         now: Timestamp,
         out: &mut GroupOutput,
@@ -238,68 +283,11 @@ impl GroupCoordinator {
         if ids.is_empty() {
             return;
         }
-        self.sizes.touch(group);
-        if self.may_become_classic(group, ids) {
-            self.downgrade(group, ids, now, out);
+        self.sizes.mark_stale(name);
+        if self.may_become_classic(name, ids) {
+            self.downgrade(name, ids, now, out);
         } else {
-            self.consumer_transition(group, now, out, |transition| transition.fence(ids));
-        }
-    }
-
-    /// A member's time is over, whichever it was.
-    pub(super) fn member_is_late(
-        &mut self,
-        group: &str,
-        member: &Arc<str>,
-        now: Timestamp,
-        out: &mut GroupOutput,
-    ) {
-        let is_there = self.consumers.get(group).is_some_and(|it| it.member(member).is_some());
-        if is_there {
-            self.take_out(group, std::slice::from_ref(member), now, out);
-        }
-    }
-
-    /// Whether a member of a group with the consumer protocol, or somebody who is none, may commit
-    /// (`ConsumerGroup#validateOffsetCommit`). With an older epoch it may commit what it has been
-    /// given at that epoch or before.
-    ///
-    /// # Errors
-    /// Why not: nothing is committed then.
-    pub(super) fn check_commit(
-        &self,
-        group: &ConsumerGroup,
-        identity: &Identity,
-        has_epochs: bool,
-        offsets: &[NewOffset],
-    ) -> Result<(), GroupError> {
-        let Identity { member, generation, .. } = identity;
-        if *generation < 0 && group.is_empty() {
-            return Ok(());
-        }
-        let member = group.member(member).ok_or(GroupError::UnknownMemberId)?;
-        if !has_epochs && !member.is_classic() {
-            return Err(GroupError::UnsupportedVersion);
-        }
-        if *generation == member.epoch {
-            return Ok(());
-        }
-        let stale = match member.is_classic() {
-            true => GroupError::IllegalGeneration,
-            false => GroupError::StaleMemberEpoch,
-        };
-        let was_given = |offset: &NewOffset| {
-            let id = match offset.topic_id {
-                TopicId::ZERO => self.topics.by_name(&offset.topic).map(|(id, _)| id),
-                id => Some(id),
-            };
-            let epoch = id.and_then(|id| member.epoch_of(id, offset.partition));
-            epoch.is_some_and(|epoch| epoch <= *generation)
-        };
-        if *generation < member.epoch && offsets.iter().all(was_given) {
-            Ok(())
-        } else {
-            Err(stale)
+            self.consumer_transition(name, now, out, |transition| transition.fence(ids));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Why a group coordinator refuses something; the names are those of Kafka's codes.
+//! The errors of a group coordinator. Most are named after Kafka's error codes.
 
 use crate::coordinator::pattern::PatternError;
 
-/// Why something is refused.
+/// The reason for which a request, or a part of it, is refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum GroupError {
     /// No more groups fit this partition, or memory is short.
@@ -11,31 +11,31 @@ pub enum GroupError {
     /// A group's state would be larger than a record may be.
     #[error("the group's records would be larger than a batch may be")]
     UnknownServerError,
-    /// The text beside an offset is too long.
+    /// The metadata string of an offset is too long.
     #[error("the offset's metadata is longer than offset.metadata.max.bytes")]
     OffsetMetadataTooLarge,
     /// The generation is not the group's.
     #[error("the generation is not the group's")]
     IllegalGeneration,
-    /// No protocol that all members have.
+    /// The member has no protocol that all other members support.
     #[error("the member's protocols don't fit those of the group")]
     InconsistentGroupProtocol,
-    /// No name.
+    /// The group's name is empty or too long.
     #[error("the group's name is not allowed")]
     InvalidGroupId,
-    /// Not a member.
+    /// The sender is not a member of the group.
     #[error("the member is not in the group")]
     UnknownMemberId,
-    /// Outside of what the broker allows.
+    /// The session timeout is outside the range that the broker allows.
     #[error(
         "the session timeout is not between group.min.session.timeout.ms and \
          group.max.session.timeout.ms"
     )]
     InvalidSessionTimeout,
-    /// The members are to join again.
+    /// The member has to join again.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// Too many offsets, or too much text beside them.
+    /// The group would have too many offsets, or their strings are too long.
     #[error("the commit is larger than it may be")]
     InvalidCommitOffsetSize,
     /// Only groups without members may be deleted.
@@ -53,25 +53,25 @@ pub enum GroupError {
     /// Another member has taken the instance id over.
     #[error("another member has this group.instance.id")]
     FencedInstanceId,
-    /// Offsets of topics that the group consumes stay.
+    /// An offset cannot be deleted while the group subscribes to its topic.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
-    /// A request that makes no sense.
+    /// The request is invalid, for the reason that the text gives.
     #[error("{0}")]
     InvalidRequest(&'static str),
-    /// No such assignor.
+    /// The assignor that the member prefers is not configured.
     #[error("the assignor is not one of group.consumer.assignors")]
     UnsupportedAssignor,
-    /// The member has to give everything up and join anew.
+    /// The member has to give up all its partitions and join again.
     #[error("the member's epoch is not the one that it was given; it must join again")]
     FencedMemberEpoch,
-    /// The member has to take the newer epoch first.
+    /// The member has to learn its current epoch from a heartbeat, and then retry.
     #[error("the member's epoch is not its current one")]
     StaleMemberEpoch,
-    /// Another member has this name and has not left.
+    /// Another member has this instance id and has not left.
     #[error("another member has this group.instance.id and has not left")]
     UnreleasedInstanceId,
-    /// No regular expression.
+    /// The regular expression of a subscription is not valid.
     #[error("the regular expression is not valid: {0}")]
     InvalidRegularExpression(PatternError),
     /// The request has to have a newer version.
@@ -92,7 +92,7 @@ pub enum GroupError {
     /// A call to the share coordinator has failed with the named error.
     #[error("the share coordinator has failed with {0}; see the brokers' logs")]
     ShareStateFailed(&'static str),
-    /// The stored state has this epoch, and is newer than the group's records.
+    /// The share coordinator's state has this epoch, and is newer than the group's records.
     #[error("the stored state is from an earlier group with this id; delete the offsets first")]
     FencedStateEpoch(i32),
 }

@@ -1,17 +1,20 @@
-//! The groups of one partition as a state machine.
+//! The groups of one partition of `__consumer_offsets` as a state machine.
+//!
+//! This file replays the partition's records, and dispatches requests and expired timers to the
+//! modules for each kind of group. A [`Ticket`] identifies a request until it has its response.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::coordinator::group::classic::{ClassicGroup, Timer, Transition, group_record};
-use crate::coordinator::group::consumer;
-use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
+use crate::coordinator::group::consumer::{Change, ConsumerGroup, target_from_record};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::memory::GroupSizes;
 use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::progress::LoadedOffset;
-use crate::coordinator::group::request::{Identity, Join, Request, Sync};
+use crate::coordinator::group::request::{Identity, Join, Leave, Request, Sync};
 use crate::coordinator::group::response::{GroupResponse, Joined};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
 use crate::coordinator::group::share::{ShareGroups, StateTask};
@@ -26,36 +29,44 @@ use crate::format::group_records::{
 };
 use crate::units::{ByteCount, ProducerId, Sequence, Timestamp, usize_of};
 
-/// What an event leads to.
+/// The record types of share groups.
+const SHARE_RECORD_TYPES: RangeInclusive<i16> = 10..=15;
+
+/// The record types of streams groups.
+const STREAMS_RECORD_TYPES: RangeInclusive<i16> = 17..=23;
+
+/// The writes, responses and calls to the share coordinator that an event causes.
 pub(super) type GroupOutput = Output<GroupResponse, Arc<StateTask>>;
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) settings: GroupSettings,
-    /// Classic groups, and those that are nothing but a name for offsets.
+    /// The classic groups, including those that never had members and only hold offsets.
     pub(super) groups: BTreeMap<Arc<str>, ClassicGroup>,
-    /// Groups with the consumer protocol; no name is in both.
+    /// The groups with the consumer protocol. None of their names is also in `groups`.
     pub(super) consumers: BTreeMap<Arc<str>, ConsumerGroup>,
-    /// Share groups. Once the log is loaded, no other group has their names.
+    /// The share groups. Once the log is loaded, no other group has their names.
     pub(super) shares: ShareGroups,
-    /// Streams groups, of which the same holds.
+    /// The streams groups. Once the log is loaded, no other group has their names either.
     pub(super) unserved: Unserved,
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
     pub(super) timers: Timers<Timer>,
+    /// The memory that the groups use.
     pub(super) sizes: GroupSizes,
+    /// The memory by which the state may still grow.
     pub(super) room: Room,
     /// The offsets as they were loaded, until monitoring takes them.
-    pub(super) loaded: RefCell<Option<Vec<LoadedOffset>>>,
+    pub(super) loaded_offsets: RefCell<Option<Vec<LoadedOffset>>>,
 }
 
 impl GroupCoordinator {
-    pub(super) fn group(&self, name: &str) -> Option<&ClassicGroup> {
+    pub(super) fn classic_group(&self, name: &str) -> Option<&ClassicGroup> {
         self.groups.get(name)
     }
 
-    /// How many groups there are.
+    /// The number of groups, without streams groups.
     pub fn count(&self) -> usize {
         self.groups.len() + self.consumers.len() + self.shares.by_id.len()
     }
@@ -71,107 +82,137 @@ impl GroupCoordinator {
         if is_taken { Err(GroupError::OtherKindOfGroup) } else { Ok(()) }
     }
 
-    /// A group that is not there yet; without a member it is nothing but a name for offsets.
+    /// Creates an empty classic group, and returns its id. The group must not exist yet.
     ///
     /// # Errors
-    /// When there are as many as there may be, or a group of another kind has the name.
-    pub(super) fn make_group(
+    /// Fails if another kind of group has the name, if the name is too long, or if there is no
+    /// room for another group.
+    pub(super) fn create_classic_group(
         &mut self,
         name: &str,
         now: Timestamp,
     ) -> Result<Arc<str>, GroupError> {
         self.check_kind(name)?;
-        if TEXT_BYTES_MAX < name.len() {
+        if name.len() > TEXT_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
         }
         self.admit_group(name)?;
+
         let id: Arc<str> = name.into();
         self.groups.insert(id.clone(), ClassicGroup::new(id.clone(), now));
         Ok(id)
     }
 
-    /// The group and its timers are no more.
-    pub(super) fn drop_group(&mut self, id: &Arc<str>) {
-        let mut output = GroupOutput::nothing();
-        self.transition(id, Timestamp::NONE, &mut output, |transition| transition.stop_timers());
+    /// Removes a classic group from memory, and stops its timers.
+    pub(super) fn drop_classic_group(&mut self, id: &Arc<str>) {
+        self.classic_transition(id, Timestamp::NONE, &mut GroupOutput::nothing(), |transition| {
+            transition.stop_timers()
+        });
         self.groups.remove(id);
-        self.sizes.touch(id);
+        self.sizes.mark_stale(id);
     }
 
-    /// Has one event happen to a group, if it is there.
-    pub(super) fn transition<T>(
+    /// Applies one event to a classic group. Returns `None` if there is no such group.
+    pub(super) fn classic_transition<T>(
         &mut self,
-        group: &str,
+        name: &str,
         now: Timestamp,
         out: &mut GroupOutput,
         event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
-        let group = self.groups.get_mut(group)?;
-        let timers = &mut self.timers;
-        let settings = &self.settings;
-        Some(event(&mut Transition { group, timers, settings, now, out }))
+        let mut transition = Transition {
+            group: self.groups.get_mut(name)?,
+            timers: &mut self.timers,
+            settings: &self.settings,
+            now,
+            out,
+        };
+        Some(event(&mut transition))
     }
 
+    /// Applies a member's request to its classic group. Fails if there is no such group.
+    fn classic_member_request(
+        &mut self,
+        name: &str,
+        now: Timestamp,
+        out: &mut GroupOutput,
+        event: impl FnOnce(&mut Transition<'_>) -> Result<(), GroupError>,
+    ) -> Result<(), GroupError> {
+        if name.is_empty() {
+            return Err(GroupError::InvalidGroupId);
+        }
+        let outcome = self.classic_transition(name, now, out, event);
+        outcome.unwrap_or(Err(GroupError::UnknownMemberId))
+    }
+
+    /// Handles JoinGroup for a group of either protocol.
     fn join(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
         if let Err(error) = self.check_join(&join) {
-            let refused = Joined::refused(&join.member, error);
-            return GroupOutput::respond(ticket, GroupResponse::Join(refused));
+            let response = Joined::refused(&join.member, error);
+            return GroupOutput::respond(ticket, GroupResponse::Join(response));
         }
-        self.sizes.touch(&join.group);
+        self.sizes.mark_stale(&join.group);
+
         let mut output = GroupOutput::nothing();
-        match self.consumers.get(join.group.as_str()) {
-            Some(group) if group.is_empty() => {
-                // Its last member is long gone: the name is free for either protocol.
-                let tombstones = group.tombstones();
-                self.consumers.remove(join.group.as_str());
-                self.write_all(&mut output, tombstones);
+        if let Some(group) = self.consumers.get(join.group.as_str()) {
+            if !group.is_empty() {
+                return self.classic_member_join(ticket, &join, now);
             }
-            Some(_) => return self.join_consumer(ticket, &join, now),
-            None => {}
+            // The name of an empty group is free for either protocol.
+            let tombstones = group.tombstones();
+            self.consumers.remove(join.group.as_str());
+            self.write_all(&mut output, tombstones);
         }
-        output.append(self.join_classic(ticket, join, now));
+        output.append(self.join_classic_group(ticket, join, now));
         output
     }
 
     fn check_join(&self, join: &Join) -> Result<(), GroupError> {
-        let timeouts = self.settings.session_timeout_min_ms..=self.settings.session_timeout_max_ms;
         if join.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        if !timeouts.contains(&join.session_timeout_ms) {
+        let allowed_timeouts =
+            self.settings.session_timeout_min_ms..=self.settings.session_timeout_max_ms;
+        if !allowed_timeouts.contains(&join.session_timeout_ms) {
             return Err(GroupError::InvalidSessionTimeout);
         }
         if self.check_kind(&join.group).is_err() {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        if !has_short_texts(join) {
+        if !strings_fit_record(join) {
             return Err(GroupError::UnknownServerError);
         }
         self.admit_join(join)
     }
 
-    fn join_classic(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
-        let refused = |member: &str, error| {
-            GroupOutput::respond(ticket, GroupResponse::Join(Joined::refused(member, error)))
+    /// Handles JoinGroup for a classic group, which is created if it does not exist.
+    fn join_classic_group(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
+        let refuse = |member_id: &str, error| {
+            GroupOutput::respond(ticket, GroupResponse::Join(Joined::refused(member_id, error)))
         };
         let name = join.group.clone();
-        let is_new = !self.groups.contains_key(name.as_str());
-        if is_new {
+        let is_new_group = !self.groups.contains_key(name.as_str());
+        if is_new_group {
             if !join.member.is_empty() {
-                return refused(&join.member, GroupError::UnknownMemberId);
+                return refuse(&join.member, GroupError::UnknownMemberId);
             }
             if join.protocol_type.is_empty() || join.protocols.is_empty() {
-                return refused("", GroupError::InconsistentGroupProtocol);
+                return refuse("", GroupError::InconsistentGroupProtocol);
             }
-            if let Err(error) = self.make_group(&name, now) {
-                return refused("", error);
+            if let Err(error) = self.create_classic_group(&name, now) {
+                return refuse("", error);
             }
         }
+
         let mut output = GroupOutput::nothing();
-        self.transition(&name, now, &mut output, |transition| transition.join(ticket, join));
-        if is_new && output.writes.is_empty() {
+        self.classic_transition(&name, now, &mut output, |transition| {
+            transition.join(ticket, join)
+        });
+
+        // A new group gets a record at once, although it has no generation yet.
+        if is_new_group && output.writes.is_empty() {
             let group = self.groups.get(name.as_str()).expect("it was made just now");
-            let empty = GroupMetadata {
+            let empty_group = GroupMetadata {
                 protocol_type: String::new(),
                 generation: 0,
                 protocol: None,
@@ -179,114 +220,201 @@ impl GroupCoordinator {
                 state_timestamp: group.state_timestamp,
                 members: Vec::new(),
             };
-            output.write(vec![group_record(&name, &empty)]);
+            output.write(vec![group_record(&name, &empty_group)]);
         }
         output
     }
 
-    /// SyncGroup in a classic group. The response may wait for the leader's request.
-    fn sync(&mut self, ticket: Ticket, sync: Sync, now: Timestamp) -> GroupOutput {
-        let mut output = GroupOutput::nothing();
-        let identity = sync.identity.clone();
+    /// Handles SyncGroup for a classic group. The response may wait for the leader's request.
+    fn sync_classic_group(&mut self, ticket: Ticket, sync: Sync, now: Timestamp) -> GroupOutput {
+        let name = sync.identity.group.clone();
         if !sync.assignments.is_empty() {
-            self.sizes.touch(&identity.group);
+            self.sizes.mark_stale(&name);
         }
-        let done = self.admit_sync(&sync).and_then(|()| {
-            self.of_member(&identity, now, &mut output, |transition| {
-                transition.sync(ticket, sync);
-                Ok(())
-            })
+        if let Err(error) = self.admit_sync(&sync) {
+            return GroupOutput::respond(ticket, GroupResponse::Sync(Err(error)));
+        }
+
+        let mut output = GroupOutput::nothing();
+        let outcome = self.classic_member_request(&name, now, &mut output, |transition| {
+            transition.sync(ticket, sync);
+            Ok(())
         });
-        if let Err(error) = done {
+        if let Err(error) = outcome {
             output.responses.push((ticket, GroupResponse::Sync(Err(error))));
         }
         output
     }
 
-    fn of_member<T: From<Refused>>(
+    /// Handles Heartbeat for a group of either protocol.
+    fn heartbeat(
         &mut self,
         identity: &Identity,
         now: Timestamp,
         out: &mut GroupOutput,
-        event: impl FnOnce(&mut Transition<'_>) -> T,
-    ) -> T {
-        if identity.group.is_empty() {
-            return T::from(Refused(GroupError::InvalidGroupId));
+    ) -> Result<(), GroupError> {
+        if self.uses_consumer_protocol(&identity.group) {
+            return self.classic_member_heartbeat(identity, now, out);
         }
-        let outcome = self.transition(&identity.group, now, out, event);
-        outcome.unwrap_or_else(|| T::from(Refused(GroupError::UnknownMemberId)))
+        self.classic_member_request(&identity.group, now, out, |transition| {
+            transition.heartbeat(identity)
+        })
     }
 
-    fn take_record(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
+    /// Handles LeaveGroup for a group of either protocol, and returns the outcome for each member.
+    fn leave(
+        &mut self,
+        leave: &Leave,
+        now: Timestamp,
+        out: &mut GroupOutput,
+    ) -> Vec<Result<(), GroupError>> {
+        if self.uses_consumer_protocol(&leave.group) {
+            return self.leave_consumer_group(leave, now, out);
+        }
+        self.sizes.mark_stale(&leave.group);
+        let outcomes = self.classic_transition(&leave.group, now, out, |transition| {
+            transition.leave(&leave.members)
+        });
+        outcomes.unwrap_or_else(|| vec![Err(GroupError::UnknownMemberId); leave.members.len()])
+    }
+
+    /// Handles one timer that has expired.
+    fn handle_timeout(&mut self, timer: Timer, now: Timestamp, out: &mut GroupOutput) {
+        match timer {
+            Timer::Session(group, member) if self.uses_consumer_protocol(&group) => {
+                self.remove_timed_out_member(&group, &member, now, out);
+            }
+            Timer::Revoke(group, member) => {
+                let is_revoking = self.consumer_transition(&group, now, out, |transition| {
+                    transition.is_still_revoking(&member)
+                });
+                if is_revoking == Some(true) {
+                    self.remove_timed_out_member(&group, &member, now, out);
+                }
+            }
+            Timer::Rejoin(group, member) | Timer::Resync(group, member) => {
+                self.remove_timed_out_member(&group, &member, now, out);
+            }
+            Timer::Session(group, member) => {
+                self.sizes.mark_stale(&group);
+                self.classic_transition(&group, now, out, |transition| {
+                    transition.session_timed_out(&member)
+                });
+            }
+            Timer::Join(group) => {
+                self.sizes.mark_stale(&group);
+                self.classic_transition(&group, now, out, |transition| transition.join_timed_out());
+            }
+            Timer::Sync(group) => {
+                self.sizes.mark_stale(&group);
+                self.classic_transition(&group, now, out, |transition| transition.sync_timed_out());
+            }
+            Timer::Share(share_timer) => self.expire_share(share_timer, now, out),
+            Timer::Retention => {
+                out.append(self.expire_offsets(now));
+                self.timers.start(Timer::Retention, now, self.settings.retention_check_ms);
+            }
+        }
+    }
+
+    /// Applies a record that was read from the log.
+    fn replay_record(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
+        // `Key` does not cover the records of share groups and streams groups.
         let key = match Key::decode(entry.key) {
-            Err(RecordError::Type(10..=15)) => return self.replay_share(entry),
-            Err(RecordError::Type(17..=23)) => return Ok(self.unserved.replay(entry)?),
-            key => key?,
+            Ok(key) => key,
+            Err(RecordError::Type(record_type)) if SHARE_RECORD_TYPES.contains(&record_type) => {
+                return self.replay_share(entry);
+            }
+            Err(RecordError::Type(record_type)) if STREAMS_RECORD_TYPES.contains(&record_type) => {
+                return self.unserved.replay(entry).map_err(RecordError::from);
+            }
+            Err(error) => return Err(error),
         };
+
         match key {
             Key::Offset { group, topic, partition } => {
                 let committed = entry.value.map(CommittedOffset::decode).transpose()?;
                 let group: Arc<str> = group.as_str().into();
                 let partition = (topic.as_str().into(), partition);
-                self.take_offset(group, partition, committed, entry.origin);
-            }
-            Key::Group(group) => {
-                self.sizes.touch(&group);
-                let group: Arc<str> = group.as_str().into();
-                match entry.value.map(GroupMetadata::decode).transpose()? {
-                    Some(record) => {
-                        let taken = ClassicGroup::from_record(group.clone(), record);
-                        self.groups.insert(group, taken);
+                match committed {
+                    Some(committed) => {
+                        self.replay_offset(group, partition, committed, entry.origin)
                     }
-                    None => drop(self.groups.remove(&group)),
+                    None => self.offsets.remove(&group, &partition),
                 }
+                Ok(())
             }
-            key => return self.take_consumer_record(key, entry.value),
+            Key::Group(name) => self.replay_classic_record(&name, entry.value),
+            key => self.replay_consumer_record(key, entry.value),
         }
+    }
+
+    /// Applies the record of a classic group. A record without a value is a tombstone.
+    fn replay_classic_record(
+        &mut self,
+        name: &str,
+        value: Option<&[u8]>,
+    ) -> Result<(), RecordError> {
+        self.sizes.mark_stale(name);
+        let Some(value) = value else {
+            self.groups.remove(name);
+            return Ok(());
+        };
+        let id: Arc<str> = name.into();
+        let group = ClassicGroup::from_record(id.clone(), GroupMetadata::decode(value)?);
+        self.groups.insert(id, group);
         Ok(())
     }
 
-    fn take_consumer_record(&mut self, key: Key, value: Option<&[u8]>) -> Result<(), RecordError> {
-        let (group, change) = match key {
-            Key::ModernGroup(group) => match value.map(decode_group).transpose()? {
-                Some((epoch, hash)) => (group, Change::Epoch(epoch, hash)),
-                None => {
-                    self.sizes.touch(&group);
-                    self.consumers.remove(group.as_str());
+    /// Applies a record of a group with the consumer protocol. A record without a value is a
+    /// tombstone.
+    fn replay_consumer_record(
+        &mut self,
+        key: Key,
+        value: Option<&[u8]>,
+    ) -> Result<(), RecordError> {
+        let (name, change) = match key {
+            Key::ModernGroup(name) => {
+                let Some(value) = value else {
+                    self.sizes.mark_stale(&name);
+                    self.consumers.remove(name.as_str());
                     return Ok(());
-                }
-            },
-            Key::TargetEpoch(group) => match value.map(TargetEpoch::decode).transpose()? {
-                Some(target) => (group, Change::TargetEpoch(target)),
-                // The group's own tombstone follows.
-                None => return Ok(()),
-            },
-            Key::Member(group, member) => {
-                let said = value.map(ModernMember::decode).transpose()?;
-                (group, Change::Member(member.as_str().into(), said))
+                };
+                let (epoch, hash) = decode_group(value)?;
+                (name, Change::Epoch { epoch, hash })
             }
-            Key::Target(group, member) => {
-                let target = value.map(decode_target).transpose()?.map(partitions);
-                (group, Change::Target(member.as_str().into(), target))
+            Key::TargetEpoch(name) => {
+                // A tombstone can be ignored, because the tombstone of the group follows it.
+                let Some(value) = value else { return Ok(()) };
+                (name, Change::TargetEpoch(TargetEpoch::decode(value)?))
             }
-            Key::Current(group, member) => {
+            Key::Member(name, member) => {
+                let metadata = value.map(ModernMember::decode).transpose()?;
+                (name, Change::Member(member.as_str().into(), metadata))
+            }
+            Key::Target(name, member) => {
+                let target = value.map(decode_target).transpose()?.map(target_from_record);
+                (name, Change::Target(member.as_str().into(), target))
+            }
+            Key::Current(name, member) => {
                 let current = value.map(CurrentAssignment::decode).transpose()?;
-                (group, Change::Current(member.as_str().into(), current))
+                (name, Change::Current(member.as_str().into(), current))
             }
-            Key::RegularExpression(group, text) => {
+            Key::RegularExpression(name, regex) => {
                 let resolved = value.map(RegularExpression::decode).transpose()?;
-                (group, Change::Regex(text, resolved))
+                (name, Change::Regex(regex, resolved))
             }
-            // What Kafka has not written since 4.1, and what isn't about these groups.
+            // Kafka has not written partition metadata since 4.1. The caller handles the others.
             Key::PartitionMetadata(_) | Key::Offset { .. } | Key::Group(_) => return Ok(()),
         };
-        self.sizes.touch(&group);
-        let id: Arc<str> = group.as_str().into();
+
+        self.sizes.mark_stale(&name);
+        let id: Arc<str> = name.as_str().into();
         if !self.consumers.contains_key(&id) {
             if value.is_none() {
                 return Ok(());
             }
-            // A name for offsets that were read before.
+            // Offsets that were replayed earlier may have created a classic group of this name.
             self.groups.remove(&id);
             self.consumers.insert(id.clone(), ConsumerGroup::new(id.clone()));
         }
@@ -294,43 +422,34 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn take_offset(
+    /// Applies the record of an offset. If its group is unknown, an empty classic group is created.
+    fn replay_offset(
         &mut self,
-        group: Arc<str>,
+        id: Arc<str>,
         partition: Partition,
-        committed: Option<CommittedOffset>,
+        committed: CommittedOffset,
         origin: Origin,
     ) {
-        let Some(committed) = committed else { return self.offsets.remove(&group, &partition) };
-        if !self.groups.contains_key(&group) && !self.consumers.contains_key(&group) {
-            let made = ClassicGroup::new(group.clone(), committed.commit_timestamp);
-            self.groups.insert(group.clone(), made);
-            self.sizes.touch(&group);
+        if !self.groups.contains_key(&id) && !self.consumers.contains_key(&id) {
+            let group = ClassicGroup::new(id.clone(), committed.commit_timestamp);
+            self.groups.insert(id.clone(), group);
+            self.sizes.mark_stale(&id);
         }
         match origin {
-            Origin::Own => self.offsets.commit(&group, partition, committed),
+            Origin::Own => self.offsets.commit(&id, partition, committed),
             Origin::Transaction(producer_id) => {
-                self.offsets.commit_pending(producer_id, &group, partition, committed);
+                self.offsets.commit_pending(producer_id, &id, partition, committed);
             }
         }
     }
 }
 
-/// Why nothing of a request is done.
-struct Refused(GroupError);
-
-impl<T> From<Refused> for Result<T, GroupError> {
-    fn from(Refused(error): Refused) -> Result<T, GroupError> {
-        Err(error)
-    }
-}
-
-/// Whether everything fits the strings of a group's record.
-fn has_short_texts(join: &Join) -> bool {
-    let names = join.protocols.iter().map(|(name, _)| name);
-    let texts = [&join.fresh_id, &join.member, &join.client.id, &join.protocol_type];
-    let mut all = names.chain(texts).chain(join.instance.iter());
-    all.all(|text| text.len() <= TEXT_BYTES_MAX)
+/// Whether the strings of a JoinGroup request are short enough for the group's record.
+fn strings_fit_record(join: &Join) -> bool {
+    let protocol_names = join.protocols.iter().map(|(name, _)| name);
+    let other_strings = [&join.fresh_id, &join.member, &join.client.id, &join.protocol_type];
+    let mut strings = protocol_names.chain(other_strings).chain(join.instance.iter());
+    strings.all(|string| string.len() <= TEXT_BYTES_MAX)
 }
 
 impl Coordinator for GroupCoordinator {
@@ -353,7 +472,7 @@ impl Coordinator for GroupCoordinator {
             timers: Timers::default(),
             sizes: GroupSizes::default(),
             room: Room::UNLIMITED,
-            loaded: RefCell::default(),
+            loaded_offsets: RefCell::default(),
         }
     }
 
@@ -374,11 +493,11 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn memory_bytes(&mut self) -> usize {
-        self.count_groups() + self.offsets.memory_bytes()
+        self.groups_memory_bytes() + self.offsets.memory_bytes()
     }
 
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
-        self.take_record(entry).map_err(|error| ReplayError(error.to_string()))
+        self.replay_record(entry).map_err(|error| ReplayError(error.to_string()))
     }
 
     fn replay_marker(&mut self, producer_id: ProducerId, commits: bool) {
@@ -386,20 +505,25 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn loaded(&mut self, now: Timestamp) -> GroupOutput {
-        // The offsets of a streams group have made a classic one, whose expiry would delete both.
+        // Replaying the offsets of a streams group has created a classic group of the same name.
+        // That group must go, because its expiry would delete the streams group and the offsets.
         self.groups.retain(|id, _| !self.unserved.has(id));
-        self.unserved.iter().for_each(|id| self.sizes.touch(id));
-        self.keep_loaded();
+        for id in self.unserved.iter() {
+            self.sizes.mark_stale(id);
+        }
+        self.save_loaded_offsets();
+
         let mut output = GroupOutput::nothing();
         self.shares_loaded(now, &mut output);
-        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
-        for id in ids {
-            self.transition(&id, now, &mut output, |transition| transition.loaded());
+        let classic_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
+        for id in classic_ids {
+            self.classic_transition(&id, now, &mut output, |transition| transition.loaded());
         }
-        let ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
-        for id in ids {
+        let consumer_ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
+        for id in consumer_ids {
             self.consumer_transition(&id, now, &mut output, |transition| transition.loaded());
         }
+
         self.timers.start(Timer::Retention, now, self.settings.retention_check_ms);
         output
     }
@@ -426,40 +550,23 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn handle(&mut self, ticket: Ticket, request: Request, now: Timestamp) -> GroupOutput {
+        // A handler that takes the ticket adds the response to its output itself, now or later.
         let mut output = GroupOutput::nothing();
         let response = match request {
-            Request::ConsumerHeartbeat(beat) => {
-                return self.consumer_heartbeat(ticket, &beat, now);
+            Request::Join(join) => return self.join(ticket, join, now),
+            Request::Sync(sync) if self.uses_consumer_protocol(&sync.identity.group) => {
+                GroupResponse::Sync(self.classic_member_sync(&sync, now, &mut output))
+            }
+            Request::Sync(sync) => return self.sync_classic_group(ticket, sync, now),
+            Request::Heartbeat(identity) => {
+                GroupResponse::Heartbeat(self.heartbeat(&identity, now, &mut output))
+            }
+            Request::Leave(leave) => GroupResponse::Leave(self.leave(&leave, now, &mut output)),
+            Request::ConsumerHeartbeat(heartbeat) => {
+                return self.consumer_heartbeat(ticket, &heartbeat, now);
             }
             Request::Share(id, request) => return self.handle_share(ticket, &id, request, now),
-            Request::ConsumerDescribe(group) => {
-                GroupResponse::ConsumerDescribe(self.describe_consumers(&group))
-            }
-            Request::Sync(sync) if self.is_modern(&sync.identity.group) => {
-                GroupResponse::Sync(self.sync_consumer(&sync, now, &mut output))
-            }
-            Request::Heartbeat(identity) if self.is_modern(&identity.group) => {
-                GroupResponse::Heartbeat(self.classic_heartbeat(&identity, now, &mut output))
-            }
-            Request::Leave(leave) if self.is_modern(&leave.group) => {
-                GroupResponse::Leave(self.leave_consumers(&leave, now, &mut output))
-            }
-            Request::Join(join) => return self.join(ticket, join, now),
-            Request::Sync(sync) => return self.sync(ticket, sync, now),
-            Request::Heartbeat(identity) => GroupResponse::Heartbeat(self.of_member(
-                &identity,
-                now,
-                &mut output,
-                |transition| transition.heartbeat(&identity),
-            )),
-            Request::Leave(leave) => {
-                self.sizes.touch(&leave.group);
-                let left = self.transition(&leave.group, now, &mut output, |transition| {
-                    transition.leave(&leave.members)
-                });
-                let nobody = || vec![Err(GroupError::UnknownMemberId); leave.members.len()];
-                GroupResponse::Leave(left.unwrap_or_else(nobody))
-            }
+
             Request::Commit(commit) => return self.commit(ticket, commit, now),
             Request::CommitTransactional(commit) => {
                 return self.commit_transactional(ticket, commit, now);
@@ -470,11 +577,15 @@ impl Coordinator for GroupCoordinator {
             }
             Request::Fetch(fetch) => GroupResponse::Fetch(self.fetch(&fetch)),
             Request::DeleteOffsets(delete) => return self.delete_offsets(ticket, delete),
-            Request::Describe(group) => {
-                GroupResponse::Describe(self.group(&group).map(ClassicGroup::describe))
+
+            Request::Describe(name) => {
+                GroupResponse::Describe(self.classic_group(&name).map(ClassicGroup::describe))
+            }
+            Request::ConsumerDescribe(name) => {
+                GroupResponse::ConsumerDescribe(self.describe_consumer_group(&name))
             }
             Request::List => GroupResponse::List(self.list()),
-            Request::Delete(group) => return self.delete(ticket, &group),
+            Request::Delete(name) => return self.delete(ticket, &name),
             Request::TopicsDeleted(topics) => {
                 output = self.topics_deleted(&topics, now);
                 GroupResponse::Done
@@ -495,45 +606,7 @@ impl Coordinator for GroupCoordinator {
     fn expire(&mut self, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
         while let Some(timer) = self.timers.take_due(now) {
-            match timer {
-                Timer::Session(group, member) if self.consumers.contains_key(&group) => {
-                    self.member_is_late(&group, &member, now, &mut output);
-                }
-                Timer::Revoke(group, member) => {
-                    let event = |transition: &mut consumer::Transition<'_>| {
-                        transition.has_not_revoked(&member)
-                    };
-                    if self.consumer_transition(&group, now, &mut output, event) == Some(true) {
-                        self.member_is_late(&group, &member, now, &mut output);
-                    }
-                }
-                Timer::Rejoin(group, member) | Timer::Resync(group, member) => {
-                    self.member_is_late(&group, &member, now, &mut output);
-                }
-                Timer::Session(group, member) => {
-                    self.sizes.touch(&group);
-                    self.transition(&group, now, &mut output, |transition| {
-                        transition.session_over(&member)
-                    });
-                }
-                Timer::Join(group) => {
-                    self.sizes.touch(&group);
-                    self.transition(&group, now, &mut output, |transition| {
-                        transition.join_time_over()
-                    });
-                }
-                Timer::Sync(group) => {
-                    self.sizes.touch(&group);
-                    self.transition(&group, now, &mut output, |transition| {
-                        transition.sync_time_over()
-                    });
-                }
-                Timer::Share(timer) => self.expire_share(timer, now, &mut output),
-                Timer::Retention => {
-                    output.append(self.expire_offsets(now));
-                    self.timers.start(Timer::Retention, now, self.settings.retention_check_ms);
-                }
-            }
+            self.handle_timeout(timer, now, &mut output);
         }
         output
     }

@@ -1,17 +1,19 @@
 //! Consumer groups: the coordinator of one partition of `__consumer_offsets`.
 //!
-//! - [`request`], [`response`], [`error`]: what comes in and goes out, without the protocol's
-//!   bytes.
-//! - `classic`: groups whose members assign partitions themselves (JoinGroup, SyncGroup).
-//! - `consumer`: groups whose coordinator assigns (ConsumerGroupHeartbeat); `assignor`: how.
-//! - `consumers`, `convert`: their requests; from one protocol to the other.
-//! - `offsets`: what groups have committed, those of open transactions included.
-//! - `commit`, `admin`: the requests about offsets and about groups as a whole.
-//! - [`progress`]: how far groups have read, for monitoring; [`beyond_end`]: further than the log.
-//! - [`share`]: share groups, whose progress the share coordinator keeps.
-//! - `memory`: what groups and members take, and whether a request fits.
-//! - `unserved`: streams groups, of which only the ids are kept.
-//! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
+//! - `machine` implements [`Coordinator`](crate::coordinator::Coordinator), and dispatches to the
+//!   other modules.
+//! - [`request`], [`response`] and [`error`] define the messages, apart from their wire format.
+//! - `classic` has the groups whose members assign partitions themselves (JoinGroup, SyncGroup).
+//! - `consumer` has the groups whose coordinator assigns partitions (ConsumerGroupHeartbeat).
+//!   `consumers` passes requests to those groups, and `assignor` computes their assignments.
+//! - `convert` converts a group from one of these two protocols to the other.
+//! - `offsets` stores the committed offsets, including those of open transactions.
+//! - `commit` handles the requests about offsets, and `admin` those about whole groups.
+//! - [`progress`] tells monitoring how far groups have read.
+//! - [`beyond_end`] reports a committed offset that lies beyond the end of its log.
+//! - [`share`] has the share groups, whose progress the share coordinator keeps.
+//! - `memory` estimates the memory of groups and members, and checks that a request fits.
+//! - `unserved` keeps the ids of streams groups, which this broker does not serve.
 
 pub mod beyond_end;
 pub mod error;

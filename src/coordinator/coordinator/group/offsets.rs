@@ -1,4 +1,7 @@
-//! What groups have committed, and what open transactions are about to change.
+//! The offsets that groups have committed.
+//!
+//! An offset that is committed inside a transaction is *pending*. It takes effect when the
+//! transaction commits, and is dropped when the transaction aborts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,45 +9,50 @@ use std::sync::Arc;
 use crate::format::group_records::CommittedOffset;
 use crate::units::{ProducerId, TopicId};
 
-/// A partition as a group knows it.
+/// A topic's name and the number of one of its partitions.
 pub type Partition = (Arc<str>, i32);
 
-/// An offset's slot in a half-full node of its map, its copy of the topic's name, and its copies in
-/// monitoring.
+/// The memory of an offset: its slot in a half-full node of its map, its copy of the topic's name,
+/// and its copies in monitoring.
 const OFFSET_BYTES: usize = 416;
 
-/// The first node of a group's map of offsets.
+/// The memory of the first node of a group's map of offsets.
 const FIRST_NODE_BYTES: usize = 1280;
 
-/// What monitoring keeps for a topic that a group has offsets of.
+/// The memory that monitoring uses for each topic in which a group has offsets.
 const TOPIC_BYTES: usize = 512;
 
-/// An open transaction's offset also has an entry in [`Offsets::open`], with a set of its own.
+/// The further memory of a pending offset, for its set in [`Offsets::pending_producers`].
 const PENDING_BYTES: usize = 256;
 
-/// The first nodes of the maps that an open transaction has for a group.
+/// The memory of the first nodes of the maps that an open transaction has for a group.
 const PENDING_GROUP_BYTES: usize = 2560;
 
-/// An offset with its place among all that were committed.
+/// An offset with its position in the order of all commits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {
     committed: CommittedOffset,
-    /// Rises with every commit: the later one counts.
-    order: u64,
+    /// The number of the commit. Of two offsets for one partition, the higher number wins.
+    commit_number: u64,
 }
 
-/// Offsets of one group, or of one producer's transaction for one group.
-type OfGroup = BTreeMap<Partition, Entry>;
+/// The offsets of one group, or the pending offsets of one transaction for one group.
+type GroupOffsets = BTreeMap<Partition, Entry>;
 
-/// Committed offsets.
+/// The producers that have a pending offset, by group and partition.
+type PendingProducers = BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>>;
+
+/// The committed and the pending offsets of all groups.
 #[derive(Clone, Default, Debug)]
 pub struct Offsets {
-    groups: BTreeMap<Arc<str>, OfGroup>,
-    /// By producer: what counts if its transaction is committed.
-    pending: BTreeMap<ProducerId, BTreeMap<Arc<str>, OfGroup>>,
-    /// The producers with a pending offset, by group and partition.
-    open: BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>>,
-    commits: u64,
+    /// The committed offsets by group.
+    groups: BTreeMap<Arc<str>, GroupOffsets>,
+    /// The pending offsets by producer and group.
+    pending: BTreeMap<ProducerId, BTreeMap<Arc<str>, GroupOffsets>>,
+    /// An index of `pending`.
+    pending_producers: PendingProducers,
+    /// The number of offsets that were committed so far, including pending ones.
+    commit_count: u64,
     /// The memory of all offsets, and of the maps in `pending`.
     bytes: usize,
 }
@@ -53,33 +61,34 @@ pub struct Offsets {
 /// all tombstones of a deletion are made at once.
 fn offset_bytes(group: &str, partition: &Partition, committed: &CommittedOffset) -> usize {
     let (topic, number) = partition;
-    // The first partition stands for its topic.
-    let of_topic = if *number == 0 { TOPIC_BYTES } else { 0 };
-    OFFSET_BYTES + of_topic + group.len() + topic.len() + committed.metadata.len()
+    // The memory of a topic is charged to its partition 0.
+    let topic_bytes = if *number == 0 { TOPIC_BYTES } else { 0 };
+    OFFSET_BYTES + topic_bytes + group.len() + topic.len() + committed.metadata.len()
 }
 
+/// The memory of a pending offset.
 fn pending_bytes(group: &str, partition: &Partition, committed: &CommittedOffset) -> usize {
     PENDING_BYTES + offset_bytes(group, partition, committed)
 }
 
 impl Offsets {
-    /// A group has committed an offset.
+    /// Stores an offset that a group has committed.
     pub fn commit(&mut self, group: &Arc<str>, partition: Partition, committed: CommittedOffset) {
-        let entry = self.entry(committed);
+        let entry = self.next_entry(committed);
         self.insert(group, partition, entry);
     }
 
-    /// Keeps an offset, unless the group has a later one.
+    /// Stores an offset, unless the group has committed the partition again since.
     fn insert(&mut self, group: &Arc<str>, partition: Partition, entry: Entry) {
-        let of_group = self.groups.entry(group.clone()).or_default();
-        if let Some(old) = of_group.get(&partition) {
-            if entry.order < old.order {
+        let group_offsets = self.groups.entry(group.clone()).or_default();
+        if let Some(old) = group_offsets.get(&partition) {
+            if entry.commit_number < old.commit_number {
                 return;
             }
             self.bytes -= offset_bytes(group, &partition, &old.committed);
         }
         self.bytes += offset_bytes(group, &partition, &entry.committed);
-        of_group.insert(partition, entry);
+        group_offsets.insert(partition, entry);
     }
 
     /// The memory that all offsets take.
@@ -89,13 +98,13 @@ impl Offsets {
 
     /// The memory that these offsets would add if the group committed them.
     pub fn growth(&self, group: &str, offsets: &[(Partition, CommittedOffset)]) -> usize {
-        let growth = |(partition, new): &(Partition, CommittedOffset)| {
+        let mut growth = if self.groups.contains_key(group) { 0 } else { FIRST_NODE_BYTES };
+        for (partition, new) in offsets {
             let old = self.get(group, partition);
             let old_bytes = old.map_or(0, |old| offset_bytes(group, partition, old));
-            offset_bytes(group, partition, new).saturating_sub(old_bytes)
-        };
-        let first = if self.groups.contains_key(group) { 0 } else { FIRST_NODE_BYTES };
-        first + offsets.iter().map(growth).sum::<usize>()
+            growth += offset_bytes(group, partition, new).saturating_sub(old_bytes);
+        }
+        growth
     }
 
     /// The memory that these offsets would add at most while their transaction is open.
@@ -104,7 +113,7 @@ impl Offsets {
         PENDING_GROUP_BYTES + bytes.sum::<usize>()
     }
 
-    /// A producer has committed an offset for a group as part of its transaction.
+    /// Stores an offset that a producer has committed for a group as part of its transaction.
     pub fn commit_pending(
         &mut self,
         producer_id: ProducerId,
@@ -112,30 +121,35 @@ impl Offsets {
         partition: Partition,
         committed: CommittedOffset,
     ) {
-        let entry = self.entry(committed);
-        let of_producer = self.pending.entry(producer_id).or_default();
-        if !of_producer.contains_key(group) {
+        let entry = self.next_entry(committed);
+        let transaction = self.pending.entry(producer_id).or_default();
+        if !transaction.contains_key(group) {
             self.bytes += PENDING_GROUP_BYTES;
         }
         self.bytes += pending_bytes(group, &partition, &entry.committed);
-        let old = of_producer.entry(group.clone()).or_default().insert(partition.clone(), entry);
-        self.bytes -= old.map_or(0, |old| pending_bytes(group, &partition, &old.committed));
-        let open = self.open.entry(group.clone()).or_default();
-        open.entry(partition).or_default().insert(producer_id);
+        let group_offsets = transaction.entry(group.clone()).or_default();
+        if let Some(old) = group_offsets.insert(partition.clone(), entry) {
+            self.bytes -= pending_bytes(group, &partition, &old.committed);
+        }
+
+        let by_partition = self.pending_producers.entry(group.clone()).or_default();
+        by_partition.entry(partition).or_default().insert(producer_id);
     }
 
-    fn entry(&mut self, committed: CommittedOffset) -> Entry {
-        self.commits += 1;
-        Entry { committed, order: self.commits }
+    /// Gives an offset the next commit number.
+    fn next_entry(&mut self, committed: CommittedOffset) -> Entry {
+        self.commit_count += 1;
+        Entry { committed, commit_number: self.commit_count }
     }
 
-    /// A producer's transaction is over. Its offsets count from now on, unless it is aborted, or
-    /// the group has committed the partition since.
+    /// Ends a producer's transaction. If the transaction `commits`, its offsets take effect, except
+    /// in partitions that the group has committed again since.
     pub fn complete(&mut self, producer_id: ProducerId, commits: bool) {
-        for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
+        let Some(transaction) = self.pending.remove(&producer_id) else { return };
+        for (group, offsets) in transaction {
             self.bytes -= PENDING_GROUP_BYTES;
             for (partition, entry) in offsets {
-                self.close(&group, &partition, producer_id);
+                self.remove_pending_producer(&group, &partition, producer_id);
                 self.bytes -= pending_bytes(&group, &partition, &entry.committed);
                 if commits {
                     self.insert(&group, partition, entry);
@@ -144,115 +158,128 @@ impl Offsets {
         }
     }
 
-    fn close(&mut self, group: &Arc<str>, partition: &Partition, producer_id: ProducerId) {
-        let Some(open) = self.open.get_mut(group) else { return };
-        if let Some(producers) = open.get_mut(partition) {
+    /// Removes a producer from `pending_producers`, and with it any collection that becomes empty.
+    fn remove_pending_producer(
+        &mut self,
+        group: &Arc<str>,
+        partition: &Partition,
+        producer_id: ProducerId,
+    ) {
+        let Some(by_partition) = self.pending_producers.get_mut(group) else { return };
+        if let Some(producers) = by_partition.get_mut(partition) {
             producers.remove(&producer_id);
             if producers.is_empty() {
-                open.remove(partition);
+                by_partition.remove(partition);
             }
         }
-        if open.is_empty() {
-            self.open.remove(group);
+        if by_partition.is_empty() {
+            self.pending_producers.remove(group);
         }
     }
 
-    /// Forgets an offset, and what open transactions wanted to make of it.
+    /// Removes a group's committed offset and all its pending offsets in a partition.
     pub fn remove(&mut self, group: &Arc<str>, partition: &Partition) {
-        if let Some(of_group) = self.groups.get_mut(group) {
-            let old = of_group.remove(partition);
-            self.bytes -= old.map_or(0, |old| offset_bytes(group, partition, &old.committed));
-            if of_group.is_empty() {
+        if let Some(group_offsets) = self.groups.get_mut(group) {
+            if let Some(old) = group_offsets.remove(partition) {
+                self.bytes -= offset_bytes(group, partition, &old.committed);
+            }
+            if group_offsets.is_empty() {
                 self.groups.remove(group);
             }
         }
-        let producers = self.open.get(group).and_then(|open| open.get(partition)).cloned();
-        for producer_id in producers.unwrap_or_default() {
-            self.close(group, partition, producer_id);
-            let of_producer = self.pending.get_mut(&producer_id);
-            if let Some(offsets) = of_producer.and_then(|it| it.get_mut(group)) {
-                let old = offsets.remove(partition);
-                self.bytes -= old.map_or(0, |old| pending_bytes(group, partition, &old.committed));
+
+        let Some(by_partition) = self.pending_producers.get(group) else { return };
+        let Some(producers) = by_partition.get(partition) else { return };
+        for producer_id in producers.clone() {
+            self.remove_pending_producer(group, partition, producer_id);
+            if let Some(transaction) = self.pending.get_mut(&producer_id)
+                && let Some(group_offsets) = transaction.get_mut(group)
+                && let Some(old) = group_offsets.remove(partition)
+            {
+                self.bytes -= pending_bytes(group, partition, &old.committed);
             }
         }
     }
 
-    /// The offset of a partition.
+    /// The offset that a group has committed in a partition.
     pub fn get(&self, group: &str, partition: &Partition) -> Option<&CommittedOffset> {
         self.groups.get(group)?.get(partition).map(|entry| &entry.committed)
     }
 
-    /// All offsets of a group.
+    /// The committed offsets of a group, ordered by topic and partition.
     pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&Partition, &CommittedOffset)> {
-        let of_group = self.groups.get(group).into_iter().flatten();
-        of_group.map(|(partition, entry)| (partition, &entry.committed))
+        let entries = self.groups.get(group).into_iter().flatten();
+        entries.map(|(partition, entry)| (partition, &entry.committed))
     }
 
-    /// The offsets of all groups.
+    /// The committed offsets of all groups, each with its group's name.
     pub fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Partition, &CommittedOffset)> {
         self.groups.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(move |(partition, entry)| (group, partition, &entry.committed))
         })
     }
 
-    /// How many offsets a group has, those of open transactions included.
+    /// The number of a group's committed and pending offsets.
     pub fn count(&self, group: &str) -> usize {
-        let pending = |of_producer: &BTreeMap<Arc<str>, OfGroup>| {
-            of_producer.get(group).map_or(0, BTreeMap::len)
-        };
-        let pending: usize = match self.open.contains_key(group) {
-            true => self.pending.values().map(pending).sum(),
-            false => 0,
-        };
-        self.groups.get(group).map_or(0, BTreeMap::len) + pending
+        let mut count = self.groups.get(group).map_or(0, BTreeMap::len);
+        if self.pending_producers.contains_key(group) {
+            for transaction in self.pending.values() {
+                count += transaction.get(group).map_or(0, BTreeMap::len);
+            }
+        }
+        count
     }
 
-    /// Whether an open transaction is about to change the offset.
+    /// Whether an open transaction has a pending offset for the group in this partition.
     pub fn is_open(&self, group: &str, partition: &Partition) -> bool {
-        self.open.get(group).is_some_and(|open| open.contains_key(partition))
+        let Some(by_partition) = self.pending_producers.get(group) else { return false };
+        by_partition.contains_key(partition)
     }
 
-    /// All partitions that a group has an offset of, or an open transaction for it.
+    /// The partitions in which a group has a committed or a pending offset.
     pub fn partitions(&self, group: &str) -> BTreeSet<Partition> {
         let committed = self.groups.get(group).into_iter().flat_map(BTreeMap::keys);
-        let open = self.open.get(group).into_iter().flat_map(BTreeMap::keys);
-        committed.chain(open).cloned().collect()
+        let pending = self.pending_producers.get(group).into_iter().flat_map(BTreeMap::keys);
+        committed.chain(pending).cloned().collect()
     }
 
-    /// Whether a group has an offset, or an open transaction for one.
+    /// Whether a group has any committed or pending offset.
     pub fn has_any(&self, group: &str) -> bool {
-        self.groups.contains_key(group) || self.open.contains_key(group)
+        self.groups.contains_key(group) || self.pending_producers.contains_key(group)
     }
 
-    /// All groups and partitions of topics that are gone; an offset with another topic id stays.
+    /// The group and the partition of each committed or pending offset in these topics. An offset
+    /// with another topic id is left out, because it belongs to another topic of the same name.
     pub fn of_topics(&self, topics: &BTreeMap<&str, TopicId>) -> BTreeSet<(Arc<str>, Partition)> {
-        let is_of_topic = |(partition, entry): &(&Partition, &Entry)| {
-            let its_id = entry.committed.topic_id;
-            topics.get(&*partition.0).is_some_and(|id| its_id == TopicId::ZERO || its_id == *id)
-        };
         let pending = self.pending.values().flatten();
-        let all = self.groups.iter().chain(pending);
-        let of_group = |(group, offsets): (&Arc<str>, &OfGroup)| {
-            let found = offsets.iter().filter(is_of_topic);
-            found.map(|(partition, _)| (group.clone(), partition.clone())).collect::<Vec<_>>()
-        };
-        all.flat_map(of_group).collect()
-    }
-
-    /// Everything that follows from something else does.
-    #[cfg(test)]
-    pub fn check(&self) {
-        let mut open: BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>> =
-            BTreeMap::new();
-        for (producer, groups) in &self.pending {
-            for (group, offsets) in groups {
-                for partition in offsets.keys() {
-                    let of_group = open.entry(group.clone()).or_default();
-                    of_group.entry(partition.clone()).or_default().insert(*producer);
+        let mut matching = BTreeSet::new();
+        for (group, offsets) in self.groups.iter().chain(pending) {
+            for (partition, entry) in offsets {
+                let (topic, _) = partition;
+                let Some(&topic_id) = topics.get(topic.as_ref()) else { continue };
+                let stored_id = entry.committed.topic_id;
+                if stored_id == TopicId::ZERO || stored_id == topic_id {
+                    matching.insert((group.clone(), partition.clone()));
                 }
             }
         }
-        assert_eq!(self.open, open);
+        matching
+    }
+
+    /// Asserts that the index and the count of bytes agree with the offsets.
+    #[cfg(test)]
+    pub fn check(&self) {
+        let mut pending_producers = PendingProducers::new();
+        for (producer, transaction) in &self.pending {
+            for (group, offsets) in transaction {
+                for partition in offsets.keys() {
+                    let by_partition = pending_producers.entry(group.clone()).or_default();
+                    by_partition.entry(partition.clone()).or_default().insert(*producer);
+                }
+            }
+        }
+        assert_eq!(self.pending_producers, pending_producers);
+
         let mut bytes = 0;
         for (group, partition, committed) in self.all() {
             bytes += offset_bytes(group, partition, committed);

@@ -1,39 +1,43 @@
-//! How far the groups have read, for monitoring. Looking changes nothing and waits for no record.
+//! Snapshots of how far the groups have read, from which monitoring computes their lag.
+//!
+//! Taking a snapshot changes no group, and does not wait until any record is durable.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::coordinator::group::classic::{self, ClassicGroup};
-use crate::coordinator::group::consumer;
+use crate::coordinator::group::consumer::{self, ConsumerGroup};
 use crate::coordinator::group::machine::GroupCoordinator;
+use crate::coordinator::group::share::ShareMember;
 use crate::coordinator::share::ShareKey;
 use crate::format::consumer_protocol::{Assignment, NamedPartitions};
 use crate::units::{Offset, PartitionId, Timestamp};
 
-/// A copy of what the lag of a group follows from.
+/// A snapshot of a group's members and committed offsets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// Its name.
+    /// The group's name.
     pub group: Arc<str>,
-    /// Kafka's word for what it is doing.
+    /// Kafka's name for the group's state.
     pub state: &'static str,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// How many it may have.
+    /// The number of members that the group may have.
     pub members_max: usize,
-    /// How many of its offsets count against their limit.
+    /// The number of offsets that count against the group's limit.
     pub offsets: usize,
-    /// The topics that it has offsets of or subscribes to.
+    /// The topics in which the group has offsets, or to which it subscribes.
     pub topics: Vec<TopicProgress>,
-    /// Its generation or epoch.
+    /// The group's generation or epoch.
     pub epoch: i32,
-    /// Its members.
+    /// The members.
     pub readers: Vec<MemberProgress>,
-    /// Whether it is a share group, whose start offsets stand in for committed offsets.
+    /// Whether this is a share group, whose start offsets stand in for committed offsets.
     pub is_share: bool,
 }
 
-/// A copy of a share group's members and partitions.
+/// A snapshot of a share group's members and partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareProgress {
     /// The group's id.
@@ -52,33 +56,33 @@ pub struct ShareProgress {
     pub added: Vec<ShareKey>,
 }
 
-/// A member and what it reads.
+/// A member and the partitions that it reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberProgress {
-    /// The id that it has in the group.
+    /// The member id.
     pub id: Arc<str>,
-    /// As its client calls itself.
+    /// The client's `client.id`.
     pub client_id: String,
-    /// Where it comes from.
+    /// The client's address.
     pub host: String,
-    /// Nothing unless it is a consumer.
+    /// The member's partitions. The list is empty unless the member is a consumer.
     pub assigned: NamedPartitions,
 }
 
-/// A group in one topic.
+/// A group's progress in one topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicProgress {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// Whether a member reads it.
+    /// Whether a member subscribes to the topic.
     pub is_subscribed: bool,
-    /// In the order of the partitions.
+    /// The committed offsets, in the order of the partitions.
     pub committed: Vec<(PartitionId, Offset)>,
-    /// When each of those was last committed. Empty in a share group.
+    /// The time of the last commit for each entry of `committed`. Empty in a share group.
     pub committed_at: Vec<Timestamp>,
-    /// The number of finished offsets after each of those. Empty in a consumer group.
+    /// The number of finished offsets after each entry of `committed`. Empty in a consumer group.
     pub done: Vec<u32>,
-    /// The partitions whose state a share coordinator has not given, in ascending order.
+    /// The partitions whose state a share coordinator has not returned, in ascending order.
     pub unanswered: Vec<PartitionId>,
 }
 
@@ -91,102 +95,57 @@ pub struct LoadedOffset {
     pub topic: Arc<str>,
     /// The partition's number.
     pub partition: PartitionId,
-    /// What was committed.
+    /// The committed offset.
     pub offset: Offset,
-    /// And when.
+    /// The time of the commit.
     pub committed_at: Timestamp,
 }
 
 impl GroupCoordinator {
-    /// The offsets as they were loaded, whatever has been committed since; only once.
+    /// Returns the offsets as they were loaded, without later commits. Further calls return `None`.
     pub fn take_loaded(&self) -> Option<Vec<LoadedOffset>> {
-        self.loaded.take()
+        self.loaded_offsets.take()
     }
 
-    pub(super) fn keep_loaded(&mut self) {
-        let offsets = self.offsets.all().filter_map(|(group, (topic, number), committed)| {
-            Some(LoadedOffset {
+    /// Copies the present offsets for [`GroupCoordinator::take_loaded`].
+    pub(super) fn save_loaded_offsets(&mut self) {
+        let mut loaded = Vec::new();
+        for (group, (topic, number), committed) in self.offsets.all() {
+            let Ok(number) = u32::try_from(*number) else { continue };
+            let Some(offset) = Offset::from_wire(committed.offset) else { continue };
+            loaded.push(LoadedOffset {
                 group: group.clone(),
                 topic: topic.clone(),
-                partition: PartitionId(u32::try_from(*number).ok()?),
-                offset: Offset::from_wire(committed.offset)?,
+                partition: PartitionId(number),
+                offset,
                 committed_at: committed.commit_timestamp,
-            })
-        });
-        self.loaded.replace(Some(offsets.collect()));
-    }
-
-    /// The first group whose name comes after this one: a walk may pause between two groups.
-    pub fn progress_after(&self, name: Option<&str>) -> Option<Progress> {
-        let rest = (name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let classic = self.groups.range::<str, _>(rest).next();
-        let consumer = self.consumers.range::<str, _>(rest).next();
-        let consumer = consumer.filter(|(id, _)| classic.is_none_or(|(other, _)| *id < other));
-        let (id, state, members, mut subscribed) = match (consumer, classic) {
-            (Some((id, it)), _) => (id, it.state(), it.len(), it.names()),
-            (None, Some((id, it))) => (id, it.state().name(), it.len(), it.names()),
-            (None, None) => return None,
-        };
-        let mut topics: Vec<TopicProgress> = Vec::new();
-        let new = |topic, is_subscribed| TopicProgress {
-            topic,
-            is_subscribed,
-            committed: vec![],
-            committed_at: vec![],
-            done: vec![],
-            unanswered: vec![],
-        };
-        for ((topic, number), committed) in self.offsets.of_group(id) {
-            if topics.last().is_none_or(|last| last.topic != *topic) {
-                topics.push(new(topic.clone(), subscribed.remove(&**topic)));
-            }
-            // Clients commit -1 for "none".
-            let offset = Offset::from_wire(committed.offset);
-            let entry = u32::try_from(*number).ok().map(PartitionId).zip(offset);
-            let last = topics.last_mut().expect("just pushed");
-            last.committed.extend(entry);
-            last.committed_at.extend(entry.map(|_| committed.commit_timestamp));
-        }
-        topics.extend(subscribed.into_iter().map(|topic| new(topic.into(), true)));
-        let members_max = match consumer {
-            Some(_) => self.settings.consumer.members_max,
-            None => self.settings.members_max,
-        };
-        let offsets = self.offsets.count(id);
-        let (epoch, readers) = match (consumer, classic) {
-            (Some((_, it)), _) => (it.epoch(), it.members().map(|it| self.of_modern(it)).collect()),
-            (None, Some((_, it))) => (it.generation, of_classic(it)),
-            (None, None) => return None,
-        };
-        let group = id.clone();
-        Some(Progress {
-            group,
-            state,
-            members,
-            members_max,
-            offsets,
-            topics,
-            epoch,
-            readers,
-            is_share: false,
-        })
-    }
-
-    /// The first share group whose name comes after this one.
-    pub fn share_progress_after(&self, name: Option<&str>) -> Option<ShareProgress> {
-        let rest = (name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (id, group) = self.shares.by_id.range::<str, _>(rest).next()?;
-        let readers = group.members.iter().map(|(id, member)| {
-            let assigned = member.current.assigned.iter().filter_map(|(id, partitions)| {
-                Some((self.topics.by_id(*id)?.0.to_owned(), partitions.clone()))
             });
-            MemberProgress {
-                id: id.clone(),
-                client_id: member.subscription.client_id.clone(),
-                host: member.subscription.client_host.clone(),
-                assigned: assigned.collect(),
+        }
+        self.loaded_offsets.replace(Some(loaded));
+    }
+
+    /// The first group of either protocol whose name sorts after `name`. The caller can thus visit
+    /// all groups, and pause between any two of them.
+    pub fn progress_after(&self, name: Option<&str>) -> Option<Progress> {
+        let classic = self.groups.range::<str, _>(names_after(name)).next();
+        let consumer = self.consumers.range::<str, _>(names_after(name)).next();
+        match (classic, consumer) {
+            (Some((classic_id, _)), Some((consumer_id, group))) if consumer_id < classic_id => {
+                Some(self.consumer_group_progress(group))
             }
-        });
+            (Some((_, group)), _) => Some(self.classic_group_progress(group)),
+            (None, Some((_, group))) => Some(self.consumer_group_progress(group)),
+            (None, None) => None,
+        }
+    }
+
+    /// The first share group whose name sorts after `name`.
+    pub fn share_progress_after(&self, name: Option<&str>) -> Option<ShareProgress> {
+        let (id, group) = self.shares.by_id.range::<str, _>(names_after(name)).next()?;
+        let readers = group
+            .members
+            .iter()
+            .map(|(member_id, member)| self.share_member_progress(member_id, member));
         Some(ShareProgress {
             group: id.clone(),
             state: group.state(),
@@ -198,28 +157,118 @@ impl GroupCoordinator {
         })
     }
 
-    fn of_modern(&self, member: &consumer::Member) -> MemberProgress {
-        let assigned = member.assigned.iter().chain(&member.revoking).filter_map(|(id, held)| {
-            Some((self.topics.by_id(*id)?.0.to_owned(), held.keys().copied().collect()))
-        });
+    fn classic_group_progress(&self, group: &ClassicGroup) -> Progress {
+        Progress {
+            group: group.id.clone(),
+            state: group.state().name(),
+            members: group.len(),
+            members_max: self.settings.members_max,
+            offsets: self.offsets.count(&group.id),
+            topics: self.topics_progress(&group.id, group.subscribed_names()),
+            epoch: group.generation,
+            readers: group.members().map(|member| classic_member_progress(group, member)).collect(),
+            is_share: false,
+        }
+    }
+
+    fn consumer_group_progress(&self, group: &ConsumerGroup) -> Progress {
+        Progress {
+            group: group.id.clone(),
+            state: group.state(),
+            members: group.len(),
+            members_max: self.settings.consumer.members_max,
+            offsets: self.offsets.count(&group.id),
+            topics: self.topics_progress(&group.id, group.subscribed_names()),
+            epoch: group.epoch(),
+            readers: group.members().map(|member| self.consumer_member_progress(member)).collect(),
+            is_share: false,
+        }
+    }
+
+    /// Lists the topics in which a group has offsets, followed by its other subscribed topics.
+    fn topics_progress(&self, group: &str, mut subscribed: BTreeSet<&str>) -> Vec<TopicProgress> {
+        let mut topics: Vec<TopicProgress> = Vec::new();
+        for ((topic, number), committed) in self.offsets.of_group(group) {
+            let is_next_topic = topics.last().is_none_or(|last| last.topic != *topic);
+            if is_next_topic {
+                let is_subscribed = subscribed.remove(topic.as_ref());
+                topics.push(topic_without_offsets(topic.clone(), is_subscribed));
+            }
+
+            let Ok(number) = u32::try_from(*number) else { continue };
+            // Clients commit -1 to say that they have no offset.
+            let Some(offset) = Offset::from_wire(committed.offset) else { continue };
+            let progress = topics.last_mut().expect("just pushed");
+            progress.committed.push((PartitionId(number), offset));
+            progress.committed_at.push(committed.commit_timestamp);
+        }
+
+        let is_subscribed = true;
+        for topic in subscribed {
+            topics.push(topic_without_offsets(topic.into(), is_subscribed));
+        }
+        topics
+    }
+
+    fn consumer_member_progress(&self, member: &consumer::Member) -> MemberProgress {
+        let mut assigned = NamedPartitions::new();
+        for (topic_id, partitions) in member.assigned.iter().chain(&member.revoking) {
+            if let Some((name, _)) = self.topics.by_id(*topic_id) {
+                assigned.push((name.to_owned(), partitions.keys().copied().collect()));
+            }
+        }
         MemberProgress {
             id: member.id.clone(),
-            client_id: member.said.client_id.clone(),
-            host: member.said.client_host.clone(),
-            assigned: assigned.collect(),
+            client_id: member.metadata.client_id.clone(),
+            host: member.metadata.client_host.clone(),
+            assigned,
+        }
+    }
+
+    fn share_member_progress(&self, id: &Arc<str>, member: &ShareMember) -> MemberProgress {
+        let mut assigned = NamedPartitions::new();
+        for (topic_id, partitions) in &member.current.assigned {
+            if let Some((name, _)) = self.topics.by_id(*topic_id) {
+                assigned.push((name.to_owned(), partitions.clone()));
+            }
+        }
+        MemberProgress {
+            id: id.clone(),
+            client_id: member.subscription.client_id.clone(),
+            host: member.subscription.client_host.clone(),
+            assigned,
         }
     }
 }
 
-fn of_classic(group: &ClassicGroup) -> Vec<MemberProgress> {
-    let copy = |member: &classic::Member| {
-        let assignment = group.is_consumer().then(|| Assignment::decode(&member.assignment).ok());
-        MemberProgress {
-            id: member.id.clone(),
-            client_id: member.client_id.clone(),
-            host: member.client_host.clone(),
-            assigned: assignment.flatten().map(|it| it.partitions).unwrap_or_default(),
-        }
+/// The range of the names that sort after `name`, or of all names if it is `None`.
+fn names_after(name: Option<&str>) -> (Bound<&str>, Bound<&str>) {
+    (name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
+}
+
+fn topic_without_offsets(topic: Arc<str>, is_subscribed: bool) -> TopicProgress {
+    TopicProgress {
+        topic,
+        is_subscribed,
+        committed: Vec::new(),
+        committed_at: Vec::new(),
+        done: Vec::new(),
+        unanswered: Vec::new(),
+    }
+}
+
+fn classic_member_progress(group: &ClassicGroup, member: &classic::Member) -> MemberProgress {
+    let assigned = if group.is_consumer()
+        && let Ok(assignment) = Assignment::decode(&member.assignment)
+    {
+        assignment.partitions
+    } else {
+        NamedPartitions::new()
     };
-    group.members().map(copy).collect()
+    MemberProgress {
+        id: member.id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.client_host.clone(),
+        assigned,
+    }
 }

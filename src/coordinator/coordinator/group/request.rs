@@ -1,4 +1,4 @@
-//! What a group coordinator is asked.
+//! The requests to a group coordinator, decoded from their wire format.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::coordinator::group::share::ShareRequest;
 use crate::log::producers::Marker;
 use crate::units::{ProducerEpoch, ProducerId, TopicId};
 
-/// What a group coordinator is asked.
+/// A request to a group coordinator. Most variants stand for the Kafka request that is named.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// JoinGroup.
@@ -41,187 +41,191 @@ pub enum Request {
     Delete(String),
     /// A request about the share group with this id.
     Share(String, ShareRequest),
-    /// These topics are no longer there.
+    /// A notice that the topics with these names and ids were deleted.
     TopicsDeleted(Arc<[(String, TopicId)]>),
 }
 
-/// Who sends a request.
+/// The client that sends a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// The client's own name.
+    /// The client's `client.id`.
     pub id: String,
-    /// Where it comes from, as Java prints an address.
+    /// The client's address, as Java prints it.
     pub host: String,
-    /// Who it has proved to be.
+    /// The principal as which the client has authenticated.
     pub principal: Arc<str>,
 }
 
-/// A member wants to join.
+/// A JoinGroup request, with which a client joins a group by the classic protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Join {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// The member; empty when it has no id yet.
+    /// The member id. It is empty if the client has none yet.
     pub member: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Who it is.
+    /// The sender.
     pub client: Client,
-    /// The id that the member gets if it has none: random.
+    /// A random id, which the member gets if `member` is empty.
     pub fresh_id: String,
-    /// Whether it has to come back with that id (version 4 on).
+    /// Whether a client without a member id has to join again with `fresh_id` (from version 4 on).
     pub needs_id: bool,
-    /// Whether it understands that it leads without having to assign (version 9 on).
+    /// Whether the client can be the leader without computing assignments (from version 9 on).
     pub can_skip_assignment: bool,
-    /// `consumer` and the like.
+    /// The kind of client, such as `consumer`.
     pub protocol_type: String,
-    /// Its protocols, the preferred one first, with what it says about itself for each.
+    /// The name and the member's metadata for each supported protocol, with the preferred one
+    /// first.
     pub protocols: Vec<(String, Bytes)>,
-    /// How long it may be silent.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// How long it may take to join again.
+    /// The time that the member may take to join again in a rebalance.
     pub rebalance_timeout_ms: i32,
 }
 
-/// A member of a group with the consumer protocol says that it is there, joins or leaves. `None`
-/// is what has not changed since it said it.
+/// A ConsumerGroupHeartbeat request, with which a member joins, stays or leaves. `None` stands for
+/// a field that has not changed since the member's last heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsumerHeartbeat {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// The member; empty when it has no id yet.
+    /// The member id. It is empty if the client has none yet.
     pub member: String,
-    /// Its epoch: 0 to join, -1 to leave, -2 to leave and come back.
+    /// The member's epoch, or 0 to join, -1 to leave, and -2 to leave and come back later.
     pub epoch: i32,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<String>,
-    /// How long it may take to give partitions up; -1 when that has not changed.
+    /// The time that the member may take to give up partitions, or -1 if that has not changed.
     pub rebalance_timeout_ms: i32,
-    /// Topics it subscribes to by name.
+    /// The names of the topics that the member subscribes to.
     pub topics: Option<Vec<String>>,
-    /// Topics it subscribes to by a regular expression; empty for none.
+    /// The regular expression by which the member subscribes. An empty string means none.
     pub regex: Option<String>,
-    /// The assignor that it prefers.
+    /// The assignor that the member prefers.
     pub assignor: Option<String>,
-    /// What it has.
+    /// The partitions that the member has at present.
     pub owned: Option<Vec<(TopicId, Vec<i32>)>>,
-    /// Who it is.
+    /// The sender.
     pub client: Client,
-    /// The id that the member gets if it has none: random.
+    /// A random id, which the member gets if `member` is empty.
     pub fresh_id: String,
-    /// Whether members bring their ids (version 1 on).
+    /// Whether the client must choose its own member id (from version 1 on).
     pub brings_id: bool,
 }
 
-/// A member says that it is there.
+/// The fields by which a request identifies its sender as a member of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// The member.
+    /// The member id.
     pub member: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// The generation, or the member's epoch, that it knows.
+    /// The generation, or the member epoch, that the sender believes to be current.
     pub generation: i32,
 }
 
-/// A member wants its assignment; the leader brings all of them.
+/// A SyncGroup request, with which a member asks for its assignment. The leader's request carries
+/// the assignments of all members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sync {
-    /// Who.
+    /// The sender.
     pub identity: Identity,
     /// The protocol type that the member believes the group has, from version 5 on.
     pub protocol_type: Option<String>,
     /// The protocol that the member believes the group has chosen, from version 5 on.
     pub protocol: Option<String>,
-    /// By member; only the leader's count.
+    /// Each member's id and assignment. They are ignored unless the sender is the leader.
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// Members leave.
+/// A LeaveGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leave {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// Member id, empty for a static one that is removed by its instance id, and that.
+    /// The member id and the instance id of each member that leaves. The member id is empty for a
+    /// static member that is removed by its instance id alone.
     pub members: Vec<(String, Option<String>)>,
 }
 
 /// An offset to be committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewOffset {
-    /// The topic.
+    /// The topic's name.
     pub topic: String,
-    /// Its id; zero when it isn't known.
+    /// The topic's id, or zero if it is unknown.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: i32,
     /// The offset.
     pub offset: i64,
-    /// Leader epoch of the last record consumed; -1 for none.
+    /// The leader epoch of the last record that was consumed, or -1 for none.
     pub leader_epoch: i32,
-    /// The client's own text.
+    /// A string that the client stores with the offset.
     pub metadata: Option<String>,
 }
 
-/// Offsets to be committed.
+/// An OffsetCommit request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Commit {
-    /// Who; the generation is -1 for somebody who isn't a member.
+    /// The sender. Its generation is -1 if it is not a member.
     pub identity: Identity,
-    /// Whether an unknown group is GROUP_ID_NOT_FOUND (version 9 on) or ILLEGAL_GENERATION.
+    /// Whether the request has version 9 or later. Such a client understands member epochs, and
+    /// gets GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION for an unknown group.
     pub knows_group_errors: bool,
-    /// How long they are kept, if the client says so (up to version 4); -1 otherwise.
+    /// The time for which the offsets are kept, if the client chooses it (up to version 4), or -1.
     pub retention_ms: i64,
-    /// What is committed.
+    /// The offsets to commit.
     pub offsets: Vec<NewOffset>,
 }
 
-/// Offsets to be committed as part of a transaction.
+/// A TxnOffsetCommit request, which commits offsets as part of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransactionalCommit {
-    /// Who; the generation is -1 for somebody who isn't a member.
+    /// The consumer for which the producer commits. Its generation is -1 if it is not a member.
     pub identity: Identity,
     /// The producer.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
-    /// What is committed.
+    /// The offsets to commit.
     pub offsets: Vec<NewOffset>,
 }
 
-/// A partition whose offset is asked for.
+/// A partition whose committed offset is requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedOffset {
-    /// The topic; one text for all its partitions.
+    /// The topic's name. All partitions of a topic share the string.
     pub topic: Arc<str>,
-    /// Its id; zero when it isn't known.
+    /// The topic's id, or zero if it is unknown.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: i32,
 }
 
-/// Committed offsets are asked for.
+/// An OffsetFetch request for one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// The member that asks with its epoch, if it says so (version 9 on).
+    /// The sender's member id and member epoch, if the request has them (from version 9 on).
     pub member: Option<(String, i32)>,
-    /// Which ones; `None` for all.
+    /// The requested partitions, or `None` for all that have an offset.
     pub wanted: Option<Vec<WantedOffset>>,
-    /// Whether offsets that an open transaction is about to change are errors.
+    /// Whether an offset that an open transaction is about to change is reported as an error.
     pub require_stable: bool,
 }
 
-/// Committed offsets are to be forgotten.
+/// An OffsetDelete request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteOffsets {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// Topic and partition.
+    /// The topic's name and the partition's number of each offset to delete.
     pub partitions: Vec<(String, i32)>,
 }

@@ -1,4 +1,4 @@
-//! What a group coordinator answers.
+//! The responses of a group coordinator, before they are encoded for the wire.
 
 use std::sync::Arc;
 
@@ -10,73 +10,74 @@ use crate::coordinator::group::share::ShareResponse;
 use crate::format::group_records::{CommittedOffset, ModernMember};
 use crate::units::TopicId;
 
-/// What a group coordinator answers; named after the request.
+/// The response to a [`Request`](super::Request). Each variant is named after its request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GroupResponse {
-    /// To Join.
+    /// The response to `Join`.
     Join(Joined),
-    /// To Sync.
+    /// The response to `Sync`.
     Sync(Result<Synced, GroupError>),
-    /// To Heartbeat.
+    /// The response to `Heartbeat`.
     Heartbeat(Result<(), GroupError>),
-    /// To Leave, member by member.
+    /// The outcome for each member of a `Leave`.
     Leave(Vec<Result<(), GroupError>>),
-    /// To Commit and CommitTransactional, offset by offset.
+    /// The outcome for each offset of a `Commit` or `CommitTransactional`, or one error for all.
     Commit(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To EndTransaction and TopicsDeleted: it is done.
+    /// The response to `EndTransaction` and `TopicsDeleted`, which cannot be refused.
     Done,
-    /// To Fetch, in the order asked for, or of the names when all were.
+    /// The offsets of a `Fetch` in the order of the request. If all offsets were requested, they
+    /// are ordered by topic and partition.
     Fetch(Result<Vec<FetchedOffset>, GroupError>),
-    /// To ConsumerHeartbeat.
+    /// The response to `ConsumerHeartbeat`.
     ConsumerHeartbeat(Result<Beat, GroupError>),
-    /// To ConsumerDescribe; `None` when there is no such group.
+    /// The response to `ConsumerDescribe`, which is `None` if there is no such group.
     ConsumerDescribe(Option<DescribedConsumerGroup>),
-    /// To DeleteOffsets, partition by partition.
+    /// The outcome for each partition of a `DeleteOffsets`, or one error for all.
     DeleteOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To Describe; `None` when there is no such group.
+    /// The response to `Describe`, which is `None` if there is no such group.
     Describe(Option<DescribedGroup>),
-    /// To List.
+    /// The response to `List`.
     List(Vec<ListedGroup>),
-    /// To Delete.
+    /// The response to `Delete`.
     Delete(Result<(), GroupError>),
-    /// To Share.
+    /// The response to `Share`.
     Share(Result<ShareResponse, GroupError>),
 }
 
-/// The response to a member that joins.
+/// The response to JoinGroup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
-    /// Why it can't.
+    /// The reason for which the member has not joined.
     pub error: Option<GroupError>,
-    /// The member's id; empty when it has none.
+    /// The member's id. It is empty if the member has none.
     pub member: String,
-    /// The group's generation; -1 with an error.
+    /// The group's generation, or -1 with an error.
     pub generation: i32,
-    /// The group's.
+    /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// What the members have agreed on.
+    /// The protocol that the members have agreed on.
     pub protocol: Option<String>,
-    /// Id of the leading member; empty with an error.
+    /// The leader's member id. It is empty with an error.
     pub leader: String,
-    /// Whether the leader is to keep the assignment that there is.
+    /// Whether the leader should keep the existing assignment instead of computing a new one.
     pub skip_assignment: bool,
-    /// For the leader: all members.
+    /// All members in the response to the leader, and none in the other responses.
     pub members: Vec<JoinedMember>,
 }
 
 /// A member as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// What it said about itself for the protocol.
+    /// The member's metadata for the group's protocol.
     pub metadata: Bytes,
 }
 
 impl Joined {
-    /// A member can't join.
+    /// The response to a member that cannot join.
     pub fn refused(member: &str, error: GroupError) -> Joined {
         Joined {
             error: Some(error),
@@ -91,41 +92,41 @@ impl Joined {
     }
 }
 
-/// A member's assignment.
+/// The response to SyncGroup, which has the member's assignment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Synced {
-    /// The group's.
+    /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// What the members have agreed on.
+    /// The protocol that the members have agreed on.
     pub protocol: Option<String>,
-    /// What the leader has assigned to the member.
+    /// The assignment that the leader has computed for the member.
     pub assignment: Bytes,
 }
 
-/// A committed offset; `None` when there is none.
+/// The result of OffsetFetch for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedOffset {
-    /// The topic; one text for all its partitions.
+    /// The topic's name. All partitions of a topic share the string.
     pub topic: Arc<str>,
     /// The partition.
     pub partition: i32,
-    /// The offset.
+    /// The committed offset, or `None` if the group has none in this partition.
     pub committed: Result<Option<CommittedOffset>, GroupError>,
 }
 
-/// What kind of group it is.
+/// The kind of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GroupType {
-    /// Members assign partitions themselves.
+    /// The members assign the partitions themselves.
     Classic,
-    /// The coordinator does (KIP-848).
+    /// The coordinator assigns the partitions (KIP-848).
     Consumer,
-    /// Members share partitions (KIP-932).
+    /// The members share partitions (KIP-932).
     Share,
 }
 
 impl GroupType {
-    /// Kafka's word.
+    /// Kafka's name for this kind of group.
     pub fn name(self) -> &'static str {
         match self {
             GroupType::Classic => "classic",
@@ -135,27 +136,27 @@ impl GroupType {
     }
 }
 
-/// A group in a list.
+/// A group in the response to ListGroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedGroup {
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// `consumer` and the like; empty for one without members ever.
+    /// The protocol type, such as `consumer`. It is empty if the group has never had members.
     pub protocol_type: String,
-    /// Kafka's word for its state.
+    /// Kafka's name for the group's state.
     pub state: &'static str,
-    /// What kind it is.
+    /// The kind of the group.
     pub kind: GroupType,
 }
 
-/// A classic group in full.
+/// A classic group in the response to DescribeGroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedGroup {
-    /// Kafka's word for its state.
+    /// Kafka's name for the group's state.
     pub state: &'static str,
-    /// `consumer` and the like.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// What the members have agreed on; empty unless it is stable.
+    /// The protocol that the members have agreed on. It is empty unless the group is stable.
     pub protocol: String,
     /// The members.
     pub members: Vec<DescribedMember>,
@@ -164,50 +165,50 @@ pub struct DescribedGroup {
 /// A member of a classic group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// `group.instance.id` of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// The client's own name.
+    /// The client's `client.id`.
     pub client_id: String,
-    /// Where it comes from.
+    /// The client's address.
     pub client_host: String,
-    /// What it said about itself for the protocol; empty unless the group is stable.
+    /// The member's metadata for the group's protocol. It is empty unless the group is stable.
     pub metadata: Bytes,
-    /// What it has; empty unless the group is stable.
+    /// The member's assignment. It is empty unless the group is stable.
     pub assignment: Bytes,
 }
 
-/// Topics with partitions.
+/// A list of topics, each with the numbers of some of its partitions.
 pub type TopicPartitions = Vec<(TopicId, Vec<i32>)>;
 
-pub(super) fn listed(partitions: &Partitions) -> TopicPartitions {
-    partitions.iter().map(|(topic, it)| (*topic, it.iter().copied().collect())).collect()
+pub(super) fn to_topic_partitions(partitions: &Partitions) -> TopicPartitions {
+    partitions.iter().map(|(topic, numbers)| (*topic, numbers.iter().copied().collect())).collect()
 }
 
-/// The response to a member of a share group, or of a group with the consumer protocol.
+/// The response to a ConsumerGroupHeartbeat or a ShareGroupHeartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Beat {
-    /// Its id.
+    /// The member id.
     pub member: String,
-    /// Its epoch.
+    /// The member's epoch.
     pub epoch: i32,
-    /// How often it is to say that it is there.
+    /// The interval at which the member should send heartbeats.
     pub interval_ms: i32,
-    /// What it is to have; `None` when that has not changed.
+    /// The partitions that the member should have, or `None` if they have not changed.
     pub assignment: Option<TopicPartitions>,
 }
 
-/// A group with the consumer protocol in full.
+/// A group in the response to ConsumerGroupDescribe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedConsumerGroup {
-    /// Kafka's word for its state.
+    /// Kafka's name for the group's state.
     pub state: &'static str,
-    /// Its epoch.
+    /// The group epoch.
     pub epoch: i32,
-    /// The epoch that its target is of.
+    /// The group epoch for which the target assignment was computed.
     pub target_epoch: i32,
-    /// The assignor that computes it.
+    /// The assignor that computes the target assignment.
     pub assignor: String,
     /// The members.
     pub members: Vec<DescribedConsumer>,
@@ -216,14 +217,14 @@ pub struct DescribedConsumerGroup {
 /// A member of a group with the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedConsumer {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// What it said about itself.
+    /// The member's metadata: its client, timeouts and subscription.
     pub said: ModernMember,
-    /// The epoch that it has come to.
+    /// The target epoch that the member has reached.
     pub epoch: i32,
-    /// What it has, that which it is to give up included.
+    /// The member's present partitions, including those that it still has to give up.
     pub assignment: TopicPartitions,
-    /// What it is to have.
+    /// The partitions that the member should eventually have.
     pub target: TopicPartitions,
 }

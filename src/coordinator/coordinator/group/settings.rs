@@ -1,4 +1,4 @@
-//! What group coordinators are configured with.
+//! The settings of group coordinators.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ pub struct GroupSettings {
     pub session_timeout_max_ms: i32,
     /// `group.initial.rebalance.delay.ms`.
     pub initial_delay_ms: i32,
-    /// `group.max.size`: members of a classic group; and, for each, ids given out to members that
-    /// have not joined yet.
+    /// `group.max.size`, which limits the members of a classic group. It also limits, separately,
+    /// the member ids that the group has given out to clients which have not joined with them yet.
     pub members_max: usize,
-    /// Groups of one partition.
+    /// The largest number of groups in one partition of `__consumer_offsets`.
     pub groups_max: usize,
-    /// Offsets that one group has committed.
+    /// The largest number of offsets that one group may have.
     pub offsets_max: usize,
     /// `offset.metadata.max.bytes`, in UTF-16 units.
     pub metadata_max: i32,
@@ -31,19 +31,19 @@ pub struct GroupSettings {
     pub retention_check_ms: i64,
     /// The settings of the consumer protocol.
     pub consumer: ConsumerSettings,
-    /// Largest batch that one event may write: `max.message.bytes` of the topic, which beats this
-    /// as soon as the partition is there.
+    /// The size of the largest batch that may be written. The topic's `max.message.bytes` replaces
+    /// this value as soon as the partition exists.
     pub write_bytes_max: usize,
 }
 
 impl GroupSettings {
-    /// Whether a batch may have this record.
+    /// Whether a batch with only this record is small enough to be written.
     pub fn fits(&self, record: &Record) -> bool {
         BatchSize::default().with(record) <= self.write_bytes_max
     }
 }
 
-/// The least and the most that a number may be; the least is not above.
+/// The minimum and the maximum of a setting. The minimum is never above the maximum.
 pub type Bounds = (i32, i32);
 
 /// The settings of groups with the consumer protocol.
@@ -51,50 +51,51 @@ pub type Bounds = (i32, i32);
 pub struct ConsumerSettings {
     /// `group.consumer.session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// What it may be for one group.
+    /// The bounds of a session timeout that is set for a single group.
     pub session_timeout_bounds: Bounds,
     /// `group.consumer.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
-    /// What it may be for one group.
+    /// The bounds of a heartbeat interval that is set for a single group.
     pub heartbeat_interval_bounds: Bounds,
     /// `group.consumer.max.size`.
     pub members_max: usize,
-    /// `group.consumer.assignors`, the first one for members that prefer none; never empty.
+    /// `group.consumer.assignors`. The list is never empty, and its first entry is the default.
     pub assignors: Vec<Assignor>,
     /// `group.consumer.assignment.interval.ms`.
     pub assignment_interval_ms: i32,
-    /// What it may be for one group.
+    /// The bounds of an assignment interval that is set for a single group.
     pub assignment_interval_bounds: Bounds,
     /// `group.consumer.regex.refresh.interval.ms`.
     pub regex_refresh_ms: i32,
-    /// Whether a group becomes one with the consumer protocol when a member with that joins.
+    /// Whether a classic group is converted when a member with the consumer protocol joins.
     pub can_upgrade: bool,
-    /// Whether it becomes a classic one when the last member with the consumer protocol leaves.
+    /// Whether a group becomes a classic one when its last member with the consumer protocol
+    /// leaves.
     pub can_downgrade: bool,
 }
 
-/// A group's own `group.consumer.session.timeout.ms`.
+/// The group config that overrides `group.consumer.session.timeout.ms` for one group.
 pub const OWN_SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
-/// A group's own `group.consumer.heartbeat.interval.ms`.
+/// The group config that overrides `group.consumer.heartbeat.interval.ms` for one group.
 pub const OWN_HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-/// A group's own `group.consumer.assignment.interval.ms`.
+/// The group config that overrides `group.consumer.assignment.interval.ms` for one group.
 pub const OWN_ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 
-/// What a group coordinator has to know.
+/// Everything that a group coordinator is given from outside.
 #[derive(Clone, Debug)]
 pub struct GroupContext {
     /// The settings.
     pub settings: GroupSettings,
-    /// The topics that there are.
+    /// The existing topics, and the configs of single groups.
     pub topics: Arc<dyn Topics>,
     /// The limits of share groups.
     pub share_limits: ShareLimits,
-    /// Whether the ids of streams groups stay taken.
+    /// Whether the ids of streams groups, which this broker does not serve, stay reserved.
     pub keeps_unserved: bool,
 }
 
-/// Time that a member has to join once it was added, whatever its session timeout
-/// (`CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`).
+/// The time in which a new member of a classic group has to complete its first join, whatever its
+/// session timeout (Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`).
 pub const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1000;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What groups look at outside of themselves: the topics that there are, and their own configs.
+//! The cluster metadata that groups depend on: the topics, and the configs of single groups.
 
 use std::fmt;
 
@@ -6,15 +6,15 @@ use crate::coordinator::group::request::Client;
 use crate::coordinator::share::ShareGroupConfig;
 use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
-/// The topics that there are at some moment, and what was set for single groups.
+/// A snapshot of the existing topics and of the configs that were set for single groups.
 pub trait Topics: fmt::Debug {
-    /// Grows with every change.
+    /// A number that rises with every change.
     fn version(&self) -> u64;
 
-    /// Id and number of partitions of the topic with that name.
+    /// The id and the partition count of the topic with this name.
     fn by_name(&self, name: &str) -> Option<(TopicId, u32)>;
 
-    /// Name and number of partitions of the topic with that id.
+    /// The name and the partition count of the topic with this id.
     fn by_id(&self, id: TopicId) -> Option<(&str, u32)>;
 
     /// The epoch of a partition's leader, if that partition exists.
@@ -22,14 +22,14 @@ pub trait Topics: fmt::Debug {
         None
     }
 
-    /// All names, sorted.
+    /// The names of all topics, sorted.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
 
-    /// Whether a client may know of the topic with that name.
+    /// Whether a client is allowed to know that the topic with this name exists.
     fn is_visible(&self, name: &str, client: &Client) -> bool;
 
-    /// A number that was set for one group (`GroupConfig`), within the bounds of that config;
-    /// `None` when the value of all groups counts.
+    /// The value of a numeric config that was set for one group, within the range of that config
+    /// (Kafka's `GroupConfig`). `None` means that the broker's value for all groups applies.
     fn group_config(&self, group: &str, name: &str) -> Option<i32>;
 
     /// The settings of a share group.

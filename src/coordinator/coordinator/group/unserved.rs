@@ -1,8 +1,9 @@
-//! Streams groups (KIP-1071), whose records an Apache broker has left in the log.
+//! Streams groups (KIP-1071), which this broker does not serve. An Apache Kafka broker may have
+//! left their records in the log.
 //!
-//! In a cluster the partition may go back to such a broker, so the ids stay taken: nothing is
-//! written under them, and their offsets don't expire. A standalone broker never hands its log
-//! back, and lets a classic group take over the id and the offsets.
+//! In a cluster the partition may go back to such a broker, so the groups' ids stay reserved:
+//! nothing is written under them, and their offsets don't expire. A standalone broker never hands
+//! its log back, and lets a classic group take over the id and the offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use crate::format::compact::{CompactError, Reader};
 /// The type of the record with a streams group's epoch.
 const EPOCH_RECORD: i16 = 17;
 
-/// The ids of such groups in one partition.
+/// The ids of the streams groups in one partition.
 #[derive(Debug)]
 pub(super) struct Unserved {
+    /// Whether the ids stay reserved. If not, `groups` stays empty.
     is_kept: bool,
     groups: BTreeSet<Arc<str>>,
 }
@@ -25,11 +27,12 @@ impl Unserved {
         Unserved { is_kept, groups: BTreeSet::new() }
     }
 
-    /// Takes a record of such a group. The one with the group's epoch is there as long as the
-    /// group is, so the others don't matter.
+    /// Applies a record of a streams group. Only the record with the group's epoch matters, because
+    /// it exists exactly as long as the group does.
     pub fn replay(&mut self, entry: Entry<'_>) -> Result<(), CompactError> {
         let mut key = Reader::new(entry.key);
-        if key.i16()? != EPOCH_RECORD || !self.is_kept {
+        let record_type = key.i16()?;
+        if record_type != EPOCH_RECORD || !self.is_kept {
             return Ok(());
         }
         let id = key.plain_string()?;
@@ -46,6 +49,6 @@ impl Unserved {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.groups.iter().map(|id| &**id)
+        self.groups.iter().map(Arc::as_ref)
     }
 }

@@ -1,127 +1,167 @@
-//! `uniform` when members subscribe to different topics (`UniformHeterogeneousAssignmentBuilder`):
-//! each keeps what it has and still subscribes to; what nobody has goes to the subscriber with
-//! least; then partitions move from those with most to those with least, topic by topic, until
-//! nothing gets better or the rounds are over.
+//! The `uniform` assignor for members that subscribe to different topics (Kafka's
+//! `UniformHeterogeneousAssignmentBuilder`).
 //!
-//! Topics with most partitions for each subscriber come first: theirs have least choice.
+//! 1. Each member keeps its partitions in the topics that it still subscribes to.
+//! 2. Each unassigned partition goes to the subscriber with the fewest partitions.
+//! 3. Topic by topic, partitions move from the most loaded subscriber to the least loaded one,
+//!    until nothing improves or the limit on rounds is reached.
+//!
+//! The topics with the most partitions per subscriber come first, because they leave the least
+//! choice. A member is identified by its index in [`Subscribers::members`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{Subscribers, numbers};
+use super::{Subscribers, partition_numbers};
 use crate::coordinator::group::consumer::Partitions;
 use crate::sorting::DynSort;
 use crate::units::TopicId;
 
-/// Rounds over all topics; each about halves what is out of balance.
+/// The limit on balancing rounds over all topics. Each round about halves the imbalance.
 const ROUNDS_MAX: usize = 16;
 
+/// Returns the partitions of each member, in the order of the members.
 pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
-    let mut mixed = Mixed::new(subscribers);
-    mixed.keep(subscribers);
-    for topic in mixed.order.clone() {
-        mixed.give_out(topic, subscribers.partitions[&topic]);
+    let mut builder = Builder::new(subscribers);
+    let topics = builder.topics_in_order(&subscribers.partition_counts);
+
+    builder.keep_previous(subscribers);
+    for &topic in &topics {
+        builder.assign_free_partitions(topic, subscribers.partition_counts[&topic]);
     }
     for _ in 0..ROUNDS_MAX {
-        let topics = mixed.order.clone();
-        let moved: usize = topics.into_iter().map(|topic| mixed.balance(topic)).sum();
-        if moved == 0 {
+        let mut moves = 0;
+        for &topic in &topics {
+            moves += builder.balance(topic);
+        }
+        if moves == 0 {
             break;
         }
     }
-    mixed.assigned
+    builder.assigned
 }
 
-struct Mixed {
+/// An assignment in progress.
+struct Builder {
+    /// The partitions of each member.
     assigned: Vec<Partitions>,
-    /// How many partitions each member has.
-    sizes: Vec<usize>,
-    /// The subscribers of each topic.
-    takers: BTreeMap<TopicId, Vec<usize>>,
-    order: Vec<TopicId>,
+    /// The number of partitions of each member.
+    loads: Vec<usize>,
+    /// The members that subscribe to each topic.
+    members_by_topic: BTreeMap<TopicId, Vec<usize>>,
 }
 
-impl Mixed {
-    fn new(subscribers: &Subscribers<'_>) -> Mixed {
-        let mut takers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+impl Builder {
+    fn new(subscribers: &Subscribers<'_>) -> Builder {
+        let mut members_by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (index, member) in subscribers.members.iter().enumerate() {
             for topic in &member.topics {
-                takers.entry(*topic).or_default().push(index);
+                members_by_topic.entry(*topic).or_default().push(index);
             }
         }
-        let mut order: Vec<TopicId> = takers.keys().copied().collect();
-        order.dyn_sort_by(|a, b| {
-            let share = |topic: &TopicId| {
-                let takers = u64::try_from(takers[topic].len()).expect("a count fits 64 bits");
-                (u64::from(subscribers.partitions[topic]), takers)
-            };
-            let (a_count, a_takers) = share(a);
-            let (b_count, b_takers) = share(b);
-            // Fractions are compared crosswise.
-            let by_share = (b_count * a_takers).cmp(&(a_count * b_takers));
-            by_share.then(a_takers.cmp(&b_takers)).then(a.cmp(b))
-        });
-        let members = subscribers.members.len();
-        Mixed { assigned: vec![Partitions::new(); members], sizes: vec![0; members], takers, order }
+        let member_count = subscribers.members.len();
+        Builder {
+            assigned: vec![Partitions::new(); member_count],
+            loads: vec![0; member_count],
+            members_by_topic,
+        }
     }
 
-    fn keep(&mut self, subscribers: &Subscribers<'_>) {
+    /// Sorts the topics by descending partitions per subscriber, then by ascending number of
+    /// subscribers, and then by id.
+    fn topics_in_order(&self, partition_counts: &BTreeMap<TopicId, u32>) -> Vec<TopicId> {
+        let partitions = |topic: &TopicId| u64::from(partition_counts[topic]);
+        let members = |topic: &TopicId| {
+            u64::try_from(self.members_by_topic[topic].len()).expect("a count fits 64 bits")
+        };
+
+        let mut topics: Vec<TopicId> = self.members_by_topic.keys().copied().collect();
+        topics.dyn_sort_by(|left, right| {
+            // The two fractions are multiplied by both denominators, which avoids a division.
+            let left_ratio = partitions(left) * members(right);
+            let right_ratio = partitions(right) * members(left);
+            right_ratio
+                .cmp(&left_ratio)
+                .then(members(left).cmp(&members(right)))
+                .then(left.cmp(right))
+        });
+        topics
+    }
+
+    /// Lets each member keep its partitions in the topics that it still subscribes to.
+    fn keep_previous(&mut self, subscribers: &Subscribers<'_>) {
         for (index, member) in subscribers.members.iter().enumerate() {
-            for (topic, partitions) in member.has.into_iter().flatten() {
+            let Some(previous) = member.previous else { continue };
+            for (topic, partitions) in previous {
                 if member.topics.contains(topic) {
-                    self.sizes[index] += partitions.len();
+                    self.loads[index] += partitions.len();
                     self.assigned[index].insert(*topic, partitions.clone());
                 }
             }
         }
     }
 
-    fn least(&self, topic: TopicId) -> usize {
-        let takers = self.takers[&topic].iter().copied();
-        takers.min_by_key(|it| (self.sizes[*it], *it)).expect("a topic here has a subscriber")
+    /// The subscriber of the topic that has the fewest partitions in all topics.
+    fn least_loaded(&self, topic: TopicId) -> usize {
+        let members = self.members_by_topic[&topic].iter().copied();
+        members
+            .min_by_key(|&member| (self.loads[member], member))
+            .expect("a topic here has a subscriber")
     }
 
-    /// The subscriber with most, of those that have something of the topic.
-    fn most(&self, topic: TopicId) -> Option<usize> {
-        let takers = self.takers[&topic].iter().copied();
-        let givers = takers.filter(|it| self.assigned[*it].contains_key(&topic));
-        givers.max_by_key(|it| (self.sizes[*it], Reverse(*it)))
+    /// Of the members that have a partition of the topic, the one with the most in all topics.
+    fn most_loaded(&self, topic: TopicId) -> Option<usize> {
+        let members = self.members_by_topic[&topic].iter().copied();
+        let owners = members.filter(|&member| self.assigned[member].contains_key(&topic));
+        owners.max_by_key(|&member| (self.loads[member], Reverse(member)))
     }
 
-    fn give_out(&mut self, topic: TopicId, count: u32) {
-        let is_free = |partition: &i32| {
-            let has = |it: &usize| self.assigned[*it].get(&topic);
-            !self.takers[&topic].iter().filter_map(has).any(|it| it.contains(partition))
-        };
-        let free: Vec<i32> = numbers(count).filter(is_free).collect();
-        for partition in free {
-            let taker = self.least(topic);
-            self.give(taker, topic, partition);
+    fn has_owner(&self, topic: TopicId, partition: i32) -> bool {
+        self.members_by_topic[&topic]
+            .iter()
+            .filter_map(|&member| self.assigned[member].get(&topic))
+            .any(|partitions| partitions.contains(&partition))
+    }
+
+    /// Gives each partition without an owner to the subscriber that is least loaded at that point.
+    fn assign_free_partitions(&mut self, topic: TopicId, partition_count: u32) {
+        for partition in partition_numbers(partition_count) {
+            if !self.has_owner(topic, partition) {
+                self.give(self.least_loaded(topic), topic, partition);
+            }
         }
     }
 
-    fn give(&mut self, taker: usize, topic: TopicId, partition: i32) {
-        self.assigned[taker].entry(topic).or_default().insert(partition);
-        self.sizes[taker] += 1;
+    fn give(&mut self, member: usize, topic: TopicId, partition: i32) {
+        self.assigned[member].entry(topic).or_default().insert(partition);
+        self.loads[member] += 1;
     }
 
-    /// Moves partitions of a topic while that makes its subscribers more equal.
+    /// Takes away the member's highest partition of the topic, and returns its number.
+    fn take_last(&mut self, member: usize, topic: TopicId) -> i32 {
+        let partitions =
+            self.assigned[member].get_mut(&topic).expect("it has something of the topic");
+        let partition = partitions.pop_last().expect("no topic is there without a partition");
+        if partitions.is_empty() {
+            self.assigned[member].remove(&topic);
+        }
+        self.loads[member] -= 1;
+        partition
+    }
+
+    /// Moves partitions of a topic as long as that evens out the loads of its subscribers. Returns
+    /// the number of moves.
     fn balance(&mut self, topic: TopicId) -> usize {
-        let mut moved = 0;
-        while let Some(most) = self.most(topic) {
-            let least = self.least(topic);
-            if self.sizes[most] <= self.sizes[least] + 1 {
+        let mut moves = 0;
+        while let Some(giver) = self.most_loaded(topic) {
+            let receiver = self.least_loaded(topic);
+            if self.loads[giver] <= self.loads[receiver] + 1 {
                 break;
             }
-            let has = self.assigned[most].get_mut(&topic).expect("it has something of the topic");
-            let partition = has.pop_last().expect("no topic is there without a partition");
-            if has.is_empty() {
-                self.assigned[most].remove(&topic);
-            }
-            self.sizes[most] -= 1;
-            self.give(least, topic, partition);
-            moved += 1;
+            let partition = self.take_last(giver, topic);
+            self.give(receiver, topic, partition);
+            moves += 1;
         }
-        moved
+        moves
     }
 }

@@ -37,19 +37,22 @@ impl Group {
             .map(|((id, topics), has)| Subscriber {
                 id,
                 instance: None,
-                topics: topics.iter().map(|it| topic(*it)).collect(),
-                has: Some(has),
+                topics: topics.iter().map(|number| topic(*number)).collect(),
+                previous: Some(has),
             })
             .collect();
-        let wanted: BTreeSet<u8> = self.members.iter().flat_map(|it| it.1.clone()).collect();
+        let wanted: BTreeSet<u8> =
+            self.members.iter().flat_map(|(_, topics)| topics.clone()).collect();
         let partitions = self
             .counts
             .iter()
             .filter(|(id, _)| wanted.contains(id))
             .map(|(id, n)| (topic(*id), *n));
-        let are_same = self.members.windows(2).all(|pair| pair[0].1 == pair[1].1);
-        let assigned =
-            assign(assignor, &Subscribers { partitions: partitions.collect(), members, are_same });
+        let is_homogeneous = self.members.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        let assigned = assign(
+            assignor,
+            &Subscribers { partition_counts: partitions.collect(), members, is_homogeneous },
+        );
         self.has = assigned;
         self.check();
         &self.has
@@ -60,20 +63,21 @@ impl Group {
         let mut owners: BTreeMap<(TopicId, i32), usize> = BTreeMap::new();
         for (index, has) in self.has.iter().enumerate() {
             for (topic_id, partitions) in has {
-                assert!(self.members[index].1.iter().any(|it| topic(*it) == *topic_id));
+                assert!(self.members[index].1.iter().any(|number| topic(*number) == *topic_id));
                 for partition in partitions {
                     let before = owners.insert((*topic_id, *partition), index);
                     assert_eq!(before, None, "one owner");
                 }
             }
         }
-        let wanted: BTreeSet<u8> = self.members.iter().flat_map(|it| it.1.clone()).collect();
-        let all: u32 = wanted.iter().map(|it| self.counts[it]).sum();
+        let wanted: BTreeSet<u8> =
+            self.members.iter().flat_map(|(_, topics)| topics.clone()).collect();
+        let all: u32 = wanted.iter().map(|number| self.counts[number]).sum();
         assert_eq!(u32::try_from(owners.len()), Ok(all), "every partition has an owner");
     }
 
     fn sizes(&self) -> Vec<usize> {
-        self.has.iter().map(|it| it.values().map(BTreeSet::len).sum()).collect()
+        self.has.iter().map(|assignment| assignment.values().map(BTreeSet::len).sum()).collect()
     }
 }
 
@@ -90,11 +94,11 @@ fn ranges_of_each_topic_begin_with_the_first_member() {
 #[test]
 fn static_members_have_their_ranges_by_their_instance_ids() {
     let topics = BTreeSet::from([topic(0)]);
-    let member = |id, instance| Subscriber { id, instance, topics: topics.clone(), has: None };
+    let member = |id, instance| Subscriber { id, instance, topics: topics.clone(), previous: None };
     let subscribers = Subscribers {
         members: vec![member("a", None), member("b", Some("2")), member("c", Some("1"))],
-        partitions: BTreeMap::from([(topic(0), 3)]),
-        are_same: true,
+        partition_counts: BTreeMap::from([(topic(0), 3)]),
+        is_homogeneous: true,
     };
     let assigned = assign(Assignor::Range, &subscribers);
     let of = |index: usize| assigned[index][&topic(0)].clone();
@@ -188,10 +192,12 @@ fn partitions_that_do_not_exist_or_have_two_owners_are_not_kept() {
         for second in [&[0][..], &[0, 1]] {
             let mut group = Group::new(&[&[0], second], &[2, 1]);
             let had = [vec![-1, 0, 2, i32::MAX], vec![0, 7]];
-            group.has =
-                had.map(|it| Partitions::from([(topic(0), it.into_iter().collect())])).into();
-            let assigned = group.assign(assignor).iter().flat_map(|it| it.get(&topic(0)));
-            let mut numbers = Vec::from_iter(assigned.flatten().copied());
+            group.has = had
+                .map(|partitions| Partitions::from([(topic(0), partitions.into_iter().collect())]))
+                .into();
+            let assigned =
+                group.assign(assignor).iter().flat_map(|assignment| assignment.get(&topic(0)));
+            let mut numbers: Vec<i32> = assigned.flatten().copied().collect();
             numbers.sort_unstable();
             assert_eq!(numbers, [0, 1]);
         }

@@ -1,4 +1,5 @@
-//! The classic protocol (`ClassicGroup` and what `GroupMetadataManager` does with it).
+//! The classic protocol, in which one member, the leader, assigns the partitions. This module
+//! follows Kafka's `ClassicGroup` and the parts of `GroupMetadataManager` that use it.
 //!
 //! ```text
 //!            first member            delay over / all have joined          leader's assignments
@@ -7,9 +8,9 @@
 //!     +--- nobody has joined -+   +------- a member joins, leaves or is gone ----------------+
 //! ```
 //!
-//! A join is answered when all members have joined, or the rebalance timeout of the slowest is
-//! over: who is missing by then is out. Static members may be missing: they keep their place until
-//! their session ends.
+//! A JoinGroup gets its response when all members have joined, or when the longest rebalance
+//! timeout among them has passed. Members that have not joined by then are removed. Static members,
+//! which have a `group.instance.id`, keep their places until their sessions end.
 
 mod group;
 mod join;

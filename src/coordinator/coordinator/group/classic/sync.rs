@@ -1,4 +1,4 @@
-//! SyncGroup and Heartbeat.
+//! SyncGroup and Heartbeat in a classic group.
 
 use std::collections::BTreeMap;
 
@@ -12,106 +12,107 @@ use crate::coordinator::group::request::{Identity, Sync};
 use crate::coordinator::group::response::{GroupResponse, Synced};
 
 impl Transition<'_> {
-    /// A member wants its assignment (`classicGroupSyncToClassicGroup`).
+    /// Handles SyncGroup, with which a member asks for its assignment (Kafka's
+    /// `classicGroupSyncToClassicGroup`). The response waits until the leader has sent the
+    /// assignments in its own SyncGroup.
     pub fn sync(&mut self, ticket: Ticket, sync: Sync) {
-        let member = sync.identity.member.clone();
         if let Err(error) = self.check_sync(&sync) {
-            return self.respond(ticket, GroupResponse::Sync(Err(error)));
+            return self.refuse_sync(ticket, error);
         }
+
+        let id = sync.identity.member;
         match self.group.state() {
             State::Empty | State::Preparing { .. } => {
-                let error = GroupError::RebalanceInProgress;
-                self.respond(ticket, GroupResponse::Sync(Err(error)));
+                self.refuse_sync(ticket, GroupError::RebalanceInProgress);
             }
             State::Completing => {
-                let waiting = self.group.member_mut(&member).expect("it was checked");
-                if let Some(before) = waiting.syncing.replace(ticket) {
-                    self.respond(before, GroupResponse::Sync(Err(GroupError::RebalanceInProgress)));
+                let member = self.group.member_mut(&id).expect("it was checked");
+                if let Some(earlier_ticket) = member.sync_ticket.replace(ticket) {
+                    self.refuse_sync(earlier_ticket, GroupError::RebalanceInProgress);
                 }
-                self.has_synced(&member);
-                if self.group.is_leader(&member) {
-                    self.assign(sync.assignments);
+                self.mark_synced(&id);
+                if self.group.is_leader(&id) {
+                    self.apply_assignments(sync.assignments);
                 }
             }
             State::Stable => {
-                self.has_synced(&member);
-                let synced = self.synced(&member);
-                self.respond(ticket, GroupResponse::Sync(Ok(synced)));
+                self.mark_synced(&id);
+                self.respond_with_assignment(ticket, &id);
             }
         }
     }
 
     fn check_sync(&self, sync: &Sync) -> Result<(), GroupError> {
-        let Identity { member, instance, generation, .. } = &sync.identity;
-        self.group.check_member(member, instance.as_deref())?;
-        if *generation != self.group.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
-        let differs = |theirs: &Option<String>, ours: &Option<String>| {
-            theirs.is_some() && ours.is_some() && theirs != ours
+        self.group.check_member_and_generation(&sync.identity)?;
+
+        let conflicts = |in_request: &Option<String>, in_group: &Option<String>| {
+            in_request.is_some() && in_group.is_some() && in_request != in_group
         };
-        if differs(&sync.protocol_type, &self.group.protocol_type)
-            || differs(&sync.protocol, &self.group.protocol)
+        if conflicts(&sync.protocol_type, &self.group.protocol_type)
+            || conflicts(&sync.protocol, &self.group.protocol)
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         Ok(())
     }
 
-    fn has_synced(&mut self, member: &str) {
-        self.group.unsynced.remove(member);
+    /// Notes that a member has asked for its assignment.
+    fn mark_synced(&mut self, id: &str) {
+        self.group.unsynced.remove(id);
         if self.group.unsynced.is_empty() {
-            self.cancel(Timer::Sync);
+            self.cancel_timer(Timer::Sync);
         }
     }
 
-    /// The leader's assignments make the group stable; a member that it forgot gets an empty one.
-    fn assign(&mut self, assignments: Vec<(String, Bytes)>) {
+    /// Stores the leader's assignments, makes the group stable, and responds to the members that
+    /// wait. A member that the leader has left out gets an empty assignment.
+    fn apply_assignments(&mut self, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         let ids = self.group.member_ids();
         for id in &ids {
-            let assignment = assignments.remove(&**id).unwrap_or_default();
-            self.group.member_mut(id).expect("one of its members").assignment = assignment;
+            let member = self.group.member_mut(id).expect("one of its members");
+            member.assignment = assignments.remove(id.as_ref()).unwrap_or_default();
         }
+
         let record = self.group.as_record();
         if !self.settings.fits(&record) {
-            // As in Kafka, which finds it out when it writes the record.
-            self.give_up_assigning(GroupError::UnknownServerError);
+            // Kafka fails in the same way when it tries to write the record.
+            self.abort_assignment(GroupError::UnknownServerError);
             return self.prepare_rebalance();
         }
-        // The record has the time of the state before, as Kafka's: it becomes stable afterwards.
+        // As in Kafka, the record has the timestamp of the previous state, because the group
+        // becomes stable only after the record is made.
         self.out.write(vec![record]);
         self.group.enter(State::Stable, self.now);
+
         for id in &ids {
             let member = self.group.member_mut(id).expect("one of its members");
-            if let Some(ticket) = member.syncing.take() {
-                let synced = self.synced(id);
-                self.respond(ticket, GroupResponse::Sync(Ok(synced)));
-                self.heard_of(id);
+            if let Some(ticket) = member.sync_ticket.take() {
+                self.respond_with_assignment(ticket, id);
+                self.restart_session(id);
             }
         }
     }
 
-    fn synced(&self, member: &str) -> Synced {
-        let member = self.group.member(member).expect("it was checked");
-        Synced {
+    fn respond_with_assignment(&mut self, ticket: Ticket, id: &str) {
+        let member = self.group.member(id).expect("it was checked");
+        let response = Synced {
             protocol_type: self.group.protocol_type.clone(),
             protocol: self.group.protocol.clone(),
             assignment: member.assignment.clone(),
-        }
+        };
+        self.respond(ticket, GroupResponse::Sync(Ok(response)));
     }
 
-    /// A member says that it is there (`classicGroupHeartbeatToClassicGroup`).
+    /// Handles Heartbeat, which extends the member's session (Kafka's
+    /// `classicGroupHeartbeatToClassicGroup`).
     ///
     /// # Errors
-    /// What it has to do, or why it isn't one.
-    pub fn heartbeat(&mut self, heartbeat: &Identity) -> Result<(), GroupError> {
-        let Identity { member, instance, generation, .. } = heartbeat;
-        self.group.check_member(member, instance.as_deref())?;
-        if *generation != self.group.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
-        self.heard_of(member);
+    /// REBALANCE_IN_PROGRESS if the member has to join again, or another error if the sender is not
+    /// a member of this generation.
+    pub fn heartbeat(&mut self, identity: &Identity) -> Result<(), GroupError> {
+        self.group.check_member_and_generation(identity)?;
+        self.restart_session(&identity.member);
         match self.group.state() {
             State::Empty => Err(GroupError::UnknownMemberId),
             State::Preparing { .. } => Err(GroupError::RebalanceInProgress),

@@ -1,4 +1,8 @@
-//! A group with the consumer protocol: what its records say and what follows from it.
+//! The state of a group with the consumer protocol: the contents of its records, and the indexes
+//! derived from them.
+//!
+//! A member's *target* is the set of partitions that the assignor wants it to have. A regular
+//! expression is *resolved* once the topics that it matches have been looked up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,37 +10,50 @@ use std::sync::Arc;
 use crate::coordinator::Record;
 use crate::coordinator::group::consumer::member::without_epochs;
 use crate::coordinator::group::consumer::{Change, Member, MemberState, Partitions};
-use crate::coordinator::group::response::{DescribedConsumer, DescribedConsumerGroup, listed};
+use crate::coordinator::group::response::{
+    DescribedConsumer, DescribedConsumerGroup, to_topic_partitions,
+};
 use crate::coordinator::group::topics::Topics;
 use crate::format::group_records::{Key, ModernMember, RegularExpression, TargetEpoch};
 use crate::units::{Timestamp, TopicId};
 
-/// Epoch of a group before its first change, which brings the next one (`ModernGroup`, as of 4.3).
+/// The epoch of a group before its first change, which raises it (`ModernGroup` of Kafka 4.3).
 const EPOCH_INITIAL: i32 = 1;
 
-/// A group.
+/// The circumstances in which a group's regular expressions were resolved.
+#[derive(Clone, Copy, Debug)]
+pub struct Resolution {
+    pub time: Timestamp,
+    /// The [`Topics::version`] at that time.
+    pub topics_version: u64,
+}
+
+/// A group with the consumer protocol.
 #[derive(Clone, Debug)]
 pub struct ConsumerGroup {
     pub id: Arc<str>,
     epoch: i32,
+    /// The hash of the subscribed topics, by which a change of those topics is noticed.
     hash: i64,
+    /// The group epoch for which the targets were computed, and the time of that computation.
     target_epoch: TargetEpoch,
     members: BTreeMap<Arc<str>, Member>,
-    /// Member ids by instance id.
+    /// The ids of the static members, by instance id.
     instances: BTreeMap<String, Arc<str>>,
+    /// The targets by member id.
     targets: BTreeMap<Arc<str>, Partitions>,
-    /// Who answers for a partition: has it, or has not given it up yet.
+    /// The id of the member that has each partition, or that has not given it up yet.
     owners: BTreeMap<(TopicId, i32), Arc<str>>,
-    /// Regular expressions with the topics that they name.
+    /// The resolved regular expressions, with the topics that they match.
     regexes: BTreeMap<String, RegularExpression>,
-    /// Version of the topics that the hash is known to be right for; in memory only.
-    pub seen: Option<u64>,
-    /// When the regular expressions were looked at, and for which version; in memory only.
-    pub resolved: Option<(Timestamp, u64)>,
+    /// The [`Topics::version`] for which `hash` is known to be right. It is not stored in the log.
+    pub hashed_version: Option<u64>,
+    /// The last resolution of the regular expressions. It is not stored in the log.
+    pub last_resolution: Option<Resolution>,
 }
 
 impl ConsumerGroup {
-    /// A group that has no records yet.
+    /// Creates a group that has no records yet.
     pub fn new(id: Arc<str>) -> ConsumerGroup {
         ConsumerGroup {
             id,
@@ -48,68 +65,83 @@ impl ConsumerGroup {
             targets: BTreeMap::new(),
             owners: BTreeMap::new(),
             regexes: BTreeMap::new(),
-            seen: None,
-            resolved: None,
+            hashed_version: None,
+            last_resolution: None,
         }
     }
 
-    /// Takes a change.
     pub fn apply(&mut self, change: Change) {
         match change {
-            Change::Member(id, Some(said)) => {
-                if let Some(instance) = &said.instance {
-                    self.instances.insert(instance.clone(), id.clone());
-                }
-                match self.members.get_mut(&id) {
-                    Some(member) => member.said = said,
-                    None => drop(self.members.insert(id.clone(), Member::new(id, said))),
-                }
-            }
-            Change::Member(id, None) => self.remove(&id),
-            Change::Epoch(epoch, hash) => {
+            Change::Member(id, Some(metadata)) => self.set_member_metadata(id, metadata),
+            Change::Member(id, None) => self.remove_member(&id),
+            Change::Epoch { epoch, hash } => {
                 self.epoch = epoch;
                 self.hash = hash;
             }
-            Change::TargetEpoch(target) => self.target_epoch = target,
-            Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
-            Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::Current(id, current) => {
-                self.disown(&id);
-                let Some(member) = self.members.get_mut(&id) else { return };
-                member.take(current);
-                let owned = member.owned().map(|partition| (partition, id.clone()));
-                self.owners.extend(owned);
+            Change::TargetEpoch(target_epoch) => self.target_epoch = target_epoch,
+            Change::Target(id, Some(target)) => {
+                self.targets.insert(id, target);
             }
-            Change::Regex(text, Some(resolved)) => drop(self.regexes.insert(text, resolved)),
-            Change::Regex(text, None) => drop(self.regexes.remove(&text)),
+            Change::Target(id, None) => {
+                self.targets.remove(&id);
+            }
+            Change::Current(id, current) => {
+                self.release_partitions(&id);
+                let Some(member) = self.members.get_mut(&id) else { return };
+                member.set_current(current);
+                for partition in member.owned() {
+                    self.owners.insert(partition, id.clone());
+                }
+            }
+            Change::Regex(regex, Some(resolved)) => {
+                self.regexes.insert(regex, resolved);
+            }
+            Change::Regex(regex, None) => {
+                self.regexes.remove(&regex);
+            }
         }
     }
 
-    /// Applies a change that was read from the log. Compaction may have left a member's assignment
-    /// ahead of the only record of the member itself, if that was written again later.
+    /// Applies a change that was read from the log.
+    ///
+    /// After compaction, a member's assignment may come before the only remaining record of the
+    /// member's metadata. The member is then created with empty metadata.
     pub fn replay(&mut self, change: Change) {
         if let Change::Current(id, Some(_)) = &change
             && !self.members.contains_key(id)
         {
-            self.apply(Change::Member(id.clone(), Some(ModernMember::default())));
+            self.set_member_metadata(id.clone(), ModernMember::default());
         }
         self.apply(change);
     }
 
-    fn remove(&mut self, id: &str) {
-        self.disown(id);
+    /// Replaces a member's metadata, or adds the member if it is new.
+    fn set_member_metadata(&mut self, id: Arc<str>, metadata: ModernMember) {
+        if let Some(instance) = &metadata.instance {
+            self.instances.insert(instance.clone(), id.clone());
+        }
+        if let Some(member) = self.members.get_mut(&id) {
+            member.metadata = metadata;
+        } else {
+            self.members.insert(id.clone(), Member::new(id, metadata));
+        }
+    }
+
+    fn remove_member(&mut self, id: &str) {
+        self.release_partitions(id);
         let Some(member) = self.members.remove(id) else { return };
-        if let Some(instance) = &member.said.instance
-            && self.instances.get(instance).is_some_and(|it| &**it == id)
+        if let Some(instance) = &member.metadata.instance
+            && self.instances.get(instance).is_some_and(|holder| holder.as_ref() == id)
         {
             self.instances.remove(instance);
         }
     }
 
-    fn disown(&mut self, id: &str) {
+    /// Removes a member from `owners`.
+    fn release_partitions(&mut self, id: &str) {
         let Some(member) = self.members.get(id) else { return };
         for partition in member.owned() {
-            if self.owners.get(&partition).is_some_and(|owner| &**owner == id) {
+            if self.owners.get(&partition).is_some_and(|owner| owner.as_ref() == id) {
                 self.owners.remove(&partition);
             }
         }
@@ -127,6 +159,7 @@ impl ConsumerGroup {
         self.target_epoch
     }
 
+    /// The number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
@@ -135,8 +168,8 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    /// Whether nothing has happened to it yet: it has no records.
-    pub fn is_nothing(&self) -> bool {
+    /// Whether the group is unchanged since its creation, so that the log has no record of it.
+    pub fn has_no_records(&self) -> bool {
         self.is_empty() && self.epoch == EPOCH_INITIAL
     }
 
@@ -152,13 +185,13 @@ impl ConsumerGroup {
         self.members.keys().cloned().collect()
     }
 
-    /// The member with that instance id.
-    pub fn instance(&self, instance: &str) -> Option<&Member> {
+    /// The member that has this instance id.
+    pub fn static_member(&self, instance: &str) -> Option<&Member> {
         self.instances.get(instance).and_then(|id| self.members.get(id))
     }
 
-    pub fn target(&self, member: &str) -> Option<&Partitions> {
-        self.targets.get(member)
+    pub fn target(&self, member_id: &str) -> Option<&Partitions> {
+        self.targets.get(member_id)
     }
 
     /// The number of partitions in all targets.
@@ -166,133 +199,135 @@ impl ConsumerGroup {
         self.targets.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum()
     }
 
+    /// The resolved regular expressions.
     pub fn regexes(&self) -> &BTreeMap<String, RegularExpression> {
         &self.regexes
     }
 
-    /// How many members have that regular expression.
-    pub fn users_of(&self, regex: &str) -> usize {
-        self.members.values().filter(|it| it.regex() == Some(regex)).count()
+    /// Whether a regular expression is still resolved although no member subscribes by it.
+    pub fn is_regex_obsolete(&self, regex: &str) -> bool {
+        self.regexes.contains_key(regex)
+            && !self.members().any(|member| member.regex() == Some(regex))
     }
 
-    /// Whether another member answers for the partition.
-    pub fn is_taken(&self, partition: (TopicId, i32), from: &str) -> bool {
-        self.owners.get(&partition).is_some_and(|owner| &**owner != from)
+    /// Whether a member other than `member_id` owns the partition.
+    pub fn has_other_owner(&self, partition: (TopicId, i32), member_id: &str) -> bool {
+        self.owners.get(&partition).is_some_and(|owner| owner.as_ref() != member_id)
     }
 
-    /// Names of the topics that a member subscribes to; a regular expression that isn't resolved
-    /// names none.
-    pub fn names_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> + 'a {
+    /// The ids of the existing topics that a member subscribes to. A regular expression that is not
+    /// resolved yet matches none.
+    pub fn subscribed_topic_ids(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<TopicId> {
         let resolved = member.regex().and_then(|regex| self.regexes.get(regex));
-        let matched = resolved.into_iter().flat_map(|it| &it.topics);
-        member.said.topics.iter().chain(matched).map(String::as_str)
+        let matched_names = resolved.into_iter().flat_map(|resolved| &resolved.topics);
+        let names = member.metadata.topics.iter().chain(matched_names);
+        names.filter_map(|name| topics.by_name(name)).map(|(id, _)| id).collect()
     }
 
-    /// The topics that a member subscribes to, of those that there are.
-    pub fn topics_of(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<TopicId> {
-        let known = self.names_of(member).filter_map(|name| topics.by_name(name));
-        known.map(|(id, _)| id).collect()
+    /// The names of the topics that any member subscribes to, by name or by a regular expression.
+    pub fn subscribed_names(&self) -> BTreeSet<&str> {
+        let listed_names = self.members().flat_map(|member| &member.metadata.topics);
+        let matched_names = self.regexes.values().flat_map(|resolved| &resolved.topics);
+        listed_names.chain(matched_names).map(String::as_str).collect()
     }
 
-    /// All names that the group looks at.
-    pub fn names(&self) -> BTreeSet<&str> {
-        let named = self.members.values().flat_map(|it| it.said.topics.iter());
-        let matched = self.regexes.values().flat_map(|it| it.topics.iter());
-        named.chain(matched).map(String::as_str).collect()
-    }
-
-    /// Whether members subscribe to the topic.
+    /// Whether any member subscribes to the topic.
     pub fn is_subscribed(&self, topic: &str) -> bool {
-        let is_it = |name: &String| name == topic;
-        self.members.values().any(|it| it.said.topics.iter().any(is_it))
-            || self.regexes.values().any(|it| it.topics.iter().any(is_it))
+        let has_topic = |names: &[String]| names.iter().any(|name| name == topic);
+        self.members().any(|member| has_topic(&member.metadata.topics))
+            || self.regexes.values().any(|resolved| has_topic(&resolved.topics))
     }
 
-    /// Kafka's word for what the group is doing.
+    /// Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
-        let target = self.target_epoch.epoch;
-        let is_there = |it: &Member| it.standing == MemberState::Stable && it.epoch == target;
-        match () {
-            () if self.members.is_empty() => "Empty",
-            () if self.epoch > target => "Assigning",
-            () if self.members.values().all(is_there) => "Stable",
-            () => "Reconciling",
+        let target_epoch = self.target_epoch.epoch;
+        let has_reached_target =
+            |member: &Member| member.state == MemberState::Stable && member.epoch == target_epoch;
+        if self.members.is_empty() {
+            "Empty"
+        } else if self.epoch > target_epoch {
+            "Assigning"
+        } else if self.members().all(has_reached_target) {
+            "Stable"
+        } else {
+            "Reconciling"
         }
     }
 
-    /// The assignor that most members prefer.
+    /// The assignor that most members prefer, or `None` if no member has a preference.
     pub fn preferred_assignor(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for assignor in self.members.values().filter_map(|it| it.said.assignor.as_deref()) {
+        for assignor in self.members().filter_map(|member| member.metadata.assignor.as_deref()) {
             *votes.entry(assignor).or_default() += 1;
         }
         votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name)
     }
 
-    /// Tombstones of everything, in an order that can be cut off anywhere.
+    /// The tombstones of all the group's records. They are ordered so that the log can be loaded
+    /// after a crash has left only a prefix of them.
     pub fn tombstones(&self) -> Vec<Record> {
+        let tombstone = |key: Key| Record { key: key.encode(), value: None };
         let mut records = Vec::new();
         for id in self.members.keys() {
-            for change in [Change::Current(id.clone(), None), Change::Target(id.clone(), None)] {
-                records.push(change.record(&self.id));
-            }
+            records.push(Change::Current(id.clone(), None).record(&self.id));
+            records.push(Change::Target(id.clone(), None).record(&self.id));
         }
-        let tombstone = |key: Key| Record { key: key.encode(), value: None };
-        let group = || self.id.to_string();
-        records.push(tombstone(Key::TargetEpoch(group())));
+        records.push(tombstone(Key::TargetEpoch(self.id.to_string())));
         for id in self.members.keys() {
             records.push(Change::Member(id.clone(), None).record(&self.id));
         }
         for regex in self.regexes.keys() {
             records.push(Change::Regex(regex.clone(), None).record(&self.id));
         }
-        records.push(tombstone(Key::PartitionMetadata(group())));
-        records.push(tombstone(Key::ModernGroup(group())));
+        records.push(tombstone(Key::PartitionMetadata(self.id.to_string())));
+        records.push(tombstone(Key::ModernGroup(self.id.to_string())));
         records
     }
 
+    /// Describes the group for ConsumerGroupDescribe.
     pub fn describe(&self, default_assignor: &str) -> DescribedConsumerGroup {
-        let member = |member: &Member| {
-            let mut partitions = without_epochs(&member.assigned);
-            for (topic, more) in without_epochs(&member.revoking) {
-                partitions.entry(topic).or_default().extend(more);
-            }
-            DescribedConsumer {
-                id: member.id.to_string(),
-                said: member.said.clone(),
-                epoch: member.epoch,
-                assignment: listed(&partitions),
-                target: self.targets.get(&member.id).map(listed).unwrap_or_default(),
-            }
-        };
         DescribedConsumerGroup {
             state: self.state(),
             epoch: self.epoch,
             target_epoch: self.target_epoch.epoch,
             assignor: self.preferred_assignor().unwrap_or(default_assignor).to_owned(),
-            members: self.members.values().map(member).collect(),
+            members: self.members().map(|member| self.describe_member(member)).collect(),
         }
     }
 
-    /// Everything that follows from something else does.
+    fn describe_member(&self, member: &Member) -> DescribedConsumer {
+        let mut owned = without_epochs(&member.assigned);
+        for (topic, revoking) in without_epochs(&member.revoking) {
+            owned.entry(topic).or_default().extend(revoking);
+        }
+        DescribedConsumer {
+            id: member.id.to_string(),
+            said: member.metadata.clone(),
+            epoch: member.epoch,
+            assignment: to_topic_partitions(&owned),
+            target: self.target(&member.id).map(to_topic_partitions).unwrap_or_default(),
+        }
+    }
+
+    /// Asserts that the indexes, the targets and the regular expressions agree with the members.
     #[cfg(test)]
     pub fn check(&self) {
         let mut owners = BTreeMap::new();
-        for member in self.members.values() {
+        let mut instances = BTreeMap::new();
+        for member in self.members() {
             for partition in member.owned() {
-                let before = owners.insert(partition, member.id.clone());
-                assert_eq!(before, None, "{partition:?} belongs to one member: {self:?}");
+                let other_owner = owners.insert(partition, member.id.clone());
+                assert_eq!(other_owner, None, "{partition:?} belongs to one member: {self:?}");
+            }
+            if let Some(instance) = &member.metadata.instance {
+                instances.insert(instance.clone(), member.id.clone());
             }
         }
         assert_eq!(self.owners, owners);
-        let instances: BTreeMap<_, _> = self
-            .members
-            .values()
-            .filter_map(|it| Some((it.said.instance.clone()?, it.id.clone())))
-            .collect();
         assert_eq!(self.instances, instances);
-        assert!(self.targets.keys().all(|it| self.members.contains_key(it)), "{self:?}");
-        let used: BTreeSet<&str> = self.members.values().filter_map(Member::regex).collect();
-        assert!(self.regexes.keys().all(|it| used.contains(it.as_str())), "{self:?}");
+
+        assert!(self.targets.keys().all(|id| self.members.contains_key(id)), "{self:?}");
+        let used_regexes: BTreeSet<&str> = self.members().filter_map(Member::regex).collect();
+        assert!(self.regexes.keys().all(|regex| used_regexes.contains(regex.as_str())), "{self:?}");
     }
 }

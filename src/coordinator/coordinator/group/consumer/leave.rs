@@ -1,82 +1,97 @@
-//! Members that leave, or are out.
+//! Members that leave a group with the consumer protocol, or that are removed from it.
 
 use std::sync::Arc;
 
-use crate::coordinator::group::consumer::member::EPOCH_AWAY;
-use crate::coordinator::group::consumer::{Change, Member, MemberState, Transition};
+use crate::coordinator::group::consumer::member::EPOCH_STATIC_LEAVE;
+use crate::coordinator::group::consumer::{Change, MemberState, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::ConsumerHeartbeat;
 
+/// The way in which a member leaves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Departure {
+    /// The member has to be removed from the group.
+    Permanent,
+    /// A static member means to come back, and keeps its place until its session ends.
+    Temporary,
+}
+
 impl Transition<'_> {
-    /// A member leaves; a static one may come back and keeps its place until its session ends
-    /// (`consumerGroupLeave`). Whether it has to be taken out.
+    /// Handles a heartbeat with which a member leaves (Kafka's `consumerGroupLeave`). If the
+    /// departure is permanent, the caller removes the member.
     ///
     /// # Errors
-    /// Why it isn't the member that it names.
-    pub fn leave(&mut self, beat: &ConsumerHeartbeat) -> Result<bool, GroupError> {
-        let id: Arc<str> = beat.member.as_str().into();
-        self.leaving(&id, beat.instance.as_deref())?;
-        let is_away = beat.instance.is_some() && beat.epoch == EPOCH_AWAY;
-        if is_away {
-            self.go_away(&id);
+    /// Fails if the request names no member, or an instance id that another member has.
+    pub fn leave(&mut self, request: &ConsumerHeartbeat) -> Result<Departure, GroupError> {
+        let id: Arc<str> = request.member.as_str().into();
+        self.check_member(&id, request.instance.as_deref())?;
+        if request.instance.is_some() && request.epoch == EPOCH_STATIC_LEAVE {
+            self.leave_temporarily(&id);
+            Ok(Departure::Temporary)
+        } else {
+            Ok(Departure::Permanent)
         }
-        Ok(!is_away)
     }
 
-    /// Whether a request comes from the member that it names.
-    pub(super) fn leaving(&self, id: &str, instance: Option<&str>) -> Result<(), GroupError> {
+    /// Checks that a request names a member, and that its instance id belongs to that member.
+    pub(super) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), GroupError> {
         let member = match instance {
             None => self.group.member(id),
-            Some(instance) => self.group.instance(instance),
+            Some(instance) => self.group.static_member(instance),
         };
         match member {
             None => Err(GroupError::UnknownMemberId),
-            Some(member) if &*member.id != id => Err(GroupError::FencedInstanceId),
+            Some(member) if member.id.as_ref() != id => Err(GroupError::FencedInstanceId),
             Some(_) => Ok(()),
         }
     }
 
-    fn go_away(&mut self, id: &Arc<str>) {
+    /// Marks a static member as absent. It keeps its assignment, but releases the partitions that
+    /// it was revoking.
+    fn leave_temporarily(&mut self, id: &Arc<str>) {
         let mut member = self.group.member(id).expect("it was checked").clone();
-        member.epoch = EPOCH_AWAY;
+        member.epoch = EPOCH_STATIC_LEAVE;
         member.revoking.clear();
-        for epoch in member.assigned.values_mut().flat_map(|it| it.values_mut()) {
-            *epoch = 0;
+        for partitions in member.assigned.values_mut() {
+            for assignment_epoch in partitions.values_mut() {
+                *assignment_epoch = 0;
+            }
         }
         self.write(Change::Current(id.clone(), Some(member.current())));
     }
 
-    /// Takes members out; the others get what they had (`consumerGroupFenceMembers`).
+    /// Removes members and raises the group epoch, so that the other members get their partitions
+    /// (Kafka's `consumerGroupFenceMembers`).
     pub fn fence(&mut self, ids: &[Arc<str>]) {
         if ids.is_empty() {
             return;
         }
+        let members = ids.iter().filter_map(|id| self.group.member(id));
         let regexes: Vec<String> =
-            ids.iter().filter_map(|id| self.group.member(id)?.regex().map(str::to_owned)).collect();
+            members.filter_map(|member| member.regex()).map(str::to_owned).collect();
+
         for id in ids {
-            self.stop_timers_of(id);
-            self.remove(id);
+            self.stop_member_timers(id);
+            self.write_member_tombstones(id);
         }
         for regex in regexes {
-            if self.group.users_of(&regex) == 0 && self.group.regexes().contains_key(&regex) {
+            if self.group.is_regex_obsolete(&regex) {
                 self.write(Change::Regex(regex, None));
             }
         }
-        self.group.seen = Some(self.topics.version());
-        let hash = self.hash();
-        self.write(Change::Epoch(self.group.epoch().saturating_add(1), hash));
+        self.raise_epoch();
     }
 
-    /// Takes a member out of the records.
-    pub(super) fn remove(&mut self, id: &str) {
+    /// Writes and applies the tombstones of a member's three records.
+    pub(super) fn write_member_tombstones(&mut self, id: &str) {
         let id: Arc<str> = id.into();
         self.write(Change::Current(id.clone(), None));
         self.write(Change::Target(id.clone(), None));
         self.write(Change::Member(id, None));
     }
 
-    /// Whether a member has to go that has not given up what it is to give up.
-    pub fn has_not_revoked(&self, id: &str) -> bool {
-        self.group.member(id).map(|it: &Member| it.standing) == Some(MemberState::Revoking)
+    /// Whether the member still has partitions that it was told to give up.
+    pub fn is_still_revoking(&self, id: &str) -> bool {
+        self.group.member(id).is_some_and(|member| member.state == MemberState::Revoking)
     }
 }

@@ -1,28 +1,29 @@
 //! A member of a group with the consumer protocol.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::coordinator::group::consumer::Partitions;
+use crate::coordinator::group::error::GroupError;
 use crate::format::group_records::{CurrentAssignment, ModernMember, TopicPartitions};
 use crate::units::TopicId;
 
-/// Partitions by topic, each with the epoch at which the member got it.
-pub type Held = BTreeMap<TopicId, BTreeMap<i32, i32>>;
+/// Maps a topic and a partition's number to the epoch at which the member got that partition.
+pub type PartitionEpochs = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
-/// Epoch of a static member that has left and is expected back.
-pub const EPOCH_AWAY: i32 = -2;
+/// The epoch of a static member that has left and is expected back.
+pub const EPOCH_STATIC_LEAVE: i32 = -2;
 
-/// How a member stands to its target.
+/// A member's progress towards its target, the partitions that the assignor wants it to have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberState {
-    /// It has what its epoch's target says, or as much of it as it may.
+    /// The member has the target of its epoch, as far as it still subscribes to those topics.
     Stable,
-    /// It is to give something up.
+    /// The member has to give up some partitions.
     Revoking,
-    /// Others have not given up what it is to get.
+    /// The member waits for partitions that other members have not given up yet.
     Waiting,
-    /// A later Kafka has written something else.
+    /// A later version of Kafka has written a state that is not known here.
     Unknown,
 }
 
@@ -46,98 +47,106 @@ impl MemberState {
     }
 }
 
-/// A member.
+/// A member of a group with the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
     pub id: Arc<str>,
-    /// What it said about itself; topics are sorted.
-    pub said: ModernMember,
-    /// The target epoch that it has come to; 0 when new, -2 when it is away.
+    /// The member's client, timeouts and subscription. The topic names are sorted.
+    pub metadata: ModernMember,
+    /// The target epoch that the member has reached. It is 0 for a new member, and
+    /// [`EPOCH_STATIC_LEAVE`] for an absent one.
     pub epoch: i32,
-    /// The one before: a response may have been lost.
+    /// The epoch before `epoch`, which the member still sends if a response was lost.
     pub previous_epoch: i32,
-    pub standing: MemberState,
-    pub assigned: Held,
-    /// What it is to give up.
-    pub revoking: Held,
+    pub state: MemberState,
+    /// The partitions that the member may read.
+    pub assigned: PartitionEpochs,
+    /// The partitions that the member still has to give up.
+    pub revoking: PartitionEpochs,
 }
 
 impl Member {
-    /// A member that has nothing yet.
-    pub fn new(id: Arc<str>, said: ModernMember) -> Member {
+    /// Creates a member without partitions.
+    pub fn new(id: Arc<str>, metadata: ModernMember) -> Member {
         Member {
             id,
-            said,
+            metadata,
             epoch: 0,
             previous_epoch: 0,
-            standing: MemberState::Stable,
-            assigned: Held::new(),
-            revoking: Held::new(),
+            state: MemberState::Stable,
+            assigned: PartitionEpochs::new(),
+            revoking: PartitionEpochs::new(),
         }
     }
 
-    /// Whether it speaks the classic protocol.
+    /// Whether the member speaks the classic protocol.
     pub fn is_classic(&self) -> bool {
-        self.said.classic.is_some()
+        self.metadata.classic.is_some()
     }
 
-    /// Its regular expression, if it has one.
+    /// The regular expression by which the member subscribes, if any.
     pub fn regex(&self) -> Option<&str> {
-        self.said.regex.as_deref().filter(|regex| !regex.is_empty())
+        self.metadata.regex.as_deref().filter(|regex| !regex.is_empty())
     }
 
-    /// Takes what a record says that it has; `None` for a tombstone.
-    pub fn take(&mut self, current: Option<CurrentAssignment>) {
+    /// The error for a commit or a fetch of offsets in which the member names a wrong epoch.
+    pub fn wrong_epoch_error(&self) -> GroupError {
+        if self.is_classic() { GroupError::IllegalGeneration } else { GroupError::StaleMemberEpoch }
+    }
+
+    /// Sets the member's epochs, state and partitions from a record. `None` is a tombstone.
+    pub fn set_current(&mut self, current: Option<CurrentAssignment>) {
         let Some(current) = current else {
             self.epoch = -1;
             self.previous_epoch = -1;
-            self.standing = MemberState::Stable;
+            self.state = MemberState::Stable;
             self.assigned.clear();
             self.revoking.clear();
             return;
         };
         self.epoch = current.epoch;
         self.previous_epoch = current.previous_epoch;
-        self.standing = MemberState::from_record(current.state);
-        self.assigned = held(current.assigned, current.epoch);
-        self.revoking = held(current.revoking, current.epoch);
+        self.state = MemberState::from_record(current.state);
+        self.assigned = partitions_from_record(current.assigned, current.epoch);
+        self.revoking = partitions_from_record(current.revoking, current.epoch);
     }
 
-    /// What it has, as a record.
+    /// The member's epochs, state and partitions as the value of a record.
     pub fn current(&self) -> CurrentAssignment {
         CurrentAssignment {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
-            state: self.standing.to_record(),
-            assigned: listed(&self.assigned),
-            revoking: listed(&self.revoking),
+            state: self.state.to_record(),
+            assigned: partitions_to_record(&self.assigned),
+            revoking: partitions_to_record(&self.revoking),
         }
     }
 
-    /// Everything that it answers for.
+    /// The partitions that the member owns: those assigned to it, and those that it is revoking.
     pub fn owned(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
-        let all = self.assigned.iter().chain(&self.revoking);
-        all.flat_map(|(topic, partitions)| partitions.keys().map(|it| (*topic, *it)))
+        let topics = self.assigned.iter().chain(&self.revoking);
+        topics.flat_map(|(topic, partitions)| partitions.keys().map(|number| (*topic, *number)))
     }
 
-    /// At which epoch it got a partition that it answers for.
-    pub fn epoch_of(&self, topic: TopicId, partition: i32) -> Option<i32> {
-        let of = |held: &Held| held.get(&topic).and_then(|it| it.get(&partition)).copied();
-        of(&self.assigned).or_else(|| of(&self.revoking))
+    /// The epoch at which the member got a partition, or `None` if it does not own the partition.
+    pub fn assignment_epoch(&self, topic: TopicId, partition: i32) -> Option<i32> {
+        let epoch_in = |epochs: &PartitionEpochs| epochs.get(&topic)?.get(&partition).copied();
+        epoch_in(&self.assigned).or_else(|| epoch_in(&self.revoking))
     }
 }
 
-/// Older records have no epochs of partitions.
-fn held(topics: Vec<TopicPartitions>, epoch: i32) -> Held {
-    let held = topics.into_iter().map(|topic| {
-        let epochs = topic.epochs.into_iter().chain(std::iter::repeat(epoch));
-        (topic.topic_id, topic.partitions.into_iter().zip(epochs).collect())
-    });
-    held.collect()
+/// Older records have no epoch for each partition. Their partitions get `member_epoch`.
+fn partitions_from_record(topics: Vec<TopicPartitions>, member_epoch: i32) -> PartitionEpochs {
+    let mut by_topic = PartitionEpochs::new();
+    for topic in topics {
+        let epochs = topic.epochs.into_iter().chain(std::iter::repeat(member_epoch));
+        by_topic.insert(topic.topic_id, topic.partitions.into_iter().zip(epochs).collect());
+    }
+    by_topic
 }
 
-fn listed(held: &Held) -> Vec<TopicPartitions> {
-    let topics = held.iter().map(|(topic, partitions)| TopicPartitions {
+fn partitions_to_record(by_topic: &PartitionEpochs) -> Vec<TopicPartitions> {
+    let topics = by_topic.iter().map(|(topic, partitions)| TopicPartitions {
         topic_id: *topic,
         partitions: partitions.keys().copied().collect(),
         epochs: partitions.values().copied().collect(),
@@ -145,10 +154,9 @@ fn listed(held: &Held) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// Without the epochs.
-pub fn without_epochs(held: &Held) -> Partitions {
-    let partitions = held
+pub fn without_epochs(by_topic: &PartitionEpochs) -> Partitions {
+    by_topic
         .iter()
-        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect::<BTreeSet<i32>>()));
-    partitions.collect()
+        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()))
+        .collect()
 }

@@ -1,26 +1,33 @@
-//! The consumer protocol (KIP-848): the coordinator assigns (`ConsumerGroup` and what
-//! `GroupMetadataManager` does with it).
+//! The consumer protocol (KIP-848), in which the coordinator assigns the partitions. This module
+//! follows Kafka's `ConsumerGroup` and the parts of `GroupMetadataManager` that use it.
+//!
+//! The *target assignment* says which partitions each member should eventually have. Three epochs
+//! track how a change reaches the members:
 //!
 //! ```text
-//!   group epoch      grows when members come, go, subscribe to something else, or topics change
+//!   group epoch      rises when members join, leave or change their subscription, or topics change
 //!       |
-//!   target epoch     the group epoch that the target assignment was computed for
+//!   target epoch     the group epoch for which the target assignment was computed
 //!       |
-//!   member epoch     the target epoch that the member has come to
-//!
-//!   Stable ----- the target takes something away ----> Revoking --- given up --+
-//!     ^  ^                                                                     |
-//!     |  +------------- everything that is to come is free -------------------+
-//!     |                                                                        |
-//!     +---- others have given up ----- Waiting <------- others still have it --+
+//!   member epoch     the target epoch that the member has reached
 //! ```
 //!
-//! A partition that the target gives to another member is given to it when its owner has given it
-//! up, so that nobody else has it meanwhile. Whoever doesn't give up within its rebalance timeout,
-//! or is silent for the session timeout, is out.
+//! Each member moves towards its target through these states:
 //!
-//! Everything that a group knows stands in records: a change is a [`Change`], written and applied,
-//! and reading the log applies the same changes.
+//! ```text
+//!   Stable ---- the target takes partitions away ----> Revoking --- given up --+
+//!     ^  ^                                                                     |
+//!     |  +---------------- all its new partitions are free --------------------+
+//!     |                                                                        |
+//!     +--- others have given them up --- Waiting <--- others still own some ---+
+//! ```
+//!
+//! A partition moves to its new member only after its old owner has given it up, so it never has
+//! two owners. A member is removed if it does not give up its partitions within its rebalance
+//! timeout, or sends no heartbeat within the session timeout.
+//!
+//! A group changes only through a [`Change`], which is written as a record and then applied.
+//! Loading the log applies the same changes.
 
 mod change;
 mod classic;
@@ -34,13 +41,18 @@ mod regex;
 mod target;
 mod transition;
 
-pub(super) use change::{Change, partitions};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) use change::{Change, target_from_record};
+pub(super) use classic::encode_classic_assignment;
 pub(super) use group::ConsumerGroup;
-pub(super) use heartbeat::{check as check_heartbeat, leaves};
-pub(super) use member::{Held, Member, MemberState};
+pub(super) use heartbeat::{check_heartbeat, is_leaving};
+pub(super) use leave::Departure;
+pub(super) use member::{Member, MemberState, PartitionEpochs};
 pub(super) use regex::check_pattern;
 pub(super) use transition::Transition;
 
-/// Partitions by topic; no topic is there without one.
-pub(super) type Partitions =
-    std::collections::BTreeMap<crate::units::TopicId, std::collections::BTreeSet<i32>>;
+use crate::units::TopicId;
+
+/// The numbers of partitions by topic. No topic has an empty set.
+pub(super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;

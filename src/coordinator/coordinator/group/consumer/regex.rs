@@ -1,99 +1,119 @@
-//! Subscription by a regular expression: when its topics are looked for, and which they are.
+//! Subscriptions by regular expression. To *resolve* an expression is to look up the topics that it
+//! matches. This module decides when a group does so, and stores the results.
 
 use std::collections::BTreeSet;
 
 use crate::coordinator::group::GroupError;
-use crate::coordinator::group::consumer::{Change, Transition};
+use crate::coordinator::group::consumer::group::Resolution;
+use crate::coordinator::group::consumer::{Change, Member, Transition};
 use crate::coordinator::group::request::Client;
 use crate::coordinator::pattern::{Pattern, PatternError, Subject};
 use crate::format::group_records::RegularExpression;
 use crate::logger;
 
-/// Least time between two looks (`REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
-const LOOK_AGAIN_MS: i64 = 10_000;
+/// The least time before a group's expressions are resolved again (Kafka's
+/// `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
+const REFRESH_INTERVAL_MIN_MS: i64 = 10_000;
 
 /// Checks that a member may subscribe by this regular expression.
 ///
 /// # Errors
 /// [`GroupError::InvalidRegularExpression`].
-pub fn check_pattern(text: &str) -> Result<(), GroupError> {
-    Pattern::new(text, Subject::TopicName).map(drop).map_err(GroupError::InvalidRegularExpression)
+pub fn check_pattern(regex: &str) -> Result<(), GroupError> {
+    Pattern::new(regex, Subject::TopicName).map_err(GroupError::InvalidRegularExpression)?;
+    Ok(())
 }
 
 impl Transition<'_> {
-    /// A member has changed its regular expression, or has not. Resolves the expressions of the
-    /// group when it is time to, and says whether somebody's topics have changed.
-    pub(super) fn follow_regexes(
+    /// Updates the group's expressions after a member's request, given the member's `old` and `new`
+    /// expression. Resolves them all if `new` is unknown or a refresh is due, and returns whether
+    /// that has changed the topics of any expression.
+    pub(super) fn update_regexes(
         &mut self,
         old: Option<&str>,
         new: Option<&str>,
         client: &Client,
     ) -> bool {
-        let has_changed = old != new;
-        if let Some(old) = old
-            && has_changed
-            && self.group.users_of(old) == 0
-            && self.group.regexes().contains_key(old)
+        if old != new
+            && let Some(old) = old
+            && self.group.is_regex_obsolete(old)
         {
             self.write(Change::Regex(old.to_owned(), None));
         }
-        let is_new = new.is_some_and(|new| !self.group.regexes().contains_key(new));
-        let changes = (is_new || self.is_time_to_resolve()) && self.resolve(client);
-        has_changed || changes
-    }
 
-    fn is_time_to_resolve(&self) -> bool {
-        // Every heartbeat asks: what costs nothing comes first, the members only then.
-        let (at, version) = match self.group.resolved {
-            Some(resolved) => resolved,
-            // Read from the log: what stands there is as old as it says.
-            None => match self.group.regexes().values().next() {
-                Some(resolved) => (resolved.timestamp, 0),
-                None => return self.group.members().any(|it| it.regex().is_some()),
-            },
-        };
-        let age_ms = self.now.0.saturating_sub(at.0);
-        if age_ms <= LOOK_AGAIN_MS {
+        let is_unresolved = new.is_some_and(|new| !self.group.regexes().contains_key(new));
+        if !is_unresolved && !self.is_refresh_due() {
             return false;
         }
-        let is_old = version != self.topics.version()
-            || age_ms > i64::from(self.settings.consumer.regex_refresh_ms);
-        let mut used = self.group.members().filter_map(|it| it.regex()).peekable();
-        match used.peek() {
-            None => false,
-            Some(_) if is_old => true,
-            Some(_) => used.collect::<BTreeSet<&str>>().len() != self.group.regexes().len(),
-        }
+        self.resolve_regexes(client)
     }
 
-    /// Finds the topics of all expressions that members have; whether any has others than before.
-    /// As in Kafka, the rights of the member that happens to ask count for all.
-    fn resolve(&mut self, client: &Client) -> bool {
-        let version = self.topics.version();
-        self.group.resolved = Some((self.now, version));
-        let used: BTreeSet<String> =
-            self.group.members().filter_map(|it| it.regex().map(str::to_owned)).collect();
-        let mut changes = false;
-        for text in used {
-            let before = self.group.regexes().get(&text).map(|resolved| &resolved.topics);
-            let topics = self.matching_topics(&text, client).unwrap_or_else(|error| {
-                let group = &self.group.id;
-                logger::warn!("group {group}: the pattern {text} gets no new topics: {error}");
-                before.cloned().unwrap_or_default()
-            });
-            if before.is_some_and(|before| *before == topics) {
+    /// Every heartbeat calls this function, so it makes the cheap checks before it scans the
+    /// members.
+    fn is_refresh_due(&self) -> bool {
+        let Some(last) = self.last_resolution() else {
+            return self.group.members().any(|member| member.regex().is_some());
+        };
+        let age_ms = self.now.0.saturating_sub(last.time.0);
+        if age_ms <= REFRESH_INTERVAL_MIN_MS {
+            return false;
+        }
+
+        let mut regexes_in_use = self.group.members().filter_map(Member::regex).peekable();
+        if regexes_in_use.peek().is_none() {
+            return false;
+        }
+        let have_topics_changed = last.topics_version != self.topics.version();
+        if have_topics_changed || age_ms > i64::from(self.settings.consumer.regex_refresh_ms) {
+            return true;
+        }
+        let regexes_in_use: BTreeSet<&str> = regexes_in_use.collect();
+        regexes_in_use.len() != self.group.regexes().len()
+    }
+
+    /// The group's last resolution. For a group that was read from the log, the time is taken from
+    /// the record of its first expression.
+    fn last_resolution(&self) -> Option<Resolution> {
+        self.group.last_resolution.or_else(|| {
+            let stored = self.group.regexes().values().next()?;
+            Some(Resolution { time: stored.timestamp, topics_version: 0 })
+        })
+    }
+
+    /// Resolves the expressions of all members, and returns whether the topics of any have changed.
+    /// As in Kafka, the rights of the client whose request triggers this count for all members.
+    fn resolve_regexes(&mut self, client: &Client) -> bool {
+        let topics_version = self.topics.version();
+        self.group.last_resolution = Some(Resolution { time: self.now, topics_version });
+
+        let regexes_in_use: BTreeSet<String> =
+            self.group.members().filter_map(Member::regex).map(str::to_owned).collect();
+        let mut has_changed = false;
+        for regex in regexes_in_use {
+            let old_topics = self.group.regexes().get(&regex).map(|resolved| &resolved.topics);
+            let topics = match self.matching_topics(&regex, client) {
+                Ok(topics) => topics,
+                Err(error) => {
+                    let group = &self.group.id;
+                    logger::warn!("group {group}: the pattern {regex} gets no new topics: {error}");
+                    old_topics.cloned().unwrap_or_default()
+                }
+            };
+            if old_topics == Some(&topics) {
                 continue;
             }
-            changes = true;
-            let version = i64::try_from(version).unwrap_or(i64::MAX);
+
+            has_changed = true;
+            let version = i64::try_from(topics_version).unwrap_or(i64::MAX);
             let resolved = RegularExpression { topics, version, timestamp: self.now };
-            self.write(Change::Regex(text, Some(resolved)));
+            self.write(Change::Regex(regex, Some(resolved)));
         }
-        changes
+        has_changed
     }
 
-    fn matching_topics(&self, text: &str, client: &Client) -> Result<Vec<String>, PatternError> {
-        let mut pattern = Pattern::new(text, Subject::TopicName)?;
+    /// The names of the topics that match `regex` and that the client may see.
+    fn matching_topics(&self, regex: &str, client: &Client) -> Result<Vec<String>, PatternError> {
+        let mut pattern = Pattern::new(regex, Subject::TopicName)?;
         let mut topics = Vec::new();
         for name in self.topics.names() {
             if pattern.matches(name)? && self.topics.is_visible(name, client) {

@@ -1,49 +1,61 @@
-//! The target assignment (`TargetAssignmentBuilder`).
+//! Raises the group epoch, and computes the target assignment for it: the partitions that each
+//! member should eventually have (Kafka's `TargetAssignmentBuilder`).
 
-use crate::coordinator::group::assignor::{self, Subscriber, Subscribers};
-use crate::coordinator::group::consumer::{Change, Transition};
+use std::collections::BTreeMap;
+
+use crate::coordinator::group::assignor::{self, Assignor, Subscriber, Subscribers};
+use crate::coordinator::group::consumer::{Change, Transition, hash};
 use crate::coordinator::group::memory::ASSIGNED_PARTITION_BYTES;
 use crate::coordinator::group::settings::OWN_ASSIGNMENT_INTERVAL;
 use crate::format::group_records::TargetEpoch;
 use crate::units::usize_of;
 
 impl Transition<'_> {
-    /// The group's epoch grows when `must` says so, or when the topics that it looks at are not
-    /// those that its last epoch was for.
-    pub(super) fn follow_topics(&mut self, must: bool) {
+    /// Raises the group epoch, which makes the present target assignment outdated.
+    pub(super) fn raise_epoch(&mut self) {
+        self.group.hashed_version = Some(self.topics.version());
+        self.write_next_epoch(self.topics_hash());
+    }
+
+    /// Raises the group epoch if a subscribed topic has changed since the epoch began.
+    pub(super) fn raise_epoch_if_topics_changed(&mut self) {
         let version = self.topics.version();
-        if !must && self.group.seen == Some(version) {
+        if self.group.hashed_version == Some(version) {
             return;
         }
-        self.group.seen = Some(version);
-        let hash = self.hash();
-        if must || hash != self.group.hash() {
-            self.write(Change::Epoch(self.group.epoch().saturating_add(1), hash));
+        self.group.hashed_version = Some(version);
+        let hash = self.topics_hash();
+        if hash != self.group.hash() {
+            self.write_next_epoch(hash);
         }
     }
 
-    pub(super) fn hash(&self) -> i64 {
-        super::hash::of_topics(self.group.names(), self.topics)
+    fn write_next_epoch(&mut self, hash: i64) {
+        let epoch = self.group.epoch().saturating_add(1);
+        self.write(Change::Epoch { epoch, hash });
     }
 
-    /// Computes the target of the group's epoch, unless the last one is that, or is too young.
-    /// Without the memory for further partitions the last target stays, until a later heartbeat.
-    pub(super) fn retarget(&mut self) {
-        let last = self.group.target_epoch();
-        if last.epoch >= self.group.epoch() || self.is_too_young(last) {
-            return;
-        }
+    /// Hashes the subscribed topics as they are now.
+    pub(super) fn topics_hash(&self) -> i64 {
+        hash::of_topics(self.group.subscribed_names(), self.topics)
+    }
+
+    /// Computes a new target assignment if the last one is for an older group epoch.
+    ///
+    /// The last assignment stays until a later heartbeat if it is too recent, or if there is no
+    /// memory for further partitions.
+    pub(super) fn update_target(&mut self) {
         let epoch = self.group.epoch();
-        let targets = {
-            let subscribers = self.subscribers();
-            if !self.has_room_for(&subscribers) {
-                return;
-            }
-            let assignors = &self.settings.consumer.assignors;
-            let preferred = self.group.preferred_assignor();
-            let known = preferred.and_then(|name| assignors.iter().find(|it| it.name() == name));
-            assignor::assign(*known.unwrap_or(&assignors[0]), &subscribers)
-        };
+        let last = self.group.target_epoch();
+        if last.epoch >= epoch || self.is_too_recent(last) {
+            return;
+        }
+        let subscribers = self.subscribers();
+        if !self.has_room_for(&subscribers) {
+            return;
+        }
+
+        let targets = assignor::assign(self.choose_assignor(), &subscribers);
         for (id, target) in self.group.member_ids().into_iter().zip(targets) {
             if self.group.target(&id) != Some(&target) {
                 self.write(Change::Target(id, Some(target)));
@@ -52,45 +64,67 @@ impl Transition<'_> {
         self.write(Change::TargetEpoch(TargetEpoch { epoch, timestamp: self.now }));
     }
 
+    /// The assignor that most members prefer if it is configured, or else the first configured one.
+    fn choose_assignor(&self) -> Assignor {
+        let configured = &self.settings.consumer.assignors;
+        let preferred_name = self.group.preferred_assignor();
+        let preferred = configured.iter().find(|assignor| Some(assignor.name()) == preferred_name);
+        preferred.copied().unwrap_or(configured[0])
+    }
+
+    /// Whether there is memory for the partitions that a new target assignment would add.
     fn has_room_for(&self, subscribers: &Subscribers<'_>) -> bool {
-        let wanted: u64 = subscribers.partitions.values().copied().map(u64::from).sum();
-        let added = usize_of(wanted).saturating_sub(self.group.targeted_partitions());
-        added * ASSIGNED_PARTITION_BYTES <= self.room_bytes
+        let new_count: u64 = subscribers.partition_counts.values().copied().map(u64::from).sum();
+        let added_count = usize_of(new_count).saturating_sub(self.group.targeted_partitions());
+        added_count * ASSIGNED_PARTITION_BYTES <= self.room_bytes
     }
 
-    fn is_too_young(&self, last: TargetEpoch) -> bool {
+    /// Whether the assignment interval has not yet passed since the last target assignment.
+    fn is_too_recent(&self, last: TargetEpoch) -> bool {
         let settings = &self.settings.consumer;
-        let bounds = settings.assignment_interval_bounds;
-        let interval_ms =
-            i64::from(self.own(OWN_ASSIGNMENT_INTERVAL, settings.assignment_interval_ms, bounds));
-        let since = last.timestamp.0;
-        since != 0 && interval_ms != 0 && self.now.0 < since.saturating_add(interval_ms)
+        let interval_ms = self.group_setting(
+            OWN_ASSIGNMENT_INTERVAL,
+            settings.assignment_interval_ms,
+            settings.assignment_interval_bounds,
+        );
+        // The timestamp is 0 if the time of the last assignment is unknown.
+        let computed_at = last.timestamp.0;
+        if computed_at == 0 || interval_ms == 0 {
+            return false;
+        }
+        self.now.0 < computed_at.saturating_add(i64::from(interval_ms))
     }
 
+    /// Describes the group for an assignor.
     fn subscribers(&self) -> Subscribers<'_> {
-        let mut counts = std::collections::BTreeMap::new();
-        let mut subscribers = Vec::with_capacity(self.group.len());
+        let mut partition_counts = BTreeMap::new();
+        let mut members = Vec::with_capacity(self.group.len());
         for member in self.group.members() {
-            let topics = self.group.topics_of(member, self.topics);
+            let topics = self.group.subscribed_topic_ids(member, self.topics);
             for topic in &topics {
                 let (_, count) = self.topics.by_id(*topic).expect("it was found by its name");
-                counts.insert(*topic, count);
+                partition_counts.insert(*topic, count);
             }
-            subscribers.push(Subscriber {
+            members.push(Subscriber {
                 id: &member.id,
-                instance: member.said.instance.as_deref(),
+                instance: member.metadata.instance.as_deref(),
                 topics,
-                has: self.group.target(&member.id),
+                previous: self.group.target(&member.id),
             });
         }
-        let same = |a: &super::Member, b: &super::Member| {
-            a.regex() == b.regex() && a.said.topics == b.said.topics
-        };
+        Subscribers { members, partition_counts, is_homogeneous: self.is_homogeneous() }
+    }
+
+    /// Whether all members have the same subscription, either by names or by a regular expression.
+    fn is_homogeneous(&self) -> bool {
         let mut members = self.group.members();
-        let first = members.next();
-        let is_mixed = |it: &super::Member| it.regex().is_some() && !it.said.topics.is_empty();
-        let are_same =
-            first.is_none_or(|first| !is_mixed(first) && members.all(|it| same(first, it)));
-        Subscribers { members: subscribers, partitions: counts, are_same }
+        let Some(first) = members.next() else { return true };
+        let uses_names_and_regex = first.regex().is_some() && !first.metadata.topics.is_empty();
+        if uses_names_and_regex {
+            return false;
+        }
+        members.all(|member| {
+            member.regex() == first.regex() && member.metadata.topics == first.metadata.topics
+        })
     }
 }

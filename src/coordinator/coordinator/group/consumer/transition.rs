@@ -1,4 +1,4 @@
-//! One event for one group: what it may change.
+//! The context in which a group with the consumer protocol handles one event.
 
 use std::sync::Arc;
 
@@ -6,15 +6,16 @@ use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::consumer::member::without_epochs;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, Member};
 use crate::coordinator::group::error::GroupError;
-use crate::coordinator::group::settings::{
-    Bounds, ConsumerSettings, GroupSettings, OWN_SESSION_TIMEOUT,
-};
+use crate::coordinator::group::settings::{Bounds, GroupSettings, OWN_SESSION_TIMEOUT};
 use crate::coordinator::group::topics::Topics;
 use crate::coordinator::{Record, Timers};
 use crate::format::group_records::{ModernMember, TargetEpoch};
 use crate::units::Timestamp;
 
-/// One event for one group.
+/// A variant of [`Timer`] that takes a group's id and a member's id.
+type MemberTimerKind = fn(Arc<str>, Arc<str>) -> Timer;
+
+/// Everything that one request or timeout of a group may read and change.
 pub struct Transition<'a> {
     pub group: &'a mut ConsumerGroup,
     pub timers: &'a mut Timers<Timer>,
@@ -23,101 +24,108 @@ pub struct Transition<'a> {
     pub now: Timestamp,
     /// The memory by which the group may grow.
     pub room_bytes: usize,
-    /// What has changed, for the log.
+    /// The records of this event's changes, which are written to the log at its end.
     pub records: Vec<Record>,
 }
 
 impl Transition<'_> {
-    /// Changes the group and says so in a record.
+    /// Applies a change to the group, and adds its record to `records`.
     pub(super) fn write(&mut self, change: Change) {
         self.records.push(change.record(&self.group.id));
         self.group.apply(change);
     }
 
-    /// Whether what a member says of itself fits a record.
+    /// Checks that the record of a member's metadata fits a batch.
     ///
     /// # Errors
-    /// UNKNOWN_SERVER_ERROR, as in Kafka, which finds it out when it writes the record.
-    pub(super) fn check_fits(&self, id: &Arc<str>, said: &ModernMember) -> Result<(), GroupError> {
-        let record = Change::Member(id.clone(), Some(said.clone())).record(&self.group.id);
+    /// UNKNOWN_SERVER_ERROR, with which Kafka fails when it tries to write such a record.
+    pub(super) fn check_fits(
+        &self,
+        id: &Arc<str>,
+        metadata: &ModernMember,
+    ) -> Result<(), GroupError> {
+        let record = Change::Member(id.clone(), Some(metadata.clone())).record(&self.group.id);
         if self.settings.fits(&record) { Ok(()) } else { Err(GroupError::UnknownServerError) }
     }
 
-    /// The member was heard of: its session begins anew.
-    pub fn heard_of(&mut self, member: &str) {
-        let classic = self.group.member(member).and_then(|it| it.said.classic.as_ref());
-        let timeout = match classic {
+    /// Restarts a member's session timer. A classic member has chosen its own timeout.
+    pub fn restart_session(&mut self, id: &str) {
+        let classic = self.group.member(id).and_then(|member| member.metadata.classic.as_ref());
+        let timeout_ms = match classic {
             Some(classic) => classic.session_timeout_ms,
             None => self.session_timeout_ms(),
         };
-        self.start(Timer::Session, member, timeout);
+        self.start_timer(Timer::Session, id, timeout_ms);
     }
 
     fn session_timeout_ms(&self) -> i32 {
-        let ConsumerSettings { session_timeout_ms, session_timeout_bounds, .. } =
-            self.settings.consumer;
-        self.own(OWN_SESSION_TIMEOUT, session_timeout_ms, session_timeout_bounds)
+        let settings = &self.settings.consumer;
+        self.group_setting(
+            OWN_SESSION_TIMEOUT,
+            settings.session_timeout_ms,
+            settings.session_timeout_bounds,
+        )
     }
 
-    /// A setting of the group: what was set for it, or else what counts for all groups. One that
-    /// was set when the bounds were others counts as the nearest within (`GroupConfig#evaluate`).
-    pub(super) fn own(&self, name: &str, of_all: i32, (least, most): Bounds) -> i32 {
-        let own = self.topics.group_config(&self.group.id, name);
-        own.map_or(of_all, |own| own.clamp(least, most))
+    /// The value of a config that was set for this group, or else `default`. The value is clamped,
+    /// because the bounds may have changed since it was set (Kafka's `GroupConfig#evaluate`).
+    pub(super) fn group_setting(&self, name: &str, default: i32, (min, max): Bounds) -> i32 {
+        match self.topics.group_config(&self.group.id, name) {
+            Some(value) => value.clamp(min, max),
+            None => default,
+        }
     }
 
-    pub(super) fn start(
-        &mut self,
-        timer: fn(Arc<str>, Arc<str>) -> Timer,
-        member: &str,
-        after_ms: i32,
-    ) {
-        let timer = timer(self.group.id.clone(), member.into());
+    pub(super) fn start_timer(&mut self, kind: MemberTimerKind, member_id: &str, after_ms: i32) {
+        let timer = kind(self.group.id.clone(), member_id.into());
         self.timers.start(timer, self.now, i64::from(after_ms));
     }
 
-    pub(super) fn cancel(&mut self, timer: fn(Arc<str>, Arc<str>) -> Timer, member: &str) {
-        self.timers.cancel(&timer(self.group.id.clone(), member.into()));
+    pub(super) fn cancel_timer(&mut self, kind: MemberTimerKind, member_id: &str) {
+        self.timers.cancel(&kind(self.group.id.clone(), member_id.into()));
     }
 
-    pub(super) fn stop_timers_of(&mut self, member: &str) {
-        for timer in [Timer::Session, Timer::Revoke, Timer::Rejoin, Timer::Resync] {
-            self.cancel(timer, member);
+    pub(super) fn stop_member_timers(&mut self, member_id: &str) {
+        for kind in [Timer::Session, Timer::Revoke, Timer::Rejoin, Timer::Resync] {
+            self.cancel_timer(kind, member_id);
         }
     }
 
-    /// All timers of the group stop: it is deleted, or becomes a classic one.
+    /// Stops all timers of a group that is about to be deleted or to become a classic group.
     pub fn stop_timers(&mut self) {
-        for member in self.group.member_ids() {
-            self.stop_timers_of(&member);
+        for id in self.group.member_ids() {
+            self.stop_member_timers(&id);
         }
     }
 
-    /// The group was read from the log: its members have their time to be heard of.
+    /// Starts the members' timers after the group was read from the log.
     pub fn loaded(&mut self) {
         for id in self.group.member_ids() {
-            // As in Kafka, also for members with the classic protocol.
-            self.start(Timer::Session, &id, self.session_timeout_ms());
-            self.watch_revoking(&id);
+            // As in Kafka, even classic members get the group's timeout for this first session.
+            self.start_timer(Timer::Session, &id, self.session_timeout_ms());
+            self.update_revoke_timer(&id);
         }
     }
 
-    /// A group that was a classic one begins with these members.
-    pub fn begin(&mut self, generation: i32, members: Vec<Member>) {
+    /// Fills a new group with the members of the classic group that it replaces. The generation
+    /// becomes the group epoch, and each member's assignment becomes its target.
+    pub fn finish_upgrade(&mut self, generation: i32, members: Vec<Member>) {
         for member in &members {
-            self.write(Change::Member(member.id.clone(), Some(member.said.clone())));
+            self.write(Change::Member(member.id.clone(), Some(member.metadata.clone())));
         }
-        let hash = self.hash();
-        self.write(Change::Epoch(generation, hash));
+        let hash = self.topics_hash();
+        self.write(Change::Epoch { epoch: generation, hash });
+
         for member in &members {
             let target = without_epochs(&member.assigned);
             self.write(Change::Target(member.id.clone(), Some(target)));
         }
-        let target = TargetEpoch { epoch: generation, timestamp: Timestamp(0) };
-        self.write(Change::TargetEpoch(target));
+        let target_epoch = TargetEpoch { epoch: generation, timestamp: Timestamp(0) };
+        self.write(Change::TargetEpoch(target_epoch));
+
         for member in members {
             self.write(Change::Current(member.id.clone(), Some(member.current())));
-            self.heard_of(&member.id);
+            self.restart_session(&member.id);
         }
     }
 }

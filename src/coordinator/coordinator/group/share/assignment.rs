@@ -1,6 +1,7 @@
-//! Assigns the initialized partitions to the members that subscribe to them.
+//! Assigns the initialized partitions of a share group to the members that subscribe to them.
 //!
-//! Topics with the same subscribers form a pool, which [`balance`] spreads as a whole.
+//! A member's *target* is the assignment that it gets with its next heartbeat. Topics with the same
+//! subscribers form a *pool*, which [`balance`] spreads as a whole.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +23,14 @@ impl Transition<'_> {
                 changes.push(ShareGroupRecord::Target(id.clone(), Some(target)));
             }
         }
+
+        // Changed targets need a group epoch for which no targets have been computed yet.
         let is_epoch_used = self.group.epoch <= self.group.target_epoch;
-        if (is_epoch_used && !changes.is_empty()) || self.group.hash != self.hash() {
+        let needs_unused_epoch = is_epoch_used && !changes.is_empty();
+        if needs_unused_epoch || self.group.hash != self.topics_hash() {
             self.raise_epoch();
         }
+
         for change in changes {
             self.write(change);
         }
@@ -45,7 +50,7 @@ struct Pool {
     partitions: Vec<NamedPartition>,
 }
 
-/// The targets in the order of the members.
+/// Computes the targets, in the order of the members.
 fn targets(group: &ShareGroup, topics: &dyn Topics) -> Vec<ShareAssignment> {
     let pools = pools(group, topics);
     let mut previous = previous_targets(group, &pools);
@@ -64,7 +69,8 @@ fn targets(group: &ShareGroup, topics: &dyn Topics) -> Vec<ShareAssignment> {
     targets.into_iter().map(by_topic).collect()
 }
 
-/// The pools with the fewest subscribers come first, so that the others can even out their load.
+/// Groups the subscribed topics into pools. The pools with the fewest subscribers come first, so
+/// that the later pools can even out the members' load.
 fn pools(group: &ShareGroup, topics: &dyn Topics) -> Vec<Pool> {
     let mut subscribers = BTreeMap::<&str, Vec<usize>>::new();
     for (position, member) in group.members.values().enumerate() {
@@ -72,6 +78,8 @@ fn pools(group: &ShareGroup, topics: &dyn Topics) -> Vec<Pool> {
             subscribers.entry(name).or_default().push(position);
         }
     }
+
+    // Topics with the same list of subscribers are merged.
     let mut by_members = BTreeMap::<Vec<usize>, Vec<NamedPartition>>::new();
     for (name, members) in subscribers {
         let Some((id, count)) = topics.by_name(name) else { continue };
@@ -112,6 +120,7 @@ fn previous_targets(
     targets
 }
 
+/// Sorts partitions, and groups them by topic.
 fn by_topic(mut partitions: Vec<NamedPartition>) -> ShareAssignment {
     partitions.sort_unstable();
     let mut assignment = ShareAssignment::new();

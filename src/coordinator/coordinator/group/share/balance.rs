@@ -65,7 +65,7 @@ impl<'a> Balance<'a> {
 
         // The remainder goes to the members with the least other work, and among those to the
         // ones that would otherwise give a partition up.
-        let mut order = Vec::from_iter(0..members.len());
+        let mut order: Vec<usize> = (0..members.len()).collect();
         order.sort_by_key(|&member| {
             (subscribers[member].load_elsewhere, Reverse(members[member].partitions.len()))
         });
@@ -186,7 +186,8 @@ mod tests {
             previous: own.iter().copied().collect(),
             load_elsewhere: 0,
         };
-        balance(partitions, &Vec::from_iter(before.iter().map(subscriber)))
+        let subscribers: Vec<Subscriber> = before.iter().map(subscriber).collect();
+        balance(partitions, &subscribers)
     }
 
     fn after_a_join(partitions: &[NamedPartition], before: &Assignment) -> Assignment {
@@ -203,9 +204,10 @@ mod tests {
             assignment = after_a_join(&partitions, &assignment);
         }
         for own in assignment {
-            let own = Vec::from_iter(own);
+            let own: Vec<NamedPartition> = own.into_iter().collect();
             let by_topic = own.chunk_by(|left, right| left.0 == right.0);
-            assert_eq!(Vec::from_iter(by_topic.map(<[_]>::len)), [25, 1, 2]);
+            let counts: Vec<usize> = by_topic.map(<[_]>::len).collect();
+            assert_eq!(counts, [25, 1, 2]);
         }
     }
 

@@ -1,11 +1,11 @@
-//! One share group, as its records make it.
+//! The state of one share group, which is built by applying its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::coordinator::Record;
 use crate::coordinator::group::share::DescribedShareGroup;
-use crate::coordinator::group::share::tasks::Running;
+use crate::coordinator::group::share::tasks::RunningTask;
 use crate::coordinator::group::topics::Topics;
 use crate::coordinator::share::ShareKey;
 use crate::format::group_records::{
@@ -13,7 +13,7 @@ use crate::format::group_records::{
 };
 use crate::units::{PartitionId, TopicId};
 
-/// The epochs of a group that has no record of them, as in Kafka.
+/// The group epoch and the target epoch of a group that has no record of them, as in Kafka.
 pub const FIRST_EPOCH: i32 = 1;
 
 /// The tombstones of a group without members. Kafka fails to load them in another order.
@@ -30,7 +30,7 @@ pub struct ShareMember {
     pub subscription: ShareSubscription,
     /// The assignment that the member gets with its next heartbeat.
     pub target: Option<ShareAssignment>,
-    /// The epoch and assignment that the member was told.
+    /// The epoch and the assignment that were last sent to the member.
     pub current: ShareCurrent,
 }
 
@@ -40,14 +40,17 @@ pub struct ShareGroup {
     /// Whether the log has the group. Otherwise it is dropped at the end of the event.
     pub is_stored: bool,
     pub epoch: i32,
+    /// The hash of the subscribed topics, by which a change of those topics is noticed.
     pub hash: i64,
+    /// The group epoch for which the members' targets were computed.
     pub target_epoch: i32,
     pub members: BTreeMap<Arc<str>, ShareMember>,
+    /// The topics for which the share coordinator has state, or is creating or deleting it.
     pub topics: BTreeMap<TopicId, ShareTopic>,
-    /// The version of the metadata for which the targets are known to be right.
+    /// The [`Topics::version`] for which the targets are known to be right.
     pub assigned_version: Option<u64>,
-    /// The one task in flight.
-    pub running: Option<Running>,
+    /// The call to the share coordinator that is in flight. There is at most one.
+    pub running: Option<RunningTask>,
     /// The number of tasks that have failed in a row.
     pub failures: u32,
     /// The bytes that the group counts for in the shard's budget.
@@ -75,25 +78,32 @@ impl ShareGroup {
     pub fn apply(&mut self, record: ShareGroupRecord) {
         self.is_stored = true;
         match record {
-            ShareGroupRecord::Member(id, Some(it)) => self.member(id).subscription = it,
-            ShareGroupRecord::Member(id, None) => drop(self.members.remove(&id)),
-            ShareGroupRecord::Epoch(Some(it)) => {
-                self.epoch = it.epoch;
-                self.hash = it.hash;
+            ShareGroupRecord::Member(id, Some(subscription)) => {
+                self.member_or_default(id).subscription = subscription;
+            }
+            ShareGroupRecord::Member(id, None) => {
+                self.members.remove(&id);
+            }
+            ShareGroupRecord::Epoch(Some(value)) => {
+                self.epoch = value.epoch;
+                self.hash = value.hash;
             }
             ShareGroupRecord::Epoch(None) => self.is_stored = false,
-            ShareGroupRecord::TargetEpoch(it) => {
-                self.target_epoch = it.map_or(FIRST_EPOCH, |it| it.epoch);
+            ShareGroupRecord::TargetEpoch(target) => {
+                self.target_epoch = target.map_or(FIRST_EPOCH, |target| target.epoch);
             }
+            // A tombstone must not create the member.
             ShareGroupRecord::Target(id, None) | ShareGroupRecord::Current(id, None)
                 if !self.members.contains_key(&id) => {}
-            ShareGroupRecord::Target(id, it) => self.member(id).target = it,
-            ShareGroupRecord::Current(id, it) => self.member(id).current = it.unwrap_or_default(),
-            ShareGroupRecord::Topics(it) => self.topics = it.unwrap_or_default(),
+            ShareGroupRecord::Target(id, target) => self.member_or_default(id).target = target,
+            ShareGroupRecord::Current(id, current) => {
+                self.member_or_default(id).current = current.unwrap_or_default();
+            }
+            ShareGroupRecord::Topics(topics) => self.topics = topics.unwrap_or_default(),
         }
     }
 
-    fn member(&mut self, id: Arc<str>) -> &mut ShareMember {
+    fn member_or_default(&mut self, id: Arc<str>) -> &mut ShareMember {
         self.members.entry(id).or_default()
     }
 
@@ -101,12 +111,13 @@ impl ShareGroup {
         Record { key: record.key(&self.id), value: record.value() }
     }
 
+    /// Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
     /// The names of the topics that any member subscribes to.
-    pub fn subscribed(&self) -> BTreeSet<&str> {
+    pub fn subscribed_names(&self) -> BTreeSet<&str> {
         let mut names = BTreeSet::new();
         for member in self.members.values() {
             names.extend(member.subscription.topics.iter().map(String::as_str));
@@ -114,6 +125,7 @@ impl ShareGroup {
         names
     }
 
+    /// The key under which the share coordinator stores this group's state for a partition.
     pub fn key(&self, topic: TopicId, partition: i32) -> ShareKey {
         let partition = PartitionId(partition.cast_unsigned());
         ShareKey { group: self.id.clone(), topic, partition }
@@ -123,8 +135,9 @@ impl ShareGroup {
     pub fn partitions(&self, topics: &dyn Topics) -> Vec<ShareKey> {
         let mut keys = Vec::new();
         for (id, topic) in &self.topics {
-            let count = topics.by_id(*id).map_or(0, |(_, count)| count.cast_signed());
-            keys.extend(topic.initialized.range(0..count).map(|it| self.key(*id, *it)));
+            let Some((_, count)) = topics.by_id(*id) else { continue };
+            let existing = topic.initialized.range(0..count.cast_signed());
+            keys.extend(existing.map(|partition| self.key(*id, *partition)));
         }
         keys
     }
@@ -137,7 +150,7 @@ impl ShareGroup {
         if self.epoch == FIRST_EPOCH {
             return keys;
         }
-        let subscribed = self.subscribed();
+        let subscribed = self.subscribed_names();
         for (id, topic) in &self.topics {
             let Some((name, count)) = topics.by_id(*id) else { continue };
             if topic.is_deleting || subscribed.contains(name) {

@@ -1,4 +1,4 @@
-//! The share groups of one partition: loading them, and passing events to them.
+//! Loads the share groups of one partition, and passes requests and timeouts to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +18,20 @@ use crate::units::Timestamp;
 /// The timers of share groups.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ShareTimer {
-    /// The session of a group's member ends.
+    /// The session timeout of a member, given by the group's id and the member's id.
     Session(Arc<str>, Arc<str>),
-    /// A group starts the task that is due.
+    /// The time at which this group makes its next call to the share coordinator, if one is due.
     Retry(Arc<str>),
 }
 
+/// The share groups of one partition.
 #[derive(Debug)]
 pub struct ShareGroups {
     pub by_id: BTreeMap<Arc<str>, ShareGroup>,
     pub limits: ShareLimits,
-    /// The groups whose ids belong to consumer groups. They get no tombstones, because Kafka fails
-    /// to load any record of a share group while a consumer group has its id.
+    /// The groups that are not served, because consumer groups have their ids. They get no
+    /// tombstones, because Kafka fails to load any record of a share group while a consumer group
+    /// has its id.
     hidden: BTreeMap<Arc<str>, ShareGroup>,
     deleted: DeletedEpochs,
 }
@@ -56,24 +58,28 @@ impl ShareGroups {
 
 impl Drop for ShareGroups {
     fn drop(&mut self) {
-        self.by_id.values_mut().for_each(|it| self.limits.release(it));
+        for group in self.by_id.values_mut() {
+            self.limits.release(group);
+        }
     }
 }
 
 impl GroupCoordinator {
     /// Whether this coordinator has started the task, and still waits for its outcome.
     pub fn awaits(&self, task: &Arc<StateTask>) -> bool {
-        let running = self.shares.by_id.get(&task.group).and_then(|it| it.running.as_ref());
-        running.is_some_and(|it| Arc::ptr_eq(&it.task, task))
+        let Some(group) = self.shares.by_id.get(&task.group) else { return false };
+        group.running.as_ref().is_some_and(|running| Arc::ptr_eq(&running.task, task))
     }
 
+    /// Applies a record of a share group that was read from the log.
     pub(crate) fn replay_share(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
         let (id, record) = ShareGroupRecord::decode(entry.key, entry.value)?;
-        self.sizes.touch(id);
+        self.sizes.mark_stale(id);
         if entry.value.is_some() {
-            // The id was free at this point, but replaying deleted offsets leaves an empty group.
-            if self.groups.get(id).is_some_and(|it| it.len() == 0 && !self.offsets.has_any(&it.id))
-            {
+            // No consumer group had the id when this record was written. Replaying offsets that
+            // were later deleted has nevertheless left an empty classic group, which must go.
+            let has_empty_classic_group = self.groups.get(id).is_some_and(|group| group.len() == 0);
+            if has_empty_classic_group && !self.offsets.has_any(id) {
                 self.groups.remove(id);
             }
             if !self.shares.has(id) {
@@ -90,9 +96,11 @@ impl GroupCoordinator {
         Ok(())
     }
 
+    /// Starts to serve the share groups after the log was read.
     pub(crate) fn shares_loaded(&mut self, now: Timestamp, out: &mut GroupOutput) {
         for (id, group) in std::mem::take(&mut self.shares.by_id) {
-            // Releases without share groups let a consumer group take such an id.
+            // An older release, which had no share groups, may have given the id to a consumer
+            // group.
             if self.has_consumer_group(&id) {
                 logger::warn!(
                     "share group {id:?} is not served; delete the consumer group that has its id"
@@ -104,6 +112,7 @@ impl GroupCoordinator {
         }
     }
 
+    /// Handles a request about the share group `id`.
     pub(crate) fn handle_share(
         &mut self,
         ticket: Ticket,
@@ -112,13 +121,16 @@ impl GroupCoordinator {
         now: Timestamp,
     ) -> GroupOutput {
         let mut out = GroupOutput::nothing();
+        // A hidden group is served again once the consumer group with its id is gone.
         if !self.has_consumer_group(id)
             && let Some(group) = self.shares.hidden.remove(id)
         {
             self.serve_share_group(group, now, &mut out);
         }
-        let outcome = self.find_share_group(id, &request).and_then(|()| {
-            self.share_transition(id, now, &mut out, |it| it.handle(ticket, request))
+        let outcome = self.find_or_create_share_group(id, &request).and_then(|()| {
+            self.share_transition(id, now, &mut out, |transition| {
+                transition.handle(ticket, request)
+            })
         });
         if let Err(error) = outcome {
             out.responses.push((ticket, GroupResponse::Share(Err(error))));
@@ -126,6 +138,7 @@ impl GroupCoordinator {
         out
     }
 
+    /// Handles a timer of a share group that has expired.
     pub(crate) fn expire_share(
         &mut self,
         timer: ShareTimer,
@@ -134,56 +147,75 @@ impl GroupCoordinator {
     ) {
         match timer {
             ShareTimer::Session(id, member) => {
-                self.share_transition(&id, now, out, |it| it.remove_member(&member));
+                self.share_transition(&id, now, out, |transition| {
+                    transition.remove_member(&member)
+                });
             }
-            ShareTimer::Retry(id) => self.share_transition(&id, now, out, |it| it.start_due_task()),
+            ShareTimer::Retry(id) => {
+                self.share_transition(&id, now, out, |transition| transition.start_due_task())
+            }
         }
     }
 
+    /// Removes the topics that no longer exist from all share groups.
     pub(crate) fn forget_deleted_share_topics(&mut self, now: Timestamp, out: &mut GroupOutput) {
-        for id in Vec::from_iter(self.shares.by_id.keys().cloned()) {
-            self.share_transition(&id, now, out, |it| it.forget_deleted_topics());
+        let ids: Vec<Arc<str>> = self.shares.by_id.keys().cloned().collect();
+        for id in ids {
+            self.share_transition(&id, now, out, |transition| transition.forget_deleted_topics());
         }
     }
 
-    /// Starts the timers. Writes wait for them, because a load must succeed on a full disk.
+    /// Starts to serve a group that was read from the log. This only starts its timers, and leaves
+    /// any write to them, because a load must succeed on a full disk.
     fn serve_share_group(&mut self, group: ShareGroup, now: Timestamp, out: &mut GroupOutput) {
         let id = group.id.clone();
         self.shares.by_id.insert(id.clone(), group);
-        self.sizes.touch(&id);
-        self.share_transition(&id, now, out, |it| {
-            it.limits.charge(it.group);
-            for member in Vec::from_iter(it.group.members.keys().cloned()) {
-                it.start_session(&member);
+        self.sizes.mark_stale(&id);
+        self.share_transition(&id, now, out, |transition| {
+            transition.limits.charge(transition.group);
+            let member_ids: Vec<Arc<str>> = transition.group.members.keys().cloned().collect();
+            for member_id in member_ids {
+                transition.start_session(&member_id);
             }
-            it.retry_after(0);
+            transition.retry_after(0);
         });
     }
 
+    /// Whether a consumer group of either protocol has this id.
     fn has_consumer_group(&self, id: &str) -> bool {
-        self.groups.contains_key(id) || self.is_modern(id)
+        self.groups.contains_key(id) || self.uses_consumer_protocol(id)
     }
 
-    /// Succeeds if the group exists. A join or a reset creates it.
-    fn find_share_group(&mut self, id: &str, request: &ShareRequest) -> Result<(), GroupError> {
+    /// Checks that the group exists, or creates it if the request is a join or a reset.
+    fn find_or_create_share_group(
+        &mut self,
+        id: &str,
+        request: &ShareRequest,
+    ) -> Result<(), GroupError> {
         if self.shares.has(id) {
             return Ok(());
         }
         if self.has_consumer_group(id) || self.unserved.has(id) {
             return Err(GroupError::OtherKindOfGroup);
         }
-        let joins = matches!(request, ShareRequest::Heartbeat(beat) if beat.joins());
-        if !joins && !matches!(request, ShareRequest::Reset(_)) {
+        let creates_group = match request {
+            ShareRequest::Heartbeat(heartbeat) => heartbeat.joins(),
+            ShareRequest::Reset(_) => true,
+            _ => false,
+        };
+        if !creates_group {
             return Err(GroupError::GroupIdNotFound);
         }
-        if TEXT_BYTES_MAX < id.len() {
+        if id.len() > TEXT_BYTES_MAX {
             return Err(GroupError::InvalidRequest("the group id is longer than 32,767 bytes"));
         }
         self.admit_group(id)?;
-        self.shares.create(id, self.shares.deleted.get(id).unwrap_or(FIRST_EPOCH));
+        let epoch = self.shares.deleted.get(id).unwrap_or(FIRST_EPOCH);
+        self.shares.create(id, epoch);
         Ok(())
     }
 
+    /// Applies one event to an existing share group, and writes the records of its changes.
     fn share_transition<T>(
         &mut self,
         id: &str,
@@ -204,15 +236,16 @@ impl GroupCoordinator {
             out,
         };
         let outcome = event(&mut transition);
+
         let Transition { group, limits, records, .. } = transition;
         if !group.is_stored {
             limits.release(group);
-            // Without records, this is a group whose first request was refused.
+            // With records, the group was deleted. Without any, its first request was refused.
             if !records.is_empty() {
                 self.shares.deleted.insert(id, group.epoch);
             }
             self.shares.by_id.remove(id);
-            self.sizes.touch(id);
+            self.sizes.mark_stale(id);
         } else if !records.is_empty() {
             limits.charge(group);
         }
@@ -222,10 +255,13 @@ impl GroupCoordinator {
 }
 
 impl Transition<'_> {
-    /// Answers the request now or at the end of its task. A refusal has changed nothing.
+    /// Handles a request. The response is sent now, or at the end of the request's call to the
+    /// share coordinator. After an error, nothing has changed and the caller sends the response.
     fn handle(&mut self, ticket: Ticket, request: ShareRequest) -> Result<(), GroupError> {
         let response = match request {
-            ShareRequest::Heartbeat(beat) => ShareResponse::Heartbeat(self.heartbeat(beat)?),
+            ShareRequest::Heartbeat(heartbeat) => {
+                ShareResponse::Heartbeat(self.heartbeat(heartbeat)?)
+            }
             ShareRequest::Describe => ShareResponse::Describe(self.group.describe()),
             ShareRequest::Partitions => {
                 ShareResponse::Partitions(self.group.partitions(self.topics))
@@ -241,7 +277,11 @@ impl Transition<'_> {
                 ShareResponse::Done
             }
         };
-        self.out.responses.push((ticket, GroupResponse::Share(Ok(response))));
+        self.respond(ticket, Ok(response));
         Ok(())
+    }
+
+    pub fn respond(&mut self, ticket: Ticket, response: Result<ShareResponse, GroupError>) {
+        self.out.responses.push((ticket, GroupResponse::Share(response)));
     }
 }

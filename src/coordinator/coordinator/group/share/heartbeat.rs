@@ -12,7 +12,9 @@ use crate::coordinator::group::share::{ShareHeartbeat, ShareTimer};
 use crate::format::group_records::{ShareCurrent, ShareGroupRecord, ShareSubscription};
 use crate::sorting::DynSort;
 
+/// The epoch that a member sends to join.
 const JOIN_EPOCH: i32 = 0;
+/// The epoch that a member sends to leave.
 const LEAVE_EPOCH: i32 = -1;
 
 /// The longest member id in UTF-16 units, which is the length of a UUID.
@@ -27,8 +29,10 @@ impl ShareHeartbeat {
     /// # Errors
     /// [`GroupError::InvalidRequest`].
     pub fn check(&self, group: &str) -> Result<(), GroupError> {
-        let is_blank = |text: &str| text.bytes().all(|it| it <= b' ');
-        let why = if is_blank(&self.member) || MEMBER_ID_MAX < self.member.encode_utf16().count() {
+        // As in Java's `trim`, spaces and control characters count as blank.
+        let is_blank = |text: &str| text.bytes().all(|byte| byte <= b' ');
+        let is_id_too_long = self.member.encode_utf16().count() > MEMBER_ID_MAX;
+        let reason = if is_blank(&self.member) || is_id_too_long {
             "the member id must have 1 to 36 characters"
         } else if is_blank(group) {
             "the group id is empty"
@@ -41,7 +45,7 @@ impl ShareHeartbeat {
         } else {
             return Ok(());
         };
-        Err(GroupError::InvalidRequest(why))
+        Err(GroupError::InvalidRequest(reason))
     }
 
     pub(super) fn joins(&self) -> bool {
@@ -50,30 +54,45 @@ impl ShareHeartbeat {
 }
 
 impl Transition<'_> {
-    pub fn heartbeat(&mut self, beat: ShareHeartbeat) -> Result<Beat, GroupError> {
-        self.check_member(&beat)?;
-        let id = beat.member.clone();
-        let member = beat.member.to_string();
-        if beat.epoch == LEAVE_EPOCH {
+    /// Handles ShareGroupHeartbeat.
+    pub fn heartbeat(&mut self, request: ShareHeartbeat) -> Result<Beat, GroupError> {
+        self.check_member(&request)?;
+        let id = request.member.clone();
+        let member = request.member.to_string();
+        if request.epoch == LEAVE_EPOCH {
             self.remove_member(&id);
             return Ok(Beat { member, epoch: LEAVE_EPOCH, interval_ms: 0, assignment: None });
         }
+
         // A client that has missed a response sends all fields again.
-        let is_full = beat.topics.is_some();
-        self.subscribe(beat)?;
-        if self.group.assigned_version != Some(self.topics.version()) {
+        let is_full_request = request.topics.is_some();
+        self.subscribe(request)?;
+        let are_targets_outdated = self.group.assigned_version != Some(self.topics.version());
+        if are_targets_outdated {
             self.start_due_task();
             self.assign();
         }
-        let has_changed = self.reconcile(&id);
+        let has_assignment_changed = self.reconcile(&id);
         self.start_session(&id);
-        let mut interval_ms = self.topics.share_config(&self.group.id).heartbeat_interval_ms;
-        if self.group.running.is_some() && self.group.failures == 0 {
-            interval_ms = interval_ms.min(INITIALIZING_INTERVAL_MS);
-        }
+
         let current = &self.group.members[&id].current;
-        let assignment = (is_full || has_changed).then(|| current.assigned.clone());
-        Ok(Beat { member, epoch: current.epoch, interval_ms, assignment })
+        let needs_assignment = is_full_request || has_assignment_changed;
+        Ok(Beat {
+            member,
+            epoch: current.epoch,
+            interval_ms: self.heartbeat_interval_ms(),
+            assignment: needs_assignment.then(|| current.assigned.clone()),
+        })
+    }
+
+    fn heartbeat_interval_ms(&self) -> i32 {
+        let configured_ms = self.topics.share_config(&self.group.id).heartbeat_interval_ms;
+        let expects_partitions_soon = self.group.running.is_some() && self.group.failures == 0;
+        if expects_partitions_soon {
+            configured_ms.min(INITIALIZING_INTERVAL_MS)
+        } else {
+            configured_ms
+        }
     }
 
     pub fn start_session(&mut self, member: &Arc<str>) {
@@ -82,7 +101,9 @@ impl Transition<'_> {
     }
 
     pub fn remove_member(&mut self, member: &Arc<str>) {
-        member_tombstones(member).into_iter().for_each(|it| self.write(it));
+        for tombstone in member_tombstones(member) {
+            self.write(tombstone);
+        }
         self.raise_epoch();
         self.timers.cancel(&self.session_timer(member));
     }
@@ -91,39 +112,51 @@ impl Transition<'_> {
         Timer::Share(ShareTimer::Session(self.group.id.clone(), member.clone()))
     }
 
-    fn check_member(&self, beat: &ShareHeartbeat) -> Result<(), GroupError> {
-        if let Some(member) = self.group.members.get(&beat.member) {
+    /// Checks that the sender is a member with a valid epoch, or that it may join.
+    fn check_member(&self, request: &ShareHeartbeat) -> Result<(), GroupError> {
+        if let Some(member) = self.group.members.get(&request.member) {
             let ShareCurrent { epoch, previous_epoch, .. } = member.current;
-            let is_known = [JOIN_EPOCH, LEAVE_EPOCH, epoch, previous_epoch].contains(&beat.epoch);
-            return if is_known { Ok(()) } else { Err(GroupError::FencedMemberEpoch) };
+            let valid_epochs = [JOIN_EPOCH, LEAVE_EPOCH, epoch, previous_epoch];
+            if !valid_epochs.contains(&request.epoch) {
+                return Err(GroupError::FencedMemberEpoch);
+            }
+            return Ok(());
         }
-        if beat.epoch != LEAVE_EPOCH && self.limits.members_max <= self.group.members.len() {
+
+        let is_full = self.group.members.len() >= self.limits.members_max;
+        if is_full && request.epoch != LEAVE_EPOCH {
             return Err(TOO_MANY_MEMBERS);
         }
-        if !beat.joins() {
+        if !request.joins() {
             return Err(GroupError::UnknownMemberId);
         }
-        // The group stays empty until a reset or a deletion is answered.
-        let is_changing = self.group.running.as_ref().is_some_and(|it| it.waiting.is_some());
-        if is_changing { Err(GroupError::ShareGroupBusy) } else { Ok(()) }
+        // The group stays empty until a reset or a deletion has got its response.
+        let has_waiting_request =
+            self.group.running.as_ref().is_some_and(|running| running.waiting.is_some());
+        if has_waiting_request { Err(GroupError::ShareGroupBusy) } else { Ok(()) }
     }
 
-    fn subscribe(&mut self, beat: ShareHeartbeat) -> Result<(), GroupError> {
-        let old = self.group.members.get(&beat.member).map(|it| &it.subscription);
+    /// Stores the sender's subscription, and so adds a new member to the group. Fields that the
+    /// request omits keep their values.
+    fn subscribe(&mut self, request: ShareHeartbeat) -> Result<(), GroupError> {
+        let old = self.group.members.get(&request.member).map(|member| &member.subscription);
+        let old_rack = || old.and_then(|old| old.rack.clone());
+        let old_topics = || old.map(|old| old.topics.clone()).unwrap_or_default();
         let mut new = ShareSubscription {
-            rack: beat.rack.or_else(|| old?.rack.clone()),
-            client_id: beat.client.id,
-            client_host: beat.client.host,
-            topics: beat.topics.or_else(|| Some(old?.topics.clone())).unwrap_or_default(),
+            rack: request.rack.or_else(old_rack),
+            client_id: request.client.id,
+            client_host: request.client.host,
+            topics: request.topics.unwrap_or_else(old_topics),
         };
         new.topics.dyn_sort();
         new.topics.dedup();
         if old == Some(&new) {
             return Ok(());
         }
-        let has_other_topics = old.is_none_or(|it| it.topics != new.topics);
-        self.check_room(&beat.member, &new)?;
-        let record = ShareGroupRecord::Member(beat.member, Some(new));
+
+        let has_other_topics = old.is_none_or(|old| old.topics != new.topics);
+        self.check_room(&request.member, &new)?;
+        let record = ShareGroupRecord::Member(request.member, Some(new));
         if !self.settings.fits(&self.group.encode(&record)) {
             return Err(GroupError::UnknownServerError);
         }
@@ -134,7 +167,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// A topic that has outgrown the limits keeps no member from the partitions that have state.
+    /// Checks that a subscription fits the group's limits. Only topics that are new to the group
+    /// count, so that a topic which has since outgrown the limits keeps no member from joining.
     fn check_room(&self, member: &str, new: &ShareSubscription) -> Result<(), GroupError> {
         let mut headroom = self.headroom();
         headroom.reserve_member(member, new)?;

@@ -1,4 +1,4 @@
-//! Tells whether a group counts on the stored state of a partition.
+//! Tells whether a share group relies on the state that the share coordinator has for a partition.
 
 use crate::coordinator::group::machine::GroupCoordinator;
 use crate::coordinator::share::ShareKey;

@@ -1,4 +1,7 @@
-//! The requests, answers and effects of share groups.
+//! The requests and responses of share groups, and their calls to the share coordinator.
+//!
+//! A *share-partition* is a partition as one share group reads it. The share coordinator stores its
+//! state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +34,7 @@ pub enum ShareRequest {
     Finished(Arc<StateTask>, BTreeMap<ShareKey, GroupError>),
 }
 
-/// A member joins, stays or leaves. `None` stands for a field that has not changed.
+/// A heartbeat with which a member joins, stays or leaves. `None` stands for an unchanged field.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareHeartbeat {
     /// The id that the member has chosen.
@@ -90,11 +93,11 @@ pub struct StateTask {
 /// A change of the state of some share-partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StateChange {
-    /// Gives them their first state.
+    /// Gives the share-partitions their first state.
     Initialize(Vec<StartOffset>),
-    /// Replaces their state.
+    /// Replaces the state of the share-partitions.
     Reset(Vec<StartOffset>),
-    /// Deletes their state.
+    /// Deletes the state of the share-partitions.
     Delete(Vec<ShareKey>),
 }
 
@@ -103,7 +106,7 @@ pub enum StateChange {
 pub struct StartOffset {
     /// The share-partition.
     pub key: ShareKey,
-    /// With `None`, the leader chooses by `share.auto.offset.reset`.
+    /// The offset. With `None`, the partition's leader chooses it by `share.auto.offset.reset`.
     pub start: Option<Offset>,
 }
 

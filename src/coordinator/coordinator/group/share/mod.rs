@@ -7,28 +7,18 @@
 //! A group changes only through a record, which is written and then applied. Loading the log
 //! applies the same records.
 
-mod messages;
-
-mod group;
-
-mod limits;
-
-mod transition;
-
-mod balance;
-
-mod assignment;
-
-mod heartbeat;
-
-mod tasks;
-
 mod admin;
-
+mod assignment;
+mod balance;
 mod deleted;
-mod initialized;
-
+mod group;
 mod groups;
+mod heartbeat;
+mod initialized;
+mod limits;
+mod messages;
+mod tasks;
+mod transition;
 
 pub use group::ShareMember;
 pub(super) use groups::{ShareGroups, ShareTimer};

@@ -1,4 +1,4 @@
-//! One event for one share group, and the writes that all events have in common.
+//! The context in which a share group handles one event, and the writes that all events share.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,7 @@ use crate::coordinator::{Record, Timers};
 use crate::format::group_records::{ShareEpoch, ShareGroupRecord, ShareTopic};
 use crate::units::{Timestamp, TopicId};
 
+/// Everything that one request or timeout of a share group may read and change.
 pub struct Transition<'a> {
     pub group: &'a mut ShareGroup,
     pub timers: &'a mut Timers<Timer>,
@@ -28,6 +29,7 @@ pub struct Transition<'a> {
 }
 
 impl Transition<'_> {
+    /// Applies a record to the group, and adds it to `records`.
     pub fn write(&mut self, record: ShareGroupRecord) {
         self.records.push(self.group.encode(&record));
         self.group.apply(record);
@@ -45,27 +47,37 @@ impl Transition<'_> {
     }
 
     pub fn write_epoch(&mut self, epoch: i32) {
-        self.write(ShareGroupRecord::Epoch(Some(ShareEpoch { epoch, hash: self.hash() })));
+        self.write(ShareGroupRecord::Epoch(Some(ShareEpoch { epoch, hash: self.topics_hash() })));
     }
 
+    /// Lists every partition of the group's topics that is not initialized as initializing.
+    ///
     /// A group that Kafka has created by a reset has no epoch yet, and lists only the partitions
-    /// that were reset. The others must not count as added later.
+    /// that were reset. The other partitions must not be mistaken for ones that were added later.
     fn list_remaining_partitions(&mut self) {
         let mut topics = self.group.topics.clone();
         let mut headroom = self.headroom();
-        for (id, topic) in topics.iter_mut().filter(|(_, it)| !it.is_deleting) {
-            if let Some((name, count)) = self.topics.by_id(*id)
-                && headroom.reserve_topic(*id, name, count).is_ok()
-            {
-                let rest = (0..count.cast_signed()).filter(|it| !topic.initialized.contains(it));
-                topic.initializing.extend(rest);
+        for (id, topic) in &mut topics {
+            if topic.is_deleting {
+                continue;
+            }
+            let Some((name, count)) = self.topics.by_id(*id) else { continue };
+            let reservation = headroom.reserve_topic(*id, name, count);
+            if reservation.is_err() {
+                continue;
+            }
+            for partition in 0..count.cast_signed() {
+                if !topic.initialized.contains(&partition) {
+                    topic.initializing.insert(partition);
+                }
             }
         }
         self.write_topics(topics);
     }
 
-    pub fn hash(&self) -> i64 {
-        hash::of_topics(self.group.subscribed(), self.topics)
+    /// Hashes the subscribed topics as they are now.
+    pub fn topics_hash(&self) -> i64 {
+        hash::of_topics(self.group.subscribed_names(), self.topics)
     }
 
     /// Replaces the group's topics, and leaves out those that no longer exist.
@@ -77,9 +89,12 @@ impl Transition<'_> {
         }
     }
 
-    /// The share coordinator deletes the state of such topics by itself.
+    /// Removes the topics that no longer exist. The share coordinator deletes their state by
+    /// itself.
     pub fn forget_deleted_topics(&mut self) {
-        if self.group.topics.keys().any(|id| self.topics.by_id(*id).is_none()) {
+        let has_deleted_topic = self.group.topics.keys().any(|id| self.topics.by_id(*id).is_none());
+        if has_deleted_topic {
+            // `write_topics` leaves the deleted topics out.
             self.write_topics(self.group.topics.clone());
         }
     }

@@ -51,8 +51,9 @@ fn the_first_members_of_an_empty_group_wait_for_others_as_long_as_others_come() 
     assert!(world.responses.is_empty());
     world.wait(3_200);
     let joined = [first, second, third].map(|ticket| world.joined(ticket));
-    assert!(joined.iter().all(|it| it.generation == 1));
-    let leaders: Vec<_> = joined.iter().filter(|it| it.member == it.leader).collect();
+    assert!(joined.iter().all(|response| response.generation == 1));
+    let leaders: Vec<_> =
+        joined.iter().filter(|response| response.member == response.leader).collect();
     assert_eq!(leaders.len(), 1);
     assert_eq!(leaders[0].members.len(), 3);
 }
@@ -125,7 +126,7 @@ fn who_has_not_synced_when_the_rebalance_timeout_is_over_is_out() {
     let tickets = ids.clone().map(|id| world.join(&id));
     world.wait(9_000);
     let mut joined = tickets.map(|ticket| world.joined(ticket));
-    joined.sort_by_key(|it| it.member != it.leader);
+    joined.sort_by_key(|response| response.member != response.leader);
     let sync = world.sync(&joined[0]);
     world.synced(sync).expect("the leader has its assignment");
     for _ in 0..8 {
@@ -230,7 +231,7 @@ fn a_static_member_keeps_its_place_through_a_rebalance_it_does_not_join() {
     let tickets = [world.join_static("a"), world.join_static("b")];
     world.wait(9_000);
     let mut joined = tickets.map(|ticket| world.joined(ticket));
-    joined.sort_by_key(|it| it.member != it.leader);
+    joined.sort_by_key(|response| response.member != response.leader);
     for member in joined.iter().rev() {
         world.sync(member);
     }
@@ -367,5 +368,5 @@ fn what_members_say_is_bounded_for_the_whole_group() {
     assert_eq!(world.leave(&joined.member, None), Ok(()));
     let third = join(&mut world, &[90 * KIB, 90 * KIB, 90 * KIB]);
     assert!(!world.responses.contains_key(&third), "it waits for the others");
-    world.machine.group(GROUP).expect("it is there").check();
+    world.machine.classic_group(GROUP).expect("it is there").check();
 }

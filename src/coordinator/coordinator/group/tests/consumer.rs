@@ -46,10 +46,13 @@ fn a_partition_goes_to_another_member_only_when_its_owner_has_given_it_up() {
     assert_eq!((all[1].epoch, all[1].count()), (3, 0));
     // The owner learns that it has to give one up, and says later that it has.
     all[0].beat(&mut world).expect("a member");
-    assert_eq!((all[0].epoch, all[0].wants.values().next().map(|it| it.len())), (2, Some(1)));
+    assert_eq!(
+        (all[0].epoch, all[0].wants.values().next().map(|partitions| partitions.len())),
+        (2, Some(1))
+    );
     all[1].beat(&mut world).expect("a member");
     assert_eq!(all[1].wants.len(), 0);
-    assert_eq!(world.describe_consumers().map(|it| it.state), Some("Reconciling"));
+    assert_eq!(world.describe_consumers().map(|group| group.state), Some("Reconciling"));
     all[0].settle();
     all[0].beat(&mut world).expect("a member");
     assert_eq!(all[0].epoch, 3);
@@ -226,7 +229,7 @@ fn requests_that_make_no_sense_are_invalid() {
     assert!(world.machine.consumers.is_empty() && world.log.is_empty());
     // Version 0 leaves the id to the coordinator.
     let fresh = ConsumerHeartbeat { member: String::new(), brings_id: false, ..good };
-    assert_eq!(world.beat(fresh).map(|it| it.member), Ok("fresh".to_owned()));
+    assert_eq!(world.beat(fresh).map(|response| response.member), Ok("fresh".to_owned()));
 }
 
 #[test]
@@ -239,13 +242,13 @@ fn a_static_member_that_has_left_finds_its_place_and_a_second_one_is_refused() {
     let mut second =
         Consumer { instance: all[0].instance.clone(), ..Consumer::new("s", &["flights"]) };
     assert_eq!(second.beat(&mut world), Err(GroupError::UnreleasedInstanceId));
-    let epoch = world.describe_consumers().map(|it| it.epoch);
+    let epoch = world.describe_consumers().map(|group| group.epoch);
     let left = all[0].leave(&mut world, -2).expect("a member");
     assert_eq!(left.epoch, -2);
     second.beat(&mut world).expect("a member");
     second.settle();
     assert_eq!(second.has, had);
-    assert_eq!(world.describe_consumers().map(|it| it.epoch), epoch);
+    assert_eq!(world.describe_consumers().map(|group| group.epoch), epoch);
     let former = ConsumerHeartbeat { epoch: 2, ..all[0].request() };
     assert_eq!(world.beat(former).err(), Some(GroupError::FencedInstanceId));
     // One that doesn't come back is out in the end.
@@ -288,7 +291,7 @@ fn members_commit_with_their_epoch_or_with_an_older_one_what_they_had_then() {
     settle(&mut world, &mut all);
     assert!(first < all[0].epoch);
     // Partition 0 stays with one of them; it was given at the first epoch if it is the first one.
-    let stays = all[0].has.values().any(|it| it.contains(&0));
+    let stays = all[0].has.values().any(|partitions| partitions.contains(&0));
     let outcome = world.commit(identity("m0", first), 4);
     assert_eq!(outcome.is_ok(), stays, "{outcome:?}");
     let fetch = |member: &str, epoch| Fetch {
@@ -329,7 +332,7 @@ fn a_group_without_members_is_deleted_or_expires() {
     assert_eq!(world.commit(identity("m0", all[0].epoch), 3), Ok(()));
     assert_eq!(world.ask(delete()), GroupResponse::Delete(Err(GroupError::NonEmptyGroup)));
     all[0].leave(&mut world, -1).expect("a member");
-    assert_eq!(world.describe_consumers().map(|it| it.state), Some("Empty"));
+    assert_eq!(world.describe_consumers().map(|group| group.state), Some("Empty"));
     assert_eq!(world.commit(identity("", -1), 5), Ok(()));
     let retention = world.settings.retention_ms;
     world.wait(retention - 1_000_000);
@@ -348,7 +351,8 @@ fn what_is_set_for_a_group_beats_what_counts_for_all() {
     let consumer = Consumer::new("m", &["flights"]);
     let beat = world.beat(consumer.request()).expect("a member");
     assert_eq!(beat.interval_ms, 7_000);
-    let count = |world: &mut World| world.describe_consumers().map_or(0, |it| it.members.len());
+    let count =
+        |world: &mut World| world.describe_consumers().map_or(0, |group| group.members.len());
     for restarts in [false, true] {
         let mut world = world_of(&consumer);
         if restarts {
@@ -362,7 +366,10 @@ fn what_is_set_for_a_group_beats_what_counts_for_all() {
     world.set_group_config("consumer.assignment.interval.ms", 1_000);
     let mut second = Consumer::new("n", &["flights"]);
     second.beat(&mut world).expect("a member");
-    assert_eq!(world.describe_consumers().map(|it| (it.epoch, it.target_epoch)), Some((3, 2)));
+    assert_eq!(
+        world.describe_consumers().map(|group| (group.epoch, group.target_epoch)),
+        Some((3, 2))
+    );
 }
 
 #[test]
@@ -392,10 +399,16 @@ fn targets_are_computed_no_oftener_than_the_interval() {
     let mut all = consumers(2);
     all[0].beat(&mut world).expect("a member");
     all[1].beat(&mut world).expect("a member");
-    assert_eq!(world.describe_consumers().map(|it| (it.epoch, it.target_epoch)), Some((3, 2)));
+    assert_eq!(
+        world.describe_consumers().map(|group| (group.epoch, group.target_epoch)),
+        Some((3, 2))
+    );
     world.wait(1_000);
     all[1].beat(&mut world).expect("a member");
-    assert_eq!(world.describe_consumers().map(|it| (it.epoch, it.target_epoch)), Some((3, 3)));
+    assert_eq!(
+        world.describe_consumers().map(|group| (group.epoch, group.target_epoch)),
+        Some((3, 3))
+    );
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Classic {
     }
 
     fn count(&self) -> usize {
-        self.has.iter().map(|(_, it)| it.len()).sum()
+        self.has.iter().map(|(_, partitions)| partitions.len()).sum()
     }
 }
 
@@ -59,13 +59,15 @@ fn classic_group(world: &mut World) -> [Classic; 2] {
     let tickets = ids.clone().map(|id| world.join(&id));
     world.wait(6_000);
     let mut joined = tickets.map(|ticket| world.joined(ticket));
-    joined.sort_by_key(|it| it.member != it.leader);
+    joined.sort_by_key(|response| response.member != response.leader);
     let halves = [vec![0, 1], vec![2, 3]];
-    let given = joined.clone().map(|it| it.member).into_iter().zip(halves);
+    let given = joined.clone().map(|response| response.member).into_iter().zip(halves);
     let assigned: Vec<(String, NamedPartitions)> =
         given.map(|(id, half)| (id, vec![("flights".to_owned(), half)])).collect();
     for joined in joined.iter().rev() {
-        let encoded = assigned.iter().map(|(id, it)| (id.clone(), encode_assignment(1, it).into()));
+        let encoded = assigned
+            .iter()
+            .map(|(id, partitions)| (id.clone(), encode_assignment(1, partitions).into()));
         let sync = Sync {
             identity: identity(&joined.member, joined.generation),
             protocol_type: None,
@@ -126,7 +128,7 @@ fn a_group_is_changed_over_member_by_member_and_back() {
     counts.sort_unstable();
     assert_eq!(counts, [1, 1, 2]);
     let kinds = world.describe_consumers().expect("it is there");
-    let classic = kinds.members.iter().filter(|it| it.said.classic.is_some()).count();
+    let classic = kinds.members.iter().filter(|member| member.said.classic.is_some()).count();
     assert_eq!((kinds.state, classic), ("Stable", 2));
     world.restart();
     new[0].leave(&mut world, -1).expect("a member");
@@ -134,7 +136,7 @@ fn a_group_is_changed_over_member_by_member_and_back() {
     for member in &mut old {
         assert_eq!(member.heartbeat(&mut world).err(), Some(GroupError::RebalanceInProgress));
     }
-    let tickets: Vec<_> = old.iter().map(|it| world.join(&it.id)).collect();
+    let tickets: Vec<_> = old.iter().map(|member| world.join(&member.id)).collect();
     for ticket in tickets {
         assert_eq!(world.joined(ticket).error, None);
     }
@@ -243,7 +245,7 @@ fn a_classic_member_leaves_and_a_static_one_is_taken_over_by_either_protocol() {
     again.settle();
     assert_eq!(again.count(), 4);
     assert_eq!(world.leave("", Some("i")), Ok(()));
-    assert_eq!(world.describe_consumers().map(|it| it.state), Some("Empty"));
+    assert_eq!(world.describe_consumers().map(|group| group.state), Some("Empty"));
 }
 
 /// What doesn't fit a record is refused before anything has changed: a log that refuses it would

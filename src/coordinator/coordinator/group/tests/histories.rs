@@ -15,9 +15,9 @@ const TOPICS: [&str; 3] = ["flights", "flights-2", "planes"];
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A client says what it has, in full or in short.
+    /// A client sends a heartbeat, which is a full request if the flag is set.
     Beat(usize, bool),
-    /// It gives up and takes what it was told.
+    /// A client makes its last assignment take effect.
     Settle(usize),
     Subscribe(usize, usize),
     Regex(usize),
@@ -36,9 +36,9 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let client = || 0..CLIENTS;
     prop_oneof![
-        12 => (client(), any::<bool>()).prop_map(|(it, full)| Step::Beat(it, full)),
+        12 => (client(), any::<bool>()).prop_map(|(number, full)| Step::Beat(number, full)),
         8 => client().prop_map(Step::Settle),
-        2 => (client(), 0_usize..8).prop_map(|(it, mask)| Step::Subscribe(it, mask)),
+        2 => (client(), 0_usize..8).prop_map(|(number, mask)| Step::Subscribe(number, mask)),
         1 => client().prop_map(Step::Regex),
         2 => client().prop_map(Step::Leave),
         1 => client().prop_map(Step::GoAway),
@@ -71,7 +71,7 @@ fn take(world: &mut World, clients: &mut [Consumer], step: Step) {
         Step::Settle(number) => clients[number].settle(),
         Step::Subscribe(number, mask) => {
             let chosen = TOPICS.iter().enumerate().filter(|(bit, _)| mask & (1 << bit) != 0);
-            clients[number].topics = Some(chosen.map(|(_, it)| (*it).to_owned()).collect());
+            clients[number].topics = Some(chosen.map(|(_, name)| (*name).to_owned()).collect());
             clients[number].regex = Some(String::new());
         }
         Step::Regex(number) => clients[number].regex = Some("fl.*".to_owned()),
@@ -97,13 +97,13 @@ fn take(world: &mut World, clients: &mut [Consumer], step: Step) {
     world.responses.clear();
 }
 
-/// Those that the coordinator would still take for what they are; the others are to give up what
-/// they have as soon as they hear of it.
+/// The clients that the coordinator still accepts as members. The others will give up their
+/// partitions as soon as they learn that they are fenced.
 fn members<'a>(world: &World, clients: &'a [Consumer]) -> Vec<&'a Consumer> {
     let group = world.machine.consumers.get(GROUP);
     let is_member = |client: &&Consumer| {
         let member = group.and_then(|group| group.member(&client.id));
-        client.epoch > 0 && member.is_some_and(|it| client.epoch <= it.epoch)
+        client.epoch > 0 && member.is_some_and(|stored| client.epoch <= stored.epoch)
     };
     clients.iter().filter(is_member).collect()
 }
@@ -116,8 +116,8 @@ fn check(world: &World) {
     let Some(mut read) = reloaded.consumers.get(GROUP).cloned() else {
         panic!("the log doesn't have the group");
     };
-    read.seen = group.seen;
-    read.resolved = group.resolved;
+    read.hashed_version = group.hashed_version;
+    read.last_resolution = group.last_resolution;
     assert_eq!(format!("{read:?}"), format!("{group:?}"));
 }
 
@@ -134,7 +134,7 @@ proptest! {
             check(&world);
             assert_apart(members(&world, &all));
         }
-        // Who is silent is out; then all come back and do as told.
+        // All sessions expire. Then all clients join again and follow their assignments.
         world.wait(3_600_000);
         world.responses.clear();
         for client in &mut all {
@@ -146,14 +146,15 @@ proptest! {
         check(&world);
         assert_apart(&all);
         for topic in TOPICS {
-            let has = |it: &Consumer| {
-                it.topics.iter().flatten().any(|it| it == topic)
-                    || it.regex.as_deref() == Some("fl.*") && topic.starts_with("fl")
+            let has = |consumer: &Consumer| {
+                consumer.topics.iter().flatten().any(|name| name == topic)
+                    || consumer.regex.as_deref() == Some("fl.*") && topic.starts_with("fl")
             };
             if all.iter().any(has) {
                 let count = world.topics_count(topic);
                 let id = world.topic_id(topic);
-                let given = all.iter().filter_map(|it| it.has.get(&id?)).map(|it| it.len());
+                let owned = all.iter().filter_map(|consumer| consumer.has.get(&id?));
+                let given = owned.map(|partitions| partitions.len());
                 prop_assert_eq!(u32::try_from(given.sum::<usize>()), Ok(count), "{}", topic);
             }
         }

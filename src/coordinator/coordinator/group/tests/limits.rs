@@ -36,16 +36,16 @@ fn thousands_of_groups_of_either_protocol_live_through_a_restart() {
         let consumer = Consumer::new("m", &["flights"]);
         let group = format!("consumer-{number}");
         let beat = world.beat(ConsumerHeartbeat { group, ..consumer.request() });
-        assert_eq!(beat.map(|it| it.epoch), Ok(2));
+        assert_eq!(beat.map(|response| response.epoch), Ok(2));
     }
     world.restart();
     let GroupResponse::List(listed) = world.ask(Request::List) else { panic!("no list") };
     assert_eq!(listed.len(), 2 * usize::from(pairs));
-    assert_eq!(listed.iter().filter(|it| it.state == "Stable").count(), usize::from(pairs));
+    assert_eq!(listed.iter().filter(|group| group.state == "Stable").count(), usize::from(pairs));
     // All consumers fall silent at once.
     world.wait(60_000);
     let GroupResponse::List(listed) = world.ask(Request::List) else { panic!("no list") };
-    assert!(listed.iter().all(|it| it.state == "Empty"));
+    assert!(listed.iter().all(|group| group.state == "Empty"));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_thousand_members_share_a_topic() {
     }
     let group = world.describe_consumers().expect("it is there");
     assert_eq!((group.state, group.members.len()), ("Stable", 1_000));
-    assert!(all.iter().all(|it| matches!(it.count(), 1 | 2)));
+    assert!(all.iter().all(|consumer| matches!(consumer.count(), 1 | 2)));
     super::members::assert_apart(&all);
 }
 
@@ -77,9 +77,9 @@ fn a_thousand_members_join_a_classic_group() {
         })
         .collect();
     world.wait(120_000);
-    let joined: Vec<_> = tickets.into_iter().map(|it| world.joined(it)).collect();
-    assert!(joined.iter().all(|it| it.error.is_none() && it.generation == 1));
-    let leaders: Vec<_> = joined.iter().filter(|it| !it.members.is_empty()).collect();
+    let joined: Vec<_> = tickets.into_iter().map(|ticket| world.joined(ticket)).collect();
+    assert!(joined.iter().all(|response| response.error.is_none() && response.generation == 1));
+    let leaders: Vec<_> = joined.iter().filter(|response| !response.members.is_empty()).collect();
     assert_eq!(leaders.len(), 1);
     assert_eq!(leaders[0].members.len(), 1_000);
 }

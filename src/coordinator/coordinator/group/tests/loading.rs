@@ -20,7 +20,7 @@ fn a_streams_group_keeps_its_id_and_offsets_until_its_tombstone() {
     world.log.push(streams_group(Some(Vec::new())));
     world.restart();
     let written = world.log.len();
-    assert_eq!(Vec::from_iter(world.machine.unserved_groups()), [GROUP]);
+    assert_eq!(world.machine.unserved_groups().collect::<Vec<_>>(), [GROUP]);
     assert_eq!(world.commit(identity("", -1), 6), Err(GroupError::OtherKindOfGroup));
     let joined = Consumer::new("m", &["flights"]).beat(&mut world);
     assert_eq!(joined, Err(GroupError::OtherKindOfGroup));
@@ -38,7 +38,9 @@ fn a_member_keeps_an_assignment_that_compaction_has_left_ahead_of_it() {
     Consumer::new("m", &["flights"]).beat(&mut world).expect("a member");
     let before = world.describe_consumers();
     let member = Key::Member(GROUP.to_owned(), "m".to_owned()).encode();
-    world.log.sort_by_key(|it| matches!(it, Logged::Record(record, _) if record.key == member));
+    world
+        .log
+        .sort_by_key(|logged| matches!(logged, Logged::Record(record, _) if record.key == member));
     world.restart();
     assert_eq!(world.describe_consumers(), before);
 }

@@ -1,4 +1,4 @@
-//! Clients with the consumer protocol: they do as they are told.
+//! Simulated clients with the consumer protocol, which follow the coordinator's responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ pub struct Consumer {
     pub topics: Option<Vec<String>>,
     pub regex: Option<String>,
     pub assignor: Option<String>,
-    /// What it has.
+    /// The partitions that the client has.
     pub has: BTreeMap<TopicId, BTreeSet<i32>>,
-    /// What it is to have; it gives up the rest when it gets round to it.
+    /// The last assignment that the client has received. It takes effect in `settle`.
     pub wants: BTreeMap<TopicId, BTreeSet<i32>>,
 }
 
@@ -29,7 +29,7 @@ impl Consumer {
             id: id.to_owned(),
             instance: None,
             epoch: 0,
-            topics: Some(topics.iter().map(|it| (*it).to_owned()).collect()),
+            topics: Some(topics.iter().map(|name| (*name).to_owned()).collect()),
             regex: None,
             assignor: None,
             has: BTreeMap::new(),
@@ -41,14 +41,17 @@ impl Consumer {
         self.has.values().map(BTreeSet::len).sum()
     }
 
-    /// Gives up what it isn't to have, and takes what it is to.
+    /// Makes the last assignment take effect.
     pub fn settle(&mut self) {
         self.has = self.wants.clone();
     }
 
     /// A full request, as clients send when they join.
     pub fn request(&self) -> ConsumerHeartbeat {
-        let owned = self.has.iter().map(|(topic, it)| (*topic, it.iter().copied().collect()));
+        let owned = self
+            .has
+            .iter()
+            .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
         ConsumerHeartbeat {
             group: GROUP.to_owned(),
             member: self.id.clone(),
@@ -78,8 +81,9 @@ impl Consumer {
                 self.epoch = beat.epoch;
                 if let Some(assignment) = beat.assignment {
                     let wanted = assignment.into_iter();
-                    self.wants =
-                        wanted.map(|(topic, it)| (topic, it.into_iter().collect())).collect();
+                    self.wants = wanted
+                        .map(|(topic, partitions)| (topic, partitions.into_iter().collect()))
+                        .collect();
                 }
                 Ok(())
             }
@@ -97,7 +101,7 @@ impl Consumer {
         self.take(outcome)
     }
 
-    /// What a member sends when nothing has changed but what it has.
+    /// A heartbeat that omits the subscription, the timeout and the owned partitions.
     pub fn short(&self) -> ConsumerHeartbeat {
         let full = self.request();
         ConsumerHeartbeat {
@@ -134,7 +138,7 @@ impl World {
     }
 }
 
-/// Everybody says that it is there and does as told, until the group is stable.
+/// Lets all consumers send heartbeats and follow their assignments until the group is stable.
 pub fn settle(world: &mut World, consumers: &mut [Consumer]) {
     for _ in 0..20 {
         for consumer in consumers.iter_mut() {
@@ -154,7 +158,7 @@ pub fn settle(world: &mut World, consumers: &mut [Consumer]) {
     panic!("the group does not settle: {:?}", world.describe_consumers());
 }
 
-/// No partition is in two hands.
+/// Asserts that no partition has two owners.
 pub fn assert_apart<'a>(consumers: impl IntoIterator<Item = &'a Consumer>) {
     let mut taken = BTreeSet::new();
     for consumer in consumers {

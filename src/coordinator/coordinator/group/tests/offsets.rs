@@ -21,7 +21,7 @@ fn commit_transactional(world: &mut World, offset: i64) -> Result<(), GroupError
         offsets: vec![new_offset("flights", 0, offset)],
     };
     match world.ask(Request::CommitTransactional(commit)) {
-        GroupResponse::Commit(outcomes) => outcomes.and_then(|it| it[0]),
+        GroupResponse::Commit(outcomes) => outcomes.and_then(|per_offset| per_offset[0]),
         other => panic!("{other:?} is no answer to a commit"),
     }
 }
@@ -132,7 +132,7 @@ fn a_commit_is_as_large_as_a_batch_may_be_and_no_larger() {
         };
         assert_eq!(world.log.is_empty(), outcomes.is_err());
         assert_eq!(world.fetch(false), Ok(outcomes.is_ok().then_some(1)));
-        outcomes.map(|it| it.len())
+        outcomes.map(|per_offset| per_offset.len())
     };
     assert_eq!(outcome(batch.size()), Ok(300));
     assert_eq!(outcome(batch.size() - 1), Err(GroupError::UnknownServerError));
@@ -160,7 +160,7 @@ fn an_offset_of_a_topic_with_another_id_is_none() {
             require_stable: false,
         })) {
             GroupResponse::Fetch(Ok(fetched)) => {
-                fetched[0].committed.clone().map(|it| it.map(|it| it.offset))
+                fetched[0].committed.clone().map(|stored| stored.map(|committed| committed.offset))
             }
             other => panic!("{other:?} is no answer to a fetch"),
         }

@@ -40,8 +40,10 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0_usize..6).prop_map(Step::Heartbeat),
         1 => (0_usize..6).prop_map(Step::Leave),
         3 => (0_usize..6, 0_i64..100).prop_map(|(member, offset)| Step::Commit(member, offset)),
-        2 => (0_usize..3, 0_i64..100).prop_map(|(it, at)| Step::CommitTransactional(it, at)),
-        2 => (0_usize..3, any::<bool>()).prop_map(|(it, done)| Step::EndTransaction(it, done)),
+        2 => (0_usize..3, 0_i64..100)
+            .prop_map(|(producer, offset)| Step::CommitTransactional(producer, offset)),
+        2 => (0_usize..3, any::<bool>())
+            .prop_map(|(producer, commits)| Step::EndTransaction(producer, commits)),
         1 => Just(Step::Delete),
         4 => (1_i64..4_000).prop_map(Step::Wait),
         1 => (4_000_i64..70_000).prop_map(Step::Wait),
@@ -99,8 +101,8 @@ impl Clients {
             }
             Step::Sync(client) => {
                 let Some(joined) = self.joined.get(&client) else { return };
-                let assign = |it: &crate::coordinator::group::response::JoinedMember| {
-                    (it.id.clone(), Bytes::from_static(b"x"))
+                let assign = |member: &crate::coordinator::group::response::JoinedMember| {
+                    (member.id.clone(), Bytes::from_static(b"x"))
                 };
                 let sync = Sync {
                     identity: identity(&joined.member, joined.generation),
@@ -142,8 +144,10 @@ impl Clients {
         match step {
             Step::Commit(client, offset) => {
                 let joined = self.joined.get(&client);
-                let who = joined
-                    .map_or_else(|| identity("", -1), |it| identity(&it.member, it.generation));
+                let who = joined.map_or_else(
+                    || identity("", -1),
+                    |response| identity(&response.member, response.generation),
+                );
                 let commit = Commit {
                     identity: who,
                     knows_group_errors: true,
@@ -178,9 +182,10 @@ fn producer_id(number: usize) -> ProducerId {
 fn durable(machine: &GroupCoordinator) -> impl PartialEq + std::fmt::Debug + use<> {
     let group = machine.groups.get(GROUP);
     // A rebalance under way is lost: what was stable before is there again, or nothing.
-    let settled = group.filter(|it| matches!(it.state(), State::Stable | State::Empty));
+    let settled = group.filter(|group| matches!(group.state(), State::Stable | State::Empty));
     let members = settled.map(|group| {
-        let members = group.members().map(|it| (it.id.to_string(), it.assignment.clone()));
+        let members =
+            group.members().map(|member| (member.id.to_string(), member.assignment.clone()));
         (group.generation, group.protocol.clone(), members.collect::<Vec<_>>())
     });
     let offsets: Vec<_> = machine

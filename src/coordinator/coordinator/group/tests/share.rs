@@ -40,7 +40,7 @@ impl World {
         epoch: i32,
         topics: &[&str],
     ) -> Result<Beat, GroupError> {
-        let topics = (epoch == 0).then(|| topics.iter().map(|it| it.to_string()).collect());
+        let topics = (epoch == 0).then(|| topics.iter().map(|name| name.to_string()).collect());
         let client = self.join_request("").client;
         let beat = ShareHeartbeat { member: member.into(), epoch, rack: None, topics, client };
         match self.ask_share(ShareRequest::Heartbeat(beat))? {
@@ -52,7 +52,7 @@ impl World {
     /// Joins with the topic `jobs`, and returns the assigned partitions.
     fn share_join(&mut self, member: &str) -> Result<Vec<i32>, GroupError> {
         let assignment = self.share_beat(member, 0, &["jobs"])?.assignment.expect("it has joined");
-        Ok(assignment.into_iter().flat_map(|it| it.1).collect())
+        Ok(assignment.into_iter().flat_map(|(_, partitions)| partitions).collect())
     }
 
     pub fn start_offset(&self, topic: &str, partition: u32, start: Option<u64>) -> StartOffset {
@@ -64,13 +64,15 @@ impl World {
     /// Ends the task in flight, which fails for these partitions of `jobs`.
     fn finish(&mut self, failing: &[u32]) -> StateTask {
         let task = self.task.take().expect("a task is in flight");
-        let failed = failing.iter().map(|it| (self.start_offset("jobs", *it, None).key, FAILURE));
+        let failed = failing
+            .iter()
+            .map(|partition| (self.start_offset("jobs", *partition, None).key, FAILURE));
         self.ask_share(ShareRequest::Finished(task.clone(), failed.collect())).expect("reported");
         StateTask::clone(&task)
     }
 
     fn tombstone_types(&self) -> Vec<u8> {
-        let types = self.log.iter().filter_map(|it| match it {
+        let types = self.log.iter().filter_map(|logged| match logged {
             Logged::Record(record, _) => record.value.is_none().then(|| record.key[1]),
             Logged::Marker(..) => None,
         });
@@ -104,7 +106,7 @@ fn members_ask_often_until_their_partitions_are_initialized() {
     let beat = |world: &mut World, epoch| {
         world
             .share_beat("a", epoch, &[])
-            .map(|it| (it.epoch, it.interval_ms, it.assignment.is_some()))
+            .map(|response| (response.epoch, response.interval_ms, response.assignment.is_some()))
     };
     assert_eq!(beat(&mut world, 2), Ok((2, 100, false)));
     world.finish(&[]);
@@ -287,11 +289,11 @@ fn each_limit_names_its_setting_and_a_refusal_leaves_nothing() {
         assert!(refusal.contains(setting), "{refusal}");
         assert_eq!((world.log.len(), world.machine.count()), (0, 0));
     };
-    check("group.share.max.size", |it| it.share_limits.members_max = 0);
-    check("uringlog.memory.bytes.max", |it| it.share_limits.bytes_max = MEMBER_BYTES);
-    check("uringlog.group.offsets.max", |it| it.settings.offsets_max = 49);
-    check("max.message.bytes", |it| it.settings.write_bytes_max = 400);
-    check("as many groups", |it| it.settings.groups_max = 0);
+    check("group.share.max.size", |world| world.share_limits.members_max = 0);
+    check("uringlog.memory.bytes.max", |world| world.share_limits.bytes_max = MEMBER_BYTES);
+    check("uringlog.group.offsets.max", |world| world.settings.offsets_max = 49);
+    check("max.message.bytes", |world| world.settings.write_bytes_max = 400);
+    check("as many groups", |world| world.settings.groups_max = 0);
 }
 
 #[test]

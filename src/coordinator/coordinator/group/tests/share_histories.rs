@@ -54,8 +54,8 @@ impl History {
     fn run_task(&mut self, may_fail: bool) {
         let Some(task) = self.world.task.take() else { return };
         let keys = match &task.change {
-            StateChange::Initialize(it) | StateChange::Reset(it) => {
-                it.iter().map(|it| it.key.clone()).collect()
+            StateChange::Initialize(starts) | StateChange::Reset(starts) => {
+                starts.iter().map(|start| start.key.clone()).collect()
             }
             StateChange::Delete(keys) => keys.clone(),
         };
@@ -97,26 +97,34 @@ impl History {
     }
 
     fn initialized(&self) -> Vec<ShareKey> {
-        self.world.machine.share_progress_after(None).map(|it| it.partitions).unwrap_or_default()
+        self.world
+            .machine
+            .share_progress_after(None)
+            .map(|progress| progress.partitions)
+            .unwrap_or_default()
     }
 
     fn check(&mut self) {
         let world = &self.world;
         let seed = self.seed;
         let state = |machine: &GroupCoordinator| {
-            machine.shares.by_id.get(GROUP).map(|it| (it.describe(), it.topics.clone(), it.hash))
+            machine
+                .shares
+                .by_id
+                .get(GROUP)
+                .map(|group| (group.describe(), group.topics.clone(), group.hash))
         };
         assert_eq!(state(&world.reloaded()), state(&world.machine), "seed {seed}");
-        let exists = |id| TOPICS.iter().any(|it| world.topic_id(it) == Some(id));
+        let exists = |id| TOPICS.iter().any(|name| world.topic_id(name) == Some(id));
         self.stored.retain(|key, _| exists(key.topic));
         let group = world.machine.shares.by_id.get(GROUP);
         let used_bytes = world.share_limits.used_bytes.load(Ordering::Relaxed);
-        assert_eq!(used_bytes, group.map_or(0, |it| it.charged_bytes), "seed {seed}");
+        assert_eq!(used_bytes, group.map_or(0, |group| group.charged_bytes), "seed {seed}");
         let Some(group) = group else { return assert!(self.stored.is_empty(), "seed {seed}") };
-        assert!(self.stored.keys().all(|it| group.topics.contains_key(&it.topic)), "seed {seed}");
-        let assigned = group.members.values().flat_map(|it| &it.current.assigned);
-        for (id, partitions) in assigned.filter(|it| exists(it.0)) {
-            let has_state = |it: &i32| self.stored.contains_key(&group.key(*id, *it));
+        assert!(self.stored.keys().all(|key| group.topics.contains_key(&key.topic)), "seed {seed}");
+        let assigned = group.members.values().flat_map(|member| &member.current.assigned);
+        for (id, partitions) in assigned.filter(|(id, _)| exists(*id)) {
+            let has_state = |partition: &i32| self.stored.contains_key(&group.key(*id, *partition));
             assert!(partitions.iter().all(has_state), "seed {seed}");
         }
     }
@@ -131,11 +139,11 @@ impl History {
             for member in MEMBERS {
                 let beat = self.world.share_beat(member, 0, &TOPICS).expect("it joins");
                 for (id, partitions) in beat.assignment.expect("it has joined") {
-                    assigned.extend(partitions.into_iter().map(|it| (id, it)));
+                    assigned.extend(partitions.into_iter().map(|partition| (id, partition)));
                 }
             }
         }
-        let count: u32 = TOPICS.iter().map(|it| self.world.topics_count(it)).sum();
+        let count: u32 = TOPICS.iter().map(|name| self.world.topics_count(name)).sum();
         assert_eq!(u32::try_from(assigned.len()), Ok(count), "seed {}", self.seed);
     }
 }

@@ -84,7 +84,7 @@ fn context(settings: &GroupSettings, topics: &TopicTable, limits: &ShareLimits) 
     }
 }
 
-/// What stands in the log.
+/// An entry of the log. A marker says whether its producer's transaction commits.
 #[derive(Clone, Debug)]
 pub enum Logged {
     Record(Record, Origin),
@@ -144,7 +144,7 @@ impl World {
         machine
     }
 
-    /// The server was killed and starts again.
+    /// Simulates a crash and a restart of the server.
     pub fn restart(&mut self) {
         self.machine = self.reloaded();
         self.task = None;
@@ -152,7 +152,7 @@ impl World {
         self.take(output);
     }
 
-    /// A topic is made, or has so many partitions from now on.
+    /// Creates a topic, or changes its number of partitions.
     pub fn set_topic(&mut self, name: &str, partitions: u32) {
         self.topics.set(name, partitions);
         self.machine.configure(&context(&self.settings, &self.topics, &self.share_limits));
@@ -181,17 +181,20 @@ impl World {
         }
     }
 
+    /// Appends the output's writes to the log, and stores its task and its responses.
     pub fn take(&mut self, output: GroupOutput) {
         for write in output.writes {
             let logged: Vec<Logged> = match write {
                 Write::Records(records) => {
-                    records.into_iter().map(|it| Logged::Record(it, Origin::Own)).collect()
+                    records.into_iter().map(|record| Logged::Record(record, Origin::Own)).collect()
                 }
                 Write::Transactional { producer_id, records, .. } => {
                     let origin = Origin::Transaction(producer_id);
-                    let logged = records.into_iter().map(|it| Logged::Record(it, origin));
+                    let logged = records.into_iter().map(|record| Logged::Record(record, origin));
                     let logged: Vec<_> = logged.collect();
-                    logged.iter().for_each(|it| replay(&mut self.machine, 0, it));
+                    for entry in &logged {
+                        replay(&mut self.machine, 0, entry);
+                    }
                     logged
                 }
                 Write::Marker(marker) => {
@@ -227,7 +230,7 @@ impl World {
         self.responses.remove(&ticket).expect("an answer at once")
     }
 
-    /// Time goes on, and whatever is due on the way happens.
+    /// Advances the clock, and handles the timers that expire on the way.
     pub fn wait(&mut self, ms: i64) {
         let end = Timestamp(self.now.0 + ms);
         while let Some(due) = self.machine.deadline().filter(|due| *due <= end) {
@@ -310,14 +313,15 @@ impl World {
         }))
     }
 
-    /// Dynamic members in one generation, the leader first.
+    /// Forms a stable group of dynamic members, and returns their responses, the leader's first.
     pub fn stable(&mut self, count: usize) -> Vec<Joined> {
         let ids: Vec<String> = (0..count).map(|_| self.new_id()).collect();
         let tickets: Vec<Ticket> = ids.iter().map(|id| self.join(id)).collect();
         self.wait(6_000);
-        let mut joined: Vec<Joined> = tickets.into_iter().map(|it| self.joined(it)).collect();
-        joined.sort_by_key(|it| it.member != it.leader);
-        let syncs: Vec<Ticket> = joined.iter().rev().map(|it| self.sync(it)).collect();
+        let mut joined: Vec<Joined> =
+            tickets.into_iter().map(|ticket| self.joined(ticket)).collect();
+        joined.sort_by_key(|response| response.member != response.leader);
+        let syncs: Vec<Ticket> = joined.iter().rev().map(|response| self.sync(response)).collect();
         for ticket in syncs {
             self.synced(ticket).expect("an assignment");
         }
@@ -347,7 +351,7 @@ impl World {
             offsets: vec![new_offset("flights", 0, offset)],
         };
         match self.ask(Request::Commit(commit)) {
-            GroupResponse::Commit(outcomes) => outcomes.and_then(|it| it[0]),
+            GroupResponse::Commit(outcomes) => outcomes.and_then(|per_offset| per_offset[0]),
             other => panic!("{other:?} is no answer to a commit"),
         }
     }
@@ -361,7 +365,7 @@ impl World {
         match self.ask(Request::Fetch(fetch)) {
             GroupResponse::Fetch(Ok(mut fetched)) => {
                 let committed = fetched.remove(0).committed;
-                committed.map(|it| it.map(|it| it.offset))
+                committed.map(|stored| stored.map(|committed| committed.offset))
             }
             other => panic!("{other:?} is no answer to a fetch"),
         }
@@ -403,7 +407,7 @@ pub fn marker(producer_id: ProducerId, commits: bool) -> Marker {
     }
 }
 
-/// What a consumer of these topics says about itself.
+/// The metadata of a classic consumer that subscribes to these topics.
 pub fn subscription(topics: &[&str]) -> Bytes {
     let mut bytes = vec![0, 0];
     bytes.extend_from_slice(&i32::try_from(topics.len()).expect("few").to_be_bytes());

@@ -199,7 +199,8 @@ fn publish(out: &Path, figures: &[Value]) -> String {
     let command = format!("bench-harness figures --quick --without-kafka --out {name}");
     record(&out.join("run-figures"), figures, &command, json!([]));
     let lines = [2, 3, 4].map(|number| {
-        let place = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": number,
+        let place = json!({"experiment": "costs", "engine": "uring", "tier": "device",
+            "round": number,
             "file_system": "xfs", "title": "TLS", "columns": ["case", "MB/s"], "text": "TLS: So.",
             "rows": [["on", number.to_string()]]});
         ["table", "note"].map(|kind| format!("{{\"kind\":{kind:?},{}\n", &place.to_string()[1..]))

@@ -95,7 +95,7 @@ pub(super) struct ConflictFile {
 
 impl ConflictFile {
     /// Opens and scans a conflict file. Fails if the file is damaged or has no entries.
-    pub fn open(files: &mut Files<'_>, file_name: &str) -> Result<ConflictFile, JournalError> {
+    pub fn read(files: &mut Files<'_>, file_name: &str) -> Result<ConflictFile, JournalError> {
         let path = files.directory.join(file_name);
         let disk_error = |error| JournalError::disk(&path, error);
         let length = files.disk.length(&files.directory, file_name).map_err(|error| {
@@ -269,7 +269,7 @@ fn move_to_quarantine_file(
     let folder_error = |error| JournalError::replay(&conflict.file, folder, error);
     let conflict_file_name = conflict.file.file_name().unwrap_or_default().to_string_lossy();
     let ConflictFile { mut source, first_offset, .. } =
-        ConflictFile::open(files, &conflict_file_name)?;
+        ConflictFile::read(files, &conflict_file_name)?;
 
     // The quarantine begins with the entry that contains the conflict's offset. The folder already
     // has the entries before that one.

@@ -279,7 +279,7 @@ impl Replay {
     ) -> Result<(), JournalError> {
         let disk_error = |error| JournalError::disk(&self.root, error);
         let ConflictFile { mut source, name, first_offset, entry_count } =
-            ConflictFile::open(files, file_name)?;
+            ConflictFile::read(files, file_name)?;
         let OpenJournal { file, path } = source.journal.clone();
         let folders = Folders::read(files, &[name.partition].into()).map_err(disk_error)?;
         let folder = folders.find(name, &path)?.map(Path::to_owned);

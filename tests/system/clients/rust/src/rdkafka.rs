@@ -30,7 +30,8 @@ fn number(partition: usize) -> i32 {
 }
 
 fn as_sent(message: &BorrowedMessage<'_>) -> Outcome<Sent> {
-    let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8(bytes.to_vec())).transpose();
+    let text =
+        |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8(bytes.to_vec())).transpose();
     let header = message.headers().map(|headers| headers.get(0).value);
     Ok(Sent {
         partition: usize::try_from(message.partition())?,
@@ -138,7 +139,11 @@ impl Run {
         let received = self.read(&consumer, sent.len() - 60)?;
         self.report.same("consume by assignment", &sent[60..], &received);
         let mut times = TopicPartitionList::new();
-        times.add_partition_offset(&topic, 2, Offset::Offset(sent[400 * PARTITIONS + 2].time - 1))?;
+        times.add_partition_offset(
+            &topic,
+            2,
+            Offset::Offset(sent[400 * PARTITIONS + 2].time - 1),
+        )?;
         let found = consumer.offsets_for_times(times, PATIENCE)?;
         let offset = found.elements()[0].offset();
         self.report.equal("the offset at a time", offset, Offset::Offset(400));

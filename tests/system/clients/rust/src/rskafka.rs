@@ -114,7 +114,11 @@ async fn bounds(client: &Client, report: &mut Report) -> Outcome<()> {
     report.equal("a fetch below the log start is refused", below.is_err(), true);
     client.controller_client()?.delete_topic(&topic, TIMEOUT_MS).await?;
     let topics = client.list_topics().await?;
-    report.equal("a deleted topic is gone", topics.iter().any(|listed| listed.name == topic), false);
+    report.equal(
+        "a deleted topic is gone",
+        topics.iter().any(|listed| listed.name == topic),
+        false,
+    );
     Ok(())
 }
 

@@ -1,5 +1,7 @@
-//! One shard's share of the broker: its partitions, the image that clients are shown, the way to
-//! the controller.
+//! One shard's part of the broker: its partitions, the image that it shows to clients, and its link
+//! to the controller.
+//!
+//! An *image* is an immutable version of the metadata: topics, partitions, settings and ACLs.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -51,105 +53,108 @@ use crate::wire::error::ErrorCode;
 use crate::wire::text::InvalidIds;
 use crate::wire::topics::TopicKey;
 
-/// How long a request waits for the controller before it says REQUEST_TIMED_OUT.
+/// The time after which a request that waits for the controller gets REQUEST_TIMED_OUT.
 pub const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The partitions of one topic that are open on this shard, by number.
-type Own = FxHashMap<PartitionId, Partition>;
+type OpenPartitions = FxHashMap<PartitionId, Partition>;
 
 /// Carries out what a coordinator has decided, once its records are durable.
 pub type OnEffect<F = Effect> = fn(&Rc<BrokerShard>, PartitionId, F);
 
-/// How a shard reaches the rest of the broker.
+/// A shard's links to the rest of the broker.
 pub struct Links {
-    /// To the controller.
+    /// The controller's mailbox.
     pub controller: Mailbox<ControllerCommand>,
-    /// To the other shards.
+    /// The channel to the other shards.
     pub channel: Rc<Channel<Message>>,
-    /// To the service that writes transaction markers.
+    /// Calls the service that writes transaction markers.
     pub on_effect: OnEffect,
-    /// To the service that changes the state of share groups.
+    /// Calls the service that changes the state of share groups.
     pub on_task: OnEffect<Arc<StateTask>>,
 }
 
-/// One shard's share of the broker; lives on the shard's thread.
+/// One shard's part of the broker. It lives on the shard's thread.
 pub struct BrokerShard {
-    /// Which shard this is.
+    /// The shard's number.
     pub shard: usize,
-    /// What all shards know.
+    /// The state that all shards share.
     pub shared: Arc<Shared>,
     /// The shard's engine.
     pub engine: Engine,
     /// The shard's coordinators.
     pub coordinators: Coordinators,
-    /// The share-partitions that it leads.
+    /// The share-partitions that the shard leads.
     pub shares: SharePartitions,
-    /// The way to the other shards.
+    /// Makes calls to the other shards.
     pub peers: Peers,
-    /// How the shard's replicas follow their leaders.
+    /// The follower that copies the shard's replicas from their leaders.
     pub replication: Replication,
-    /// The partitions that it leads in a cluster.
+    /// The partitions that the shard leads in a cluster.
     pub(super) leaderships: Leaderships,
-    /// How far the stop has come.
+    /// The shard's phase in the server's stop.
     pub stopping: Stopping,
+    /// The image that clients see.
     image: RefCell<Arc<Image>>,
-    /// The settings with what was changed at run time.
+    /// The settings, including the changes that were made at run time.
     config: RefCell<Arc<ServerConfig>>,
-    partitions: RefCell<FxHashMap<TopicId, Own>>,
+    partitions: RefCell<FxHashMap<TopicId, OpenPartitions>>,
     controller: Mailbox<ControllerCommand>,
-    /// The way to a cluster's controllers.
+    /// Sends requests to a cluster's controllers.
     pub(crate) controller_calls: ControllerCalls,
-    /// The way to its other brokers.
+    /// Sends requests to a cluster's other brokers.
     pub broker_calls: BrokerCalls,
-    serving: Cell<bool>,
-    told_serving: Notify,
+    is_serving: Cell<bool>,
+    began_serving: Notify,
     /// Held while this shard asks for more producer ids.
     asking_for_ids: Mutex<()>,
+    /// Limits the rate of the log lines that clients cause.
     complaints: Complaints,
-    /// Which clients have a quota.
+    /// The cache of the clients' quotas.
     pub(crate) limits: RefCell<Limits>,
-    /// What the authorizer has decided.
+    /// The cache of the authorizer's decisions.
     pub(crate) decisions: RefCell<Cache>,
-    /// Which denials were logged lately.
+    /// The denials that were logged lately.
     pub(crate) denials: RefCell<Denials>,
-    /// What clients fetch.
+    /// The fetch sessions.
     pub(crate) sessions: RefCell<Sessions>,
-    /// The batches that its partitions have refused.
+    /// The batches of idempotent producers that were refused before they reached a log.
     pub(crate) sequence_gaps: RefCell<SequenceGaps>,
     /// Memory for the next responses to Produce.
     pub(crate) spare: RefCell<BytesMut>,
     /// Room for the partitions of Fetch requests.
     pub(crate) fetch_memory: FetchMemory,
-    /// The turn of large requests.
+    /// Has one permit, so that large requests are decoded one at a time.
     pub(crate) large_requests: Semaphore,
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
-    /// In a cluster: the replicas that are closed or failed.
+    /// The replicas that are closed or failed. Only a cluster's member has any.
     pub replicas: Replicas,
     /// Held while durable points of this shard are written.
     pub(crate) checkpoint_writes: Mutex<()>,
-    /// Partitions that are there and could not be opened, with the reason.
+    /// The partitions that exist and could not be opened, with the reason.
     unopened: RefCell<BTreeMap<PartitionKey, String>>,
 }
 
 impl BrokerShard {
-    /// A shard that knows no topic yet.
+    /// Creates a shard that knows no topic yet.
     pub fn new(
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
         Links { controller, channel, on_effect, on_task }: Links,
     ) -> Rc<BrokerShard> {
-        let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
-        let partitions = shared.config.memory.limit(MemoryUse::SessionPartitions, PARTITIONS_MAX);
+        let sessions_max = usize_of(u64::from(shared.config.fetch_sessions_max));
+        let session_partitions_max =
+            shared.config.memory.limit(MemoryUse::SessionPartitions, PARTITIONS_MAX);
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|broker| BrokerShard {
             coordinators: Coordinators::new(
                 &shared.config,
                 &shared.coordinator_memory,
-                bind(broker.clone(), on_effect),
-                bind(broker.clone(), on_task),
-                has_min_isr(broker.clone()),
+                bind_to_shard(broker.clone(), on_effect),
+                bind_to_shard(broker.clone(), on_task),
+                min_isr_check(broker.clone()),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             replication: Replication::new(&shared.config),
@@ -168,14 +173,14 @@ impl BrokerShard {
             controller,
             controller_calls: ControllerCalls::default(),
             broker_calls: BrokerCalls::default(),
-            serving: Cell::new(false),
-            told_serving: Notify::new(),
+            is_serving: Cell::new(false),
+            began_serving: Notify::new(),
             asking_for_ids: Mutex::default(),
             complaints: Complaints::default(),
             limits: RefCell::default(),
             decisions: RefCell::new(Cache::new(&TopicId::random().0)),
             denials: RefCell::default(),
-            sessions: RefCell::new(Sessions::within(slots, partitions)),
+            sessions: RefCell::new(Sessions::within(sessions_max, session_partitions_max)),
             sequence_gaps: RefCell::default(),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
@@ -194,29 +199,31 @@ impl BrokerShard {
     /// The newest image that any shard may show. All shards prepare an image before one shows it,
     /// so this image explains another shard's refusal even if this shard still shows the last one.
     pub(crate) fn newest_image(&self) -> Arc<Image> {
-        self.openings.images().1
+        let (_, newest) = self.openings.images();
+        newest
     }
 
-    /// The shown image's ACLs, without a write to the reference count that all shards share.
+    /// The ACLs of the shown image. Unlike [`Self::image`], this does not write to the reference
+    /// count that all shards share.
     pub(crate) fn acls(&self) -> Ref<'_, Acls> {
         Ref::map(self.image.borrow(), |image| image.acls())
     }
 
-    /// The shown image's version, without such a write.
+    /// The version of the shown image. This does not write to the shared reference count.
     pub(crate) fn image_version(&self) -> u64 {
         self.image.borrow().version
     }
 
-    /// What this broker is for a partition, without such a write either.
+    /// This broker's role for a partition. This does not write to the shared reference count.
     pub(crate) fn role(&self, topic: &Topic, partition: PartitionId) -> Role {
         self.image.borrow().role(topic, partition, self.shared.node)
     }
 
-    /// A partition as Kafka names it.
-    pub(crate) fn partition_name(&self, (topic, partition): Id) -> String {
-        match self.image.borrow().topic_by_id(topic) {
-            Some(known) => format!("{}-{partition}", known.name),
-            None => format!("{topic}-{partition}"),
+    /// The name of a partition in Kafka's form. The topic's id stands in for an unknown name.
+    pub(crate) fn partition_name(&self, (topic_id, partition): Id) -> String {
+        match self.image.borrow().topic_by_id(topic_id) {
+            Some(topic) => format!("{}-{partition}", topic.name),
+            None => format!("{topic_id}-{partition}"),
         }
     }
 
@@ -225,7 +232,7 @@ impl BrokerShard {
         self.config.borrow().clone()
     }
 
-    /// Settings that were changed at run time take effect.
+    /// Applies settings that were changed at run time.
     pub(crate) fn set_config(&self, config: ServerConfig) {
         self.engine.core().reconfigure_cleaner(config.cleaner.share(self.shared.shards));
         if self.shard == 0
@@ -236,7 +243,7 @@ impl BrokerShard {
         *self.config.borrow_mut() = Arc::new(config);
     }
 
-    /// The partition goes by the topic's configs from now on.
+    /// Applies the topic's current configs to a partition.
     pub(crate) fn reconfigure(&self, partition: &Partition, topic: &Topic) {
         let config = self.config_of(topic);
         if partition.config() != config {
@@ -247,7 +254,8 @@ impl BrokerShard {
 
     /// Tells the partition's log how its topic uses the bucket.
     pub(crate) fn follow_tiering(&self, partition: &Partition, topic: &Topic) {
-        let usage = match TopicConfigs::new(&self.config()).tiering(&topic.overrides) {
+        let tiering = TopicConfigs::new(&self.config()).tiering(&topic.overrides);
+        let usage = match tiering {
             _ if topic.name.is_internal() => RemoteUse::Off,
             Tiering::On(_) if self.shared.tier.is_some() => RemoteUse::Uploading,
             Tiering::On(_) | Tiering::ReadOnly => RemoteUse::ReadOnly,
@@ -258,53 +266,55 @@ impl BrokerShard {
         }
     }
 
+    /// The config of a topic's logs: the broker's defaults with the topic's overrides.
     pub(crate) fn config_of(&self, topic: &Topic) -> LogConfig {
-        protect(&topic.name, TopicConfigs::new(&self.config()).resolve(&topic.overrides))
+        let config = TopicConfigs::new(&self.config()).resolve(&topic.overrides);
+        protect(&topic.name, config)
     }
 
-    /// Milliseconds since the broker started, for what is only compared.
+    /// The milliseconds since the broker started. They serve as a monotonic clock.
     pub(crate) fn uptime_ms(&self) -> u64 {
         u64::try_from(self.shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Has the coordinators follow the image that is shown and the partitions that are open.
+    /// Loads and unloads coordinators to match the shown image and the open partitions.
     pub(crate) fn update_coordinators(&self) {
         let config = &self.config();
         let node = self.shared.node;
         let image = self.image();
-        self.coordinators
-            .follow(config, node, &image, |topic, number| self.open_partition(topic, number));
+        let open_partition = |topic, number| self.open_partition(topic, number);
+        self.coordinators.follow(config, node, &image, open_partition);
     }
 
     /// Waits until all shards know the topics.
     pub async fn served(&self) {
-        while !self.serving.get() {
-            self.told_serving.notified().await;
+        while !self.is_serving.get() {
+            self.began_serving.notified().await;
         }
     }
 
-    /// Clients may come.
+    /// Begins to serve clients.
     pub fn serve(&self) {
-        self.serving.set(true);
-        self.told_serving.notify_waiters();
+        self.is_serving.set(true);
+        self.began_serving.notify_waiters();
     }
 
     /// Whether clients are served.
     pub fn is_serving(&self) -> bool {
-        self.serving.get()
+        self.is_serving.get()
     }
 
-    /// Clients see this image from here on.
+    /// Makes this the image that clients see.
     pub(crate) fn show(&self, image: Arc<Image>) {
         *self.image.borrow_mut() = image;
     }
 
-    /// A partition that is open on this shard.
+    /// Returns a partition if it is open on this shard. This opens nothing.
     pub(crate) fn open_partition(&self, topic: TopicId, number: PartitionId) -> Option<Partition> {
         self.partitions.borrow().get(&topic)?.get(&number).cloned()
     }
 
-    /// Wakes a partition in the fetch sessions that have parked it.
+    /// Wakes a partition in the fetch sessions that have parked it because it had no news.
     pub(crate) fn notify_subscribers(&self, (topic, number): Id) {
         if let Some(partition) = self.open_partition(topic, number) {
             partition.notify_subscribers();
@@ -312,29 +322,33 @@ impl BrokerShard {
     }
 
     /// The partitions of a topic that are open on this shard.
-    pub(crate) fn open_partitions(&self, topic: TopicId) -> Option<Ref<'_, Own>> {
-        Ref::filter_map(self.partitions.borrow(), |it| it.get(&topic)).ok()
+    pub(crate) fn open_partitions(&self, topic: TopicId) -> Option<Ref<'_, OpenPartitions>> {
+        Ref::filter_map(self.partitions.borrow(), |by_topic| by_topic.get(&topic)).ok()
     }
 
-    /// Prefetches for the next two appends, each given by its partition and its size.
-    pub(crate) fn prefetch(&self, next: impl Iterator<Item = (Id, usize)>) {
+    /// Prefetches memory for the next two appends. Each is given by its partition and its size.
+    pub(crate) fn prefetch(&self, mut appends: impl Iterator<Item = (Id, usize)>) {
         let partitions = self.partitions.borrow();
-        for (((topic, number), bytes), is_next) in next.zip([true, false]) {
-            match partitions.get(&topic).and_then(|own| own.get(&number)) {
-                Some(partition) if is_next => partition.prefetch_tail(bytes),
-                Some(partition) => partition.prefetch(),
-                None => {}
-            }
+        let find = |(topic, number): Id| partitions.get(&topic)?.get(&number);
+
+        let Some((next, bytes)) = appends.next() else { return };
+        if let Some(partition) = find(next) {
+            partition.prefetch_tail(bytes);
+        }
+
+        let Some((after_next, _)) = appends.next() else { return };
+        if let Some(partition) = find(after_next) {
+            partition.prefetch();
         }
     }
 
-    /// Clients find the partition from here on.
+    /// Adds an open partition, so that clients find it.
     pub(crate) fn keep(&self, topic: TopicId, number: PartitionId, partition: Partition) {
         self.partitions.borrow_mut().entry(topic).or_default().insert(number, partition);
     }
 
-    /// Remembers whether a partition could be opened; a later topic may have the name of one that
-    /// could not.
+    /// Remembers whether a partition could be opened. A success clears an earlier failure, because
+    /// a new topic may have the name of one that could not be opened.
     pub(crate) fn note_opening(&self, key: &PartitionKey, failure: Option<&String>) {
         let mut unopened = self.unopened.borrow_mut();
         match failure {
@@ -343,12 +357,12 @@ impl BrokerShard {
         };
     }
 
-    /// Why a partition that is there could not be opened; `None` when it could.
+    /// The reason why an existing partition could not be opened, or `None` if it has not failed.
     pub(crate) fn unopened(&self, key: &PartitionKey) -> Option<String> {
         self.unopened.borrow().get(key).cloned()
     }
 
-    /// Takes a topic's partitions out: clients no longer find them.
+    /// Takes a topic's partitions out, so that clients no longer find them.
     pub(crate) fn take(&self, topic: TopicId) -> impl Iterator<Item = (PartitionId, Partition)> {
         self.partitions.borrow_mut().remove(&topic).into_iter().flatten()
     }
@@ -356,21 +370,21 @@ impl BrokerShard {
     /// Takes one partition out, so that clients no longer find it.
     pub(crate) fn take_one(&self, (topic, number): Id) -> Option<Partition> {
         let mut partitions = self.partitions.borrow_mut();
-        let own = partitions.get_mut(&topic)?;
-        let taken = own.remove(&number);
-        if own.is_empty() {
+        let of_topic = partitions.get_mut(&topic)?;
+        let partition = of_topic.remove(&number);
+        if of_topic.is_empty() {
             partitions.remove(&topic);
         }
-        taken
+        partition
     }
 
     /// The topic that a request names.
     ///
     /// # Errors
-    /// UNKNOWN_TOPIC_OR_PARTITION or UNKNOWN_TOPIC_ID; NOT_LEADER_OR_FOLLOWER while the broker is
-    /// starting, so that the client asks again.
+    /// UNKNOWN_TOPIC_OR_PARTITION or UNKNOWN_TOPIC_ID. While the broker is starting the error is
+    /// NOT_LEADER_OR_FOLLOWER, so that the client asks again.
     pub fn topic(&self, key: &TopicKey) -> Result<Arc<Topic>, ErrorCode> {
-        if !self.serving.get() {
+        if !self.is_serving.get() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let image = self.image.borrow();
@@ -382,83 +396,96 @@ impl BrokerShard {
         }
     }
 
-    /// Asks the controller for topics; every one is answered.
+    /// Asks the controller to create topics. Returns an outcome for each, in the same order.
     pub async fn create_topics(&self, topics: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
         let count = topics.len();
-        let order = |response| ControllerCommand::CreateTopics { topics, response };
-        self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
+        let command = |response| ControllerCommand::CreateTopics { topics, response };
+        self.ask_controller(command).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
-    /// Asks the controller to delete topics; every one is answered.
+    /// Asks the controller to delete topics. Returns an outcome for each, in the same order.
     pub async fn delete_topics(
         &self,
         topics: Vec<TopicId>,
         author: Author,
     ) -> Vec<Result<(), Refusal>> {
         let count = topics.len();
-        let order = |response| ControllerCommand::DeleteTopics { topics, author, response };
-        self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
+        let command = |response| ControllerCommand::DeleteTopics { topics, author, response };
+        self.ask_controller(command).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
-    /// Asks the controller for changes, or only whether they could be made; every one is answered.
+    /// Asks the controller to make changes, or with `is_trial` only to validate them. Returns an
+    /// outcome for each, in the same order.
     pub async fn change(&self, changes: Vec<Decide>, is_trial: bool) -> Vec<Result<(), Refusal>> {
         let count = changes.len();
         if count == 0 {
             return Vec::new();
         }
-        let order = |response| ControllerCommand::Change { changes, is_trial, response };
-        self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
+        let command = |response| ControllerCommand::Change { changes, is_trial, response };
+        self.ask_controller(command).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
-    /// Asks the controller for one change, whose decision has something to tell beside its records.
+    /// Asks the controller for one change, and returns the value that `decide` has computed along
+    /// with the change's records.
     pub(crate) async fn change_and_tell<T: Send + 'static>(
         &self,
         decide: impl FnOnce(&Image) -> Result<(Vec<MetadataRecord>, T), Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let change = move |image: &Image| {
-            let (records, outcome) = decide(image)?;
-            drop(tell.send(outcome));
+            let (records, value) = decide(image)?;
+            drop(sender.send(value));
             Ok(records)
         };
-        self.change(vec![Box::new(change)], false).await.remove(0)?;
-        Ok(told.await.expect("what was made was decided"))
+
+        let is_trial = false;
+        let mut outcomes = self.change(vec![Box::new(change)], is_trial).await;
+        outcomes.remove(0)?;
+        Ok(receiver.await.expect("what was made was decided"))
     }
 
-    /// Has the checkpoint files written, and waits until they are durable.
+    /// Asks the controller to write the checkpoint files, and waits until they are durable.
     pub(crate) async fn checkpoint(&self) -> Result<(), Refusal> {
-        self.ask(|response| ControllerCommand::Checkpoint { response }).await?
+        self.ask_controller(|response| ControllerCommand::Checkpoint { response }).await?
     }
 
-    /// Has the controller change nothing until the result is dropped.
+    /// Keeps the controller from changing anything until the returned sender is dropped.
     pub(crate) async fn hold_controller(&self) -> Result<oneshot::Sender<()>, Refusal> {
-        self.ask(|response| ControllerCommand::Hold { response }).await
+        self.ask_controller(|response| ControllerCommand::Hold { response }).await
     }
 
-    /// A producer id that nobody has had.
+    /// Returns a producer id that has never been given out.
     ///
     /// # Errors
-    /// When the controller can't reserve more.
+    /// The current block of ids is used up, and the controller can't reserve another.
     pub async fn new_producer_id(&self) -> Result<ProducerId, Refusal> {
         let deadline = tokio::time::Instant::now() + PRODUCER_ID_WAIT_MAX;
-        let _alone = self.asking_for_ids.lock().await;
-        let at_hand = || self.shared.producer_ids.lock().expect("nobody panics with it");
-        let mut block = loop {
-            if let Some(block) = Some(at_hand()).filter(|it| it.next < it.end) {
-                break block;
+        let _guard = self.asking_for_ids.lock().await;
+        loop {
+            if let Some(id) = self.take_producer_id() {
+                return Ok(id);
             }
-            // Of two shards that ask at once, the later one's block stays.
-            let fresh = self.more_producer_ids(deadline).await?;
-            *at_hand() = fresh;
-        };
+            // If two shards ask at once, the block that arrives later replaces the other.
+            let new_block = self.more_producer_ids(deadline).await?;
+            *self.shared.producer_ids.lock().expect("nobody panics with it") = new_block;
+        }
+    }
+
+    /// Takes the next id of the current block, unless the block is used up.
+    fn take_producer_id(&self) -> Option<ProducerId> {
+        let mut block = self.shared.producer_ids.lock().expect("nobody panics with it");
+        if block.end <= block.next {
+            return None;
+        }
         let id = block.next;
         block.next += 1;
+
         if let Some(cluster) = &self.shared.cluster
             && block.end - block.next == PRODUCER_IDS_LOW
         {
             self.controller_calls.allocate_ahead(cluster, self.shared.node);
         }
-        Ok(ProducerId(id))
+        Some(ProducerId(id))
     }
 
     async fn more_producer_ids(
@@ -466,14 +493,15 @@ impl BrokerShard {
         deadline: tokio::time::Instant,
     ) -> Result<ProducerIdBlock, Refusal> {
         let Some(cluster) = self.shared.cluster.as_deref() else {
-            return self.ask(|response| ControllerCommand::ProducerIds { response }).await?;
+            let command = |response| ControllerCommand::ProducerIds { response };
+            return self.ask_controller(command).await?;
         };
-        // Boxed, since the state of a call is large and every request's future would carry it.
         let node = self.shared.node;
+        // The future is boxed, because it is large and every request's future would contain it.
         Box::pin(self.controller_calls.allocate_producer_ids(cluster, node, deadline)).await
     }
 
-    /// Writes a line about a client's fault, within the limit.
+    /// Logs a line about a client's fault, unless too many such lines have been logged lately.
     pub fn log_client_fault(&self, line: impl FnOnce() -> String) {
         self.complaints.write(Instant::now(), line);
     }
@@ -493,30 +521,32 @@ impl BrokerShard {
         self.complaints.warn_rarely(Instant::now(), &line);
     }
 
-    /// Writes a line about what clients do again and again in good faith, once a minute.
+    /// Logs, at most once a minute, a line about something that correct clients do repeatedly.
     pub fn log_once_a_minute(&self, line: impl FnOnce() -> String) {
         self.complaints.write_rarely(Instant::now(), line);
     }
 
-    async fn ask<T>(
+    /// Sends a command to the controller, and waits for the response. `new_command` builds the
+    /// command around the sender of that response.
+    async fn ask_controller<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<T>) -> ControllerCommand,
+        new_command: impl FnOnce(oneshot::Sender<T>) -> ControllerCommand,
     ) -> Result<T, Refusal> {
-        let (response, answered) = oneshot::channel();
-        let stopping =
-            || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
-        let order = order(response);
-        let needed = if matches!(order, ControllerCommand::ProducerIds { .. }) {
-            1
-        } else {
-            self.shared.shards
-        };
-        if let Some(shard) = (0..needed).find(|it| self.peers.is_unresponsive(*it)) {
+        let (sender, receiver) = oneshot::channel();
+        let command = new_command(sender);
+
+        // A block of producer ids needs only shard 0, where the controller runs.
+        let is_for_ids = matches!(command, ControllerCommand::ProducerIds { .. });
+        let mut needed_shards = if is_for_ids { 0..1 } else { 0..self.shared.shards };
+        if let Some(shard) = needed_shards.find(|&shard| self.peers.is_unresponsive(shard)) {
             let message = format!("shard {shard} doesn't answer; nothing was changed");
             return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
         }
-        self.controller.send(order).await.map_err(|_| stopping())?;
-        match tokio::time::timeout(CONTROLLER_WAIT_MAX, answered).await {
+
+        let stopping =
+            || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
+        self.controller.send(command).await.map_err(|_| stopping())?;
+        match tokio::time::timeout(CONTROLLER_WAIT_MAX, receiver).await {
             Ok(response) => response.map_err(|_| stopping()),
             Err(_) => Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
@@ -526,7 +556,8 @@ impl BrokerShard {
     }
 }
 
-fn bind<F>(broker: Weak<BrokerShard>, on_effect: OnEffect<F>) -> impl Fn(PartitionId, F) {
+/// Returns a callback that calls `on_effect` with the shard, as long as the shard exists.
+fn bind_to_shard<F>(broker: Weak<BrokerShard>, on_effect: OnEffect<F>) -> impl Fn(PartitionId, F) {
     move |partition, effect| {
         if let Some(broker) = broker.upgrade() {
             on_effect(&broker, partition, effect);
@@ -534,8 +565,10 @@ fn bind<F>(broker: Weak<BrokerShard>, on_effect: OnEffect<F>) -> impl Fn(Partiti
     }
 }
 
-fn has_min_isr(broker: Weak<BrokerShard>) -> impl Fn(TopicId, PartitionId) -> bool {
+/// Returns a callback that says whether a partition has `min.insync.replicas` in its ISR.
+fn min_isr_check(broker: Weak<BrokerShard>) -> impl Fn(TopicId, PartitionId) -> bool {
     move |topic, number| {
-        broker.upgrade().is_some_and(|it| it.check_min_isr(it.location_of(topic, number)).is_ok())
+        let Some(broker) = broker.upgrade() else { return false };
+        broker.check_min_isr(broker.location_of(topic, number)).is_ok()
     }
 }

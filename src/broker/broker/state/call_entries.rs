@@ -15,7 +15,7 @@ use crate::wire::versions::api::{
     WRITE_SHARE_GROUP_STATE as WRITE,
 };
 
-/// The outcome when the broker has not answered. It may have acted all the same.
+/// The outcome when the other broker has not responded. That broker may still have acted.
 pub const UNANSWERED: ErrorCode = ErrorCode::NetworkException;
 
 /// A part of a request to another broker.
@@ -29,7 +29,7 @@ pub trait CallEntry: Sized + 'static {
     const NAME: &'static str;
     /// Names the connections in their client id.
     const PURPOSE: &'static str;
-    /// The sum of the sizes in a request with more than one entry.
+    /// The limit on the sum of the entries' sizes. A request with a single entry may exceed it.
     const SIZE_MAX: usize;
 
     /// The entry's id.
@@ -42,10 +42,10 @@ pub trait CallEntry: Sized + 'static {
     fn send(
         entries: Vec<Self>,
         peer: &Peer,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Vec<Self::Outcome>, ClientError>>;
 
-    /// Whether this broker lacks the right to send the request.
+    /// Whether the outcome says that this broker lacks the right to send the request.
     fn is_denied(outcome: &Self::Outcome) -> bool;
 }
 
@@ -77,15 +77,20 @@ impl<E: TxnEntry + 'static> CallEntry for E {
     async fn send(
         entries: Vec<E>,
         peer: &Peer,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Vec<ErrorCode>>, ClientError> {
-        let response = peer.call(&TxnRequest(&entries), limit).await?;
-        let code = |entry: &E, partition: &TopicPartition| match &response {
+        let response = peer.call(&TxnRequest(&entries), timeout).await?;
+
+        let code_of = |entry: &E, partition: &TopicPartition| match &response {
             Ok(transactions) => error_of(transactions.get(&entry.key()), partition),
             Err(code) => *code,
         };
-        let codes = |entry: &E| entry.partitions().iter().map(|it| code(entry, it)).collect();
-        Ok(entries.iter().map(codes).collect())
+        let mut outcomes = Vec::with_capacity(entries.len());
+        for entry in &entries {
+            let codes = entry.partitions().iter().map(|partition| code_of(entry, partition));
+            outcomes.push(codes.collect());
+        }
+        Ok(outcomes)
     }
 
     fn is_denied(codes: &Vec<ErrorCode>) -> bool {
@@ -106,7 +111,7 @@ impl CallEntry for StateEntry {
     }
 
     fn size(&self) -> usize {
-        /// So many of the largest states fit into a response.
+        /// The number of states that fit into one response if each has the largest size.
         const READS_MAX: usize = 16;
         match &self.operation {
             StateOperation::Write(change) => 1 + change.batches.len(),
@@ -118,7 +123,7 @@ impl CallEntry for StateEntry {
     async fn send(
         entries: Vec<StateEntry>,
         peer: &Peer,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<StateOutcome>, ClientError> {
         let group = entries[0].key.group.clone();
         let items = entries.into_iter().map(|StateEntry { key, operation }| Item {
@@ -127,21 +132,30 @@ impl CallEntry for StateEntry {
             value: operation,
         });
         let request = &ShareStateRequest { group, items: items.collect(), has_empty_topic: false };
+
         let mut response = match request.items[0].value {
             StateOperation::Initialize(_) => {
-                peer.call(&StateCall::<INITIALIZE>(request), limit).await
+                peer.call(&StateCall::<INITIALIZE>(request), timeout).await?
             }
-            StateOperation::Read(_) => peer.call(&StateCall::<READ>(request), limit).await,
-            StateOperation::Write(_) => peer.call(&StateCall::<WRITE>(request), limit).await,
-            StateOperation::Delete => peer.call(&StateCall::<DELETE>(request), limit).await,
-            StateOperation::Summarize => peer.call(&StateCall::<SUMMARY>(request), limit).await,
-        }?;
-        let outcomes = request.items.iter().map(|sent| {
-            let at =
-                response.iter().position(|it| (it.topic, it.number) == (sent.topic, sent.number));
-            response.swap_remove(at.ok_or(UNANSWERED)?).value
-        });
-        Ok(outcomes.collect())
+            StateOperation::Read(_) => peer.call(&StateCall::<READ>(request), timeout).await?,
+            StateOperation::Write(_) => peer.call(&StateCall::<WRITE>(request), timeout).await?,
+            StateOperation::Delete => peer.call(&StateCall::<DELETE>(request), timeout).await?,
+            StateOperation::Summarize => peer.call(&StateCall::<SUMMARY>(request), timeout).await?,
+        };
+
+        // The response may list the partitions in any order, or leave some out.
+        let mut outcomes = Vec::with_capacity(request.items.len());
+        for sent in &request.items {
+            let index = response.iter().position(|received| {
+                received.topic == sent.topic && received.number == sent.number
+            });
+            let outcome = match index {
+                Some(index) => response.swap_remove(index).value,
+                None => Err(UNANSWERED),
+            };
+            outcomes.push(outcome);
+        }
+        Ok(outcomes)
     }
 
     fn is_denied(outcome: &StateOutcome) -> bool {
@@ -151,5 +165,6 @@ impl CallEntry for StateEntry {
 
 fn error_of(errors: Option<&PartitionErrors>, partition: &TopicPartition) -> ErrorCode {
     let key = (StrBytes::from_string(partition.topic.to_string()), partition.partition);
-    errors.and_then(|it| it.get(&key)).copied().unwrap_or(UNANSWERED)
+    let code = errors.and_then(|errors| errors.get(&key));
+    code.copied().unwrap_or(UNANSWERED)
 }

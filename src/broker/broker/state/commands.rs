@@ -1,4 +1,5 @@
-//! What shards and the control thread tell each other. Nothing of the data path travels here.
+//! The commands that the shards, the controller and the control thread send to each other. The data
+//! path does not use them.
 
 use std::sync::Arc;
 
@@ -15,57 +16,56 @@ use crate::log::{JournalError, RecoveryReport};
 use crate::shard::{JournalFile, ShardStats};
 use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
-/// What a change means for the image as it is when its turn comes: the records that make it, or why
-/// it can't be.
+/// Decides a change against the image that is current when the controller gets to it. Returns the
+/// records that make the change, or the reason why it is refused.
 pub type Decide = Box<dyn FnOnce(&Image) -> Result<Vec<MetadataRecord>, Refusal> + Send>;
 
-/// To the controller, which lives on shard 0. It takes one order after the other, so that of two
-/// equal ones the second finds what the first has done.
+/// A command to the controller, which lives on shard 0. The controller carries out one command at a
+/// time, so the second of two equal commands finds what the first has done.
 pub enum ControllerCommand {
-    /// Make topics; every topic is answered, in the same order.
+    /// Creates topics.
     CreateTopics {
-        /// Which ones.
+        /// The topics to create.
         topics: Vec<NewTopic>,
-        /// Where the responses go.
+        /// Receives an outcome for each topic, in the same order.
         response: oneshot::Sender<Vec<Result<Arc<Topic>, Refusal>>>,
     },
-    /// Delete topics; every topic is answered, in the same order.
+    /// Deletes topics.
     DeleteTopics {
-        /// Which ones.
+        /// The topics to delete.
         topics: Vec<TopicId>,
-        /// Who has asked.
+        /// The client that has asked, for the audit log.
         author: Author,
-        /// Where the responses go.
+        /// Receives an outcome for each topic, in the same order.
         response: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },
-    /// Make changes, each of them as a whole or not at all; every one is answered, in the same
-    /// order.
+    /// Changes the metadata. Each change is made as a whole or not at all.
     Change {
-        /// Which ones.
+        /// The changes to make.
         changes: Vec<Decide>,
-        /// Only say whether they could be made.
+        /// Whether the changes are only validated.
         is_trial: bool,
-        /// Where the responses go.
+        /// Receives an outcome for each change, in the same order.
         response: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },
-    /// Write the checkpoint files now.
+    /// Writes the checkpoint files now.
     Checkpoint {
-        /// Hears when they are durable.
+        /// Receives the outcome when the files are durable.
         response: oneshot::Sender<Result<(), Refusal>>,
     },
-    /// Change nothing for a moment, so that the metadata log and the folders agree for a backup.
+    /// Pauses all changes, so that the metadata log and the folders agree for a backup.
     Hold {
-        /// Gets what ends the hold when it is dropped.
+        /// Receives a sender. The pause ends when that sender is dropped.
         response: oneshot::Sender<oneshot::Sender<()>>,
     },
-    /// Reserve a block of producer ids for a shard.
+    /// Reserves a block of producer ids for a shard.
     ProducerIds {
-        /// Where the block goes.
+        /// Receives the block.
         response: oneshot::Sender<Result<ProducerIdBlock, Refusal>>,
     },
-    /// Nothing; it tells a stop that the orders before it are over.
+    /// Does nothing. A stop uses it to learn that all earlier commands have been carried out.
     Drain {
-        /// Dropped then.
+        /// The controller drops this sender when it gets to the command.
         response: std::sync::mpsc::Sender<()>,
     },
 }
@@ -73,80 +73,82 @@ pub enum ControllerCommand {
 /// Producer ids that may be given out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ProducerIdBlock {
-    /// The next one to give out.
+    /// The next id to give out.
     pub next: i64,
-    /// The first one that belongs to somebody else.
+    /// The first id that is not in the block.
     pub end: i64,
 }
 
-/// To a shard.
+/// A command to a shard.
 pub enum ShardCommand {
-    /// Open the commit journal; the first order, where there is one.
+    /// Opens the commit journal. If there is a journal, this is the first command.
     Journal {
-        /// Made ready.
+        /// The journal's file, which has been prepared.
         file: JournalFile,
-        /// Told how it went.
+        /// Receives the outcome.
         response: std::sync::mpsc::Sender<Result<(), JournalError>>,
     },
-    /// Follow an image by one phase.
+    /// Applies one phase of a new image.
     Publish {
         /// The image.
         image: Arc<Image>,
-        /// How far.
+        /// The phase to apply.
         phase: Phase,
-        /// Told when all partitions of this shard have followed.
+        /// Receives the outcome when the phase has been applied to all partitions of the shard.
         response: oneshot::Sender<Applied>,
     },
-    /// The controller's last word at the start: topics are known, clients may come.
+    /// Begins to serve clients. The controller sends it at the end of the start, when the topics
+    /// are known.
     Serve,
-    /// What the checkpoint files need.
+    /// Asks for the state of the partitions, for the checkpoint files.
     Report {
-        /// Where it goes.
+        /// Receives a report for each partition.
         response: oneshot::Sender<Vec<PartitionReport>>,
     },
-    /// Its counters and histograms.
+    /// Asks for the shard's counters and histograms.
     Stats {
-        /// Where it goes.
+        /// Receives the counters and histograms.
         response: oneshot::Sender<ShardStats>,
     },
-    /// Something that takes no time, and so waits for no other order.
+    /// Runs a closure that returns at once. It does not wait for earlier commands to finish.
     Look(Message),
-    /// Let due answers leave and close everything in order; the thread's result says how it went.
+    /// Sends the responses that are due, and closes everything in order. The shard's thread returns
+    /// the outcome.
     Stop,
 }
 
-/// Any shard may be asked for any partition, so none shows a topic before all have their part of
-/// it.
+/// A step in publishing an image. Any shard may be asked for any partition, so no shard shows a
+/// topic before all shards have prepared their partitions of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// New partitions are opened or made, new settings taken.
+    /// The shard opens or creates its new partitions, and applies new settings.
     Prepare,
-    /// Clients see the image; partitions that it lacks are retired.
+    /// Clients see the image. The partitions that it lacks are retired.
     Show,
 }
 
-/// How a shard followed an image.
+/// The outcome of applying an image on one shard.
 #[derive(Default, Debug)]
 pub struct Applied {
     /// Topics that found records without a topic id in the place of a partition.
     pub adopting: Vec<TopicId>,
-    /// Partitions whose log has a newer leader epoch than the image: recovery bumped it.
+    /// Partitions whose log has a newer leader epoch than the image, because recovery raised it.
     pub epochs: Vec<(TopicId, PartitionId, LeaderEpoch)>,
     /// Partitions that should be there and are not, with the reason.
     pub failed: Vec<(TopicId, PartitionId, String)>,
 }
 
-/// A partition that was opened, with what was found.
+/// A partition that was opened, with the report of its recovery.
 pub type Opened = (PartitionKey, RecoveryReport);
 
-/// How a shard stopped.
+/// The outcome of stopping one shard.
 #[derive(Default, Debug)]
 pub struct Closed {
-    /// For the checkpoint files.
+    /// The state of the partitions, for the checkpoint files.
     pub reports: Vec<PartitionReport>,
-    /// Why partitions could not be closed; empty after a clean stop.
+    /// The reasons why partitions could not be closed. It is empty after a clean stop.
     pub failed: Vec<String>,
-    /// How many still wait for their recovery.
+    /// The number of partitions that still wait for their recovery.
     pub unrecovered: usize,
     /// Whether staged batches were dropped, so that no partition could be closed.
     pub has_dropped_batches: bool,

@@ -19,47 +19,49 @@ use crate::units::BrokerId;
 use crate::wire::cluster::{AllocateProducerIds, Call};
 use crate::wire::error::ErrorCode;
 
-/// Requests that one shard has forwarded and that are not answered yet. Others wait for their turn.
+/// The most forwarded requests that one shard has in flight. Further requests wait.
 pub const FORWARDED_MAX: usize = 4;
 
-/// How long a producer waits for an id before it is told to ask again.
+/// The time after which a producer that waits for an id is told to ask again.
 pub const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The next block is asked for when so many producer ids are left: a tenth of one, as in Kafka.
+/// The next block of producer ids is requested when this many are left. That is a tenth of a block,
+/// as in Kafka.
 pub const PRODUCER_IDS_LOW: i64 = 100;
 
-/// Unused in standalone mode.
+/// A shard's connections to the controller. They are unused in standalone mode.
 pub struct ControllerCalls {
-    /// For the requests of administrators, and for topics that are created automatically.
+    /// The connections for administrative requests, and for creating topics automatically.
     pub forwarded: Connections,
     /// The topics that are being created automatically.
     pub creating: RefCell<HashSet<TopicName>>,
-    /// The internal topics for which there are too few brokers, as the log has said.
+    /// The internal topics for which a shortage of brokers has already been logged.
     pub lacking_brokers: RefCell<HashSet<TopicName>>,
-    /// Apart, so that no slow administrative request holds up producers.
+    /// Producer ids have their own connection, so that no slow administrative request holds up
+    /// producers.
     producer_ids: Rc<Connections>,
 }
 
 /// Connections to the active controller, made when they are first needed.
 pub struct Connections {
     idle: RefCell<Vec<ControllerClient>>,
-    turns: Semaphore,
+    /// Has a permit for each request that may be in flight.
+    permits: Semaphore,
 }
 
 impl Default for ControllerCalls {
     fn default() -> ControllerCalls {
-        let of = |count| Connections { idle: RefCell::default(), turns: Semaphore::new(count) };
         ControllerCalls {
-            forwarded: of(FORWARDED_MAX),
+            forwarded: Connections::new(FORWARDED_MAX),
             creating: RefCell::default(),
             lacking_brokers: RefCell::default(),
-            producer_ids: Rc::new(of(1)),
+            producer_ids: Rc::new(Connections::new(1)),
         }
     }
 }
 
 impl ControllerCalls {
-    /// A block of ids that no other broker has.
+    /// Returns a block of producer ids that no other broker has.
     ///
     /// # Errors
     /// COORDINATOR_LOAD_IN_PROGRESS, after which producers ask again, as in Kafka.
@@ -76,7 +78,8 @@ impl ControllerCalls {
         }
     }
 
-    /// Gets the next block in the background. If that fails, it is asked for when it is needed.
+    /// Requests the next block in the background. If that fails, the block is requested again when
+    /// it is needed.
     pub fn allocate_ahead(&self, cluster: &Arc<Membership>, broker: BrokerId) {
         if cluster.spare_producer_ids().is_some() {
             return;
@@ -93,6 +96,11 @@ impl ControllerCalls {
 }
 
 impl Connections {
+    fn new(connections_max: usize) -> Connections {
+        Connections { idle: RefCell::default(), permits: Semaphore::new(connections_max) }
+    }
+
+    /// Asks the controller for a block of producer ids.
     async fn allocate(
         &self,
         cluster: &Membership,
@@ -111,23 +119,24 @@ impl Connections {
     /// Sends a request to the active controller. Nothing is sent after the deadline.
     ///
     /// # Errors
-    /// REQUEST_TIMED_OUT with the reason. The request may have taken effect all the same.
+    /// REQUEST_TIMED_OUT with the reason. The request may still have taken effect.
     pub async fn call<C: Call>(
         &self,
         cluster: &Membership,
         request: &C,
         deadline: Instant,
     ) -> Result<C::Response, Refusal> {
-        let late = |why: String| Refusal::new(ErrorCode::RequestTimedOut, why);
-        let turn = timeout_at(deadline, self.turns.acquire()).await;
-        let left = deadline.saturating_duration_since(Instant::now());
-        if turn.is_err() || left.is_zero() {
-            return Err(late("the controller has not answered earlier requests".to_owned()));
+        let timed_out = |why: String| Refusal::new(ErrorCode::RequestTimedOut, why);
+        let permit = timeout_at(deadline, self.permits.acquire()).await;
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if permit.is_err() || time_left.is_zero() {
+            return Err(timed_out("the controller has not answered earlier requests".to_owned()));
         }
+
         let idle = self.idle.borrow_mut().pop();
         let mut client = idle.unwrap_or_else(|| ControllerClient::new(cluster.controllers.clone()));
-        let response = client.call(request, left).await;
+        let response = client.call(request, time_left).await;
         self.idle.borrow_mut().push(client);
-        response.map_err(|error| late(error.to_string()))
+        response.map_err(|error| timed_out(error.to_string()))
     }
 }

@@ -1,7 +1,8 @@
-//! Whether a member's disk hangs, and who leads meanwhile.
+//! Tracks whether the disk of a cluster's member hangs, and which brokers lead meanwhile.
 //!
-//! The shards change their image together, so one that waits for the disk keeps all on an old one.
-//! During a hang the others therefore look at the observer's image to resign and to direct clients.
+//! The shards change their image together, so one shard that waits for the disk keeps all of them
+//! on an old image. During a hang the others therefore use the image of the observer, which follows
+//! the cluster's metadata log, to resign and to direct clients.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
 use crate::units::LeaderEpoch;
 
-/// Written by the thread `cluster`, and read by the shards and the monitor.
+/// The thread `cluster` writes this state. The shards and the monitor read it.
 #[derive(Default)]
 pub struct DiskState {
     is_hung: watch::Sender<bool>,
@@ -31,6 +32,7 @@ impl DiskState {
         self.is_hung.send_replace(is_hung);
     }
 
+    /// Subscribes to the start and the end of hangs.
     pub(crate) fn hangs(&self) -> watch::Receiver<bool> {
         self.is_hung.subscribe()
     }
@@ -39,21 +41,29 @@ impl DiskState {
         self.image.send_replace(Some(image));
     }
 
+    /// Subscribes to the images that arrive during hangs.
     pub(crate) fn images(&self) -> watch::Receiver<Option<Arc<Image>>> {
         self.image.subscribe()
     }
 
     /// Whether this leader epoch of a partition has ended during a hang.
-    pub(crate) fn has_ended(&self, (topic, number): Id, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn has_ended(&self, (topic_id, number): Id, epoch: LeaderEpoch) -> bool {
         let image = self.image.borrow();
-        Some(epoch) < image.as_ref().and_then(|it| it.topic_by_id(topic)?.leader_epoch(number))
+        let Some(image) = image.as_ref() else { return false };
+        let Some(topic) = image.topic_by_id(topic_id) else { return false };
+        topic.leader_epoch(number).is_some_and(|newest_epoch| epoch < newest_epoch)
     }
 }
 
 impl BrokerShard {
     /// The image from which clients learn of leaders and coordinators.
     pub(crate) fn image_for_clients(&self) -> Arc<Image> {
-        let hung = self.shared.cluster.as_ref().filter(|it| it.disk.is_hung());
-        hung.and_then(|it| it.disk.image.borrow().clone()).unwrap_or_else(|| self.image())
+        if let Some(cluster) = &self.shared.cluster
+            && cluster.disk.is_hung()
+            && let Some(image) = cluster.disk.image.borrow().clone()
+        {
+            return image;
+        }
+        self.image()
     }
 }

@@ -1,5 +1,6 @@
-//! The records that share groups have given up on a shard: their counts, and the offsets that the
-//! log has yet to name. Without dead letters, those lines are the only way to find a lost job.
+//! Tracks the records that share groups have given up on a shard: their counts, and the offsets
+//! that the server's log has yet to name. Without a dead-letter topic, those log lines are the only
+//! way to find a lost job.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,25 +12,25 @@ use tokio::sync::Notify;
 use crate::coordinator::share::{GivenUp, GivenUpCause, RangeMap, ShareKey};
 use crate::units::Offset;
 
-/// The ranges of offsets that may wait for the log. Further records are only counted.
+/// The most ranges of offsets that wait to be logged. Further records are only counted.
 const UNLOGGED_RANGES_MAX: usize = 10_000;
-/// The ranges of offsets in one line of the log.
+/// The most ranges of offsets in one line of the log.
 const RANGES_PER_LINE_MAX: usize = 200;
-/// The groups that have counts of their own. The others are counted under the empty name.
+/// The most groups that have counts of their own. The others are counted under the empty name.
 const COUNTED_GROUPS_MAX: usize = 4_000;
-/// So many bytes of a group's id count as a further group.
+/// A long group id counts as one more group for each multiple of this size.
 const GROUP_BYTES_PER_PLACE: usize = 256;
 
 /// The numbers of records that a group has given up.
 #[derive(Clone, Copy, Default)]
 pub struct GivenUpCounts {
-    /// Their last attempt has failed.
+    /// The records whose last delivery attempt has failed.
     pub delivery_limit: u64,
-    /// Retention or DeleteRecords has removed them.
+    /// The records that retention or DeleteRecords has removed.
     pub deleted: u64,
 }
 
-/// The offsets of one line have the share-partition and the cause in common.
+/// The share-partition and the cause that the offsets of one log line have in common.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub key: ShareKey,
@@ -39,7 +40,7 @@ pub(crate) struct Subject {
 /// The content of one line of the log.
 pub(crate) enum Line {
     Offsets(Subject, Vec<Range<Offset>>),
-    /// The number of records whose offsets found no room.
+    /// The number of records whose offsets were not kept, because too many ranges were waiting.
     Unnamed(u64),
 }
 
@@ -49,6 +50,7 @@ pub(crate) struct GivenUpRecords {
     /// Wakes the task that writes the lines.
     pub added: Notify,
     counts: RefCell<BTreeMap<Arc<str>, GivenUpCounts>>,
+    /// The part of [`COUNTED_GROUPS_MAX`] that is used.
     counted_places: Cell<usize>,
     unlogged: RefCell<BTreeMap<Subject, RangeMap<()>>>,
     unlogged_ranges: Cell<usize>,
@@ -58,16 +60,17 @@ pub(crate) struct GivenUpRecords {
 }
 
 impl GivenUpRecords {
-    pub fn add(&self, key: &ShareKey, all: Vec<GivenUp>) {
-        for GivenUp { offsets, cause } in all {
+    pub fn add(&self, key: &ShareKey, given_up: Vec<GivenUp>) {
+        for GivenUp { offsets, cause } in given_up {
             let records = offsets.end - offsets.start;
             self.count(&key.group, cause, records);
             if self.unlogged_ranges.get() < UNLOGGED_RANGES_MAX {
                 let mut unlogged = self.unlogged.borrow_mut();
                 let ranges = unlogged.entry(Subject { key: key.clone(), cause }).or_default();
-                let others = self.unlogged_ranges.get() - ranges.count();
+                // The new range may merge with its neighbours, so the subject is counted anew.
+                let ranges_of_others = self.unlogged_ranges.get() - ranges.count();
                 ranges.set(offsets, ());
-                self.unlogged_ranges.set(others + ranges.count());
+                self.unlogged_ranges.set(ranges_of_others + ranges.count());
             } else {
                 self.unnamed_records.update(|sum| sum.saturating_add(records));
             }
@@ -80,22 +83,27 @@ impl GivenUpRecords {
         self.counts.borrow().clone()
     }
 
-    /// Takes the next line for the log. The number of unnamed records follows each round.
+    /// Takes the next line for the log. After each round through the subjects, one line gives the
+    /// number of unnamed records.
     pub fn take_line(&self) -> Option<Line> {
         let mut unlogged = self.unlogged.borrow_mut();
-        let last = self.last_logged.take();
-        let later = last.and_then(|last| {
+        let mut next_in_round = None;
+        if let Some(last) = self.last_logged.take() {
             let mut later = unlogged.range((Bound::Excluded(last), Bound::Unbounded));
-            later.next().map(|(subject, _)| subject.clone())
-        });
-        if later.is_none() && self.unnamed_records.get() != 0 {
-            let line = Line::Unnamed(self.unnamed_records.take());
-            return Some(line);
+            next_in_round = later.next().map(|(subject, _)| subject.clone());
         }
-        let subject = later.or_else(|| unlogged.keys().next().cloned())?;
+        let subject = match next_in_round {
+            Some(subject) => subject,
+            None if self.unnamed_records.get() != 0 => {
+                let records = self.unnamed_records.take();
+                return Some(Line::Unnamed(records));
+            }
+            None => unlogged.keys().next()?.clone(),
+        };
+
         let ranges = unlogged.get_mut(&subject)?;
-        let first = ranges.iter().take(RANGES_PER_LINE_MAX);
-        let offsets = Vec::from_iter(first.map(|(offsets, ())| offsets));
+        let offsets: Vec<_> =
+            ranges.iter().take(RANGES_PER_LINE_MAX).map(|(range, ())| range).collect();
         for range in &offsets {
             ranges.remove(range.clone());
         }
@@ -108,17 +116,18 @@ impl GivenUpRecords {
     }
 
     fn count(&self, group: &Arc<str>, cause: GivenUpCause, records: u64) {
-        let mut counts = self.counts.borrow_mut();
-        let places = self.counted_places.get() + 1 + group.len() / GROUP_BYTES_PER_PLACE;
-        let name = if counts.contains_key(group) {
+        let mut by_group = self.counts.borrow_mut();
+        let places_with_group = self.counted_places.get() + 1 + group.len() / GROUP_BYTES_PER_PLACE;
+        let name = if by_group.contains_key(group) {
             group.clone()
-        } else if places <= COUNTED_GROUPS_MAX {
-            self.counted_places.set(places);
+        } else if places_with_group <= COUNTED_GROUPS_MAX {
+            self.counted_places.set(places_with_group);
             group.clone()
         } else {
             Arc::default()
         };
-        let counts = counts.entry(name).or_default();
+
+        let counts = by_group.entry(name).or_default();
         let count = match cause {
             GivenUpCause::DeliveryLimit => &mut counts.delivery_limit,
             GivenUpCause::Deleted => &mut counts.deleted,

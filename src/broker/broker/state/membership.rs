@@ -1,4 +1,4 @@
-//! What the shards know of this node's place in a cluster, and what they report to it.
+//! This node's state as a member of a cluster, which the shards read and report to.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -21,28 +21,30 @@ use crate::replica::follower::Throttle;
 use crate::replica::leader::{Change, IsrQueue};
 use crate::units::{BrokerId, Offset};
 
-/// Shared by the shards and the thread that talks to the controllers.
+/// The state that the shards share with the thread that talks to the controllers.
 pub struct Membership {
-    /// Where requests for the active controller go.
+    /// The destination of requests for the active controller.
     pub controllers: Arc<Controllers>,
-    /// For the inter-broker listener of other brokers.
+    /// The security settings for connecting to the inter-broker listener of other brokers.
     pub to_brokers: Security,
-    /// The findings that outlast this run.
+    /// The file with the findings about replicas that must outlast this run.
     pub marks: MarkFile,
-    /// The committed batches that followers have cut.
+    /// The files with committed batches that followers have truncated.
     pub truncated: TruncatedFiles,
     spare_producer_ids: Mutex<Option<ProducerIdBlock>>,
-    /// The retention of the other brokers; `None` until the file is read.
+    /// The retention settings of the other brokers. It is `None` until the survey's file is read.
     pub retention_survey: watch::Sender<Option<RetentionSurvey>>,
     /// The consequence of that survey for this broker's settings.
     pub inherited: watch::Sender<Inherited>,
-    /// The brokers that the survey has asked in vain for longer than a change takes to spread.
+    /// The brokers that have not responded to the survey for longer than a change takes to spread.
     pub overdue_responses: watch::Sender<Vec<BrokerId>>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
+    /// The replicas that are failed or refilling.
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
     /// Whether the data directory's disk hangs.
     pub disk: DiskState,
+    /// See [`Membership::note_loss`].
     has_loss: AtomicBool,
     status: Mutex<MemberStatus>,
     throttle: Mutex<Throttle>,
@@ -51,14 +53,14 @@ pub struct Membership {
     has_isr_change: Notify,
 }
 
-/// For monitoring.
+/// The member's status, for monitoring.
 #[derive(Clone, Default, Debug)]
 pub struct MemberStatus {
     /// Whether the last answered heartbeat said that the node is unfenced.
     pub is_unfenced: bool,
-    /// When a controller last accepted a heartbeat.
+    /// The time at which a controller last accepted a heartbeat.
     pub heartbeat_at: Option<Instant>,
-    /// Why the last heartbeat failed, unless it was accepted.
+    /// The reason why the last heartbeat failed, or `None` if it was accepted.
     pub heartbeat_failure: Option<String>,
     /// The offset after the last metadata record that all shards have applied.
     pub applied_end: Offset,
@@ -67,16 +69,18 @@ pub struct MemberStatus {
 impl Shared {
     /// Whether the partition dates from an old copy of the data directory, and has not caught up.
     pub(crate) fn is_old_copy(&self, key: &PartitionKey) -> bool {
-        self.cluster.as_ref().is_some_and(|it| it.marks.is_old_copy(key))
+        self.cluster.as_ref().is_some_and(|cluster| cluster.marks.is_old_copy(key))
     }
 
-    /// Ends that. The shards' healing tasks save the change.
+    /// Notes that a partition is no longer an old copy. The shards' healing tasks save the change.
     pub(crate) fn clear_old_copy(&self, key: &PartitionKey) {
-        self.cluster.iter().for_each(|it| it.marks.clear(key));
+        if let Some(cluster) = &self.cluster {
+            cluster.marks.clear(key);
+        }
     }
 
-    /// The pause of default retention, unless it may be over in a moment. `config` has the settings
-    /// that apply with `image`.
+    /// Says for which brokers the default retention is paused. A broker that is likely to respond
+    /// to the survey in a moment is left out. `config` has the settings that apply with `image`.
     pub(crate) fn retention_pause(
         &self,
         image: &Image,
@@ -84,18 +88,23 @@ impl Shared {
     ) -> Option<RetentionPause> {
         let cluster = self.cluster.as_ref()?;
         let is_registered = |broker| image.broker(broker).is_some();
-        let mut brokers =
-            cluster.retention_survey.borrow().as_ref()?.awaited(self.node, is_registered);
+        let mut brokers = match &*cluster.retention_survey.borrow() {
+            Some(survey) => survey.awaited(self.node, is_registered),
+            None => return None,
+        };
         let overdue = cluster.overdue_responses.borrow();
         brokers.retain(|broker| overdue.contains(broker) || !is_registered(*broker));
+
         let settings = config.unset_retention();
-        let is_paused = !brokers.is_empty() && !settings.is_empty();
-        is_paused.then_some(RetentionPause { brokers, settings })
+        if brokers.is_empty() || settings.is_empty() {
+            return None;
+        }
+        Some(RetentionPause { brokers, settings })
     }
 }
 
 impl Membership {
-    /// Before the registration.
+    /// Creates the state of a node that has not registered yet.
     pub fn new(controllers: Arc<Controllers>, to_brokers: Security, marks: MarkFile) -> Membership {
         Membership {
             controllers,
@@ -119,18 +128,19 @@ impl Membership {
         }
     }
 
-    /// The block of producer ids that was fetched ahead. Do not hold it across a wait.
+    /// Locks the block of producer ids that was fetched ahead. Do not hold the guard across an
+    /// `.await`.
     pub fn spare_producer_ids(&self) -> MutexGuard<'_, Option<ProducerIdBlock>> {
         self.spare_producer_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The epoch of this node's registration; -1 before it. It changes when the node registers
-    /// anew, so read it for each request.
+    /// The epoch of this node's registration, or -1 before the first. It changes when the node
+    /// registers again, so read it for each request.
     pub fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Acquire)
     }
 
-    /// A controller has accepted a registration.
+    /// Notes that a controller has accepted a registration.
     pub fn note_registration(&self, broker_epoch: i64) {
         self.broker_epoch.store(broker_epoch, Ordering::Release);
     }
@@ -142,8 +152,9 @@ impl Membership {
 
     /// Returns once the controlled shutdown has begun, on any runtime.
     pub async fn shutting_down(&self) {
-        // The sender lives as long as `self`.
-        drop(self.is_shutting_down.subscribe().wait_for(|it| *it).await);
+        let mut receiver = self.is_shutting_down.subscribe();
+        // The wait can't fail, because the sender lives as long as `self`.
+        drop(receiver.wait_for(|&has_begun| has_begun).await);
     }
 
     /// Begins the controlled shutdown.
@@ -151,12 +162,15 @@ impl Membership {
         self.is_shutting_down.send_replace(true);
     }
 
-    /// A replica that is not sound is reported to the controller as lost, so that it is not
-    /// elected. Whoever retires a replica calls it sound.
+    /// Records a replica's health. A replica that is not sound is reported to the controller as
+    /// lost, so that it is not elected. To forget a retired replica, set it to sound.
     pub fn set_health(&self, replica: ReplicaId, health: Health) {
-        self.failed.send_if_modified(|all| match health {
-            Health::Sound => all.remove(&replica).is_some(),
-            Health::Failed | Health::Refilling => all.insert(replica, health) != Some(health),
+        self.failed.send_if_modified(|failed| {
+            let old_health = match health {
+                Health::Sound => failed.remove(&replica),
+                Health::Failed | Health::Refilling => failed.insert(replica, health),
+            };
+            old_health.unwrap_or(Health::Sound) != health
         });
     }
 
@@ -165,29 +179,30 @@ impl Membership {
         self.failed.borrow().contains_key(&replica)
     }
 
-    /// The replicas that are not sound, and their changes.
+    /// Subscribes to the replicas that are not sound.
     pub fn failed(&self) -> watch::Receiver<BTreeMap<ReplicaId, Health>> {
         self.failed.subscribe()
     }
 
-    /// Has the controller asked for a change of an ISR.
+    /// Queues a change of an ISR, which will be sent to the controller.
     pub fn ask_for_isr(&self, change: Change) {
         self.isr_changes().push(change);
         self.has_isr_change.notify_one();
     }
 
-    /// Returns once that has been called since this last returned.
+    /// Waits for a call of [`Membership::ask_for_isr`]. It returns at once if there has been one
+    /// since the last wait.
     pub async fn isr_change_wanted(&self) {
         self.has_isr_change.notified().await;
     }
 
-    /// The undecided changes of all shards. Do not hold it across a wait.
+    /// Locks the undecided changes of all shards. Do not hold the guard across an `.await`.
     pub fn isr_changes(&self) -> MutexGuard<'_, IsrQueue> {
         self.isr_changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A replica lacks records that it may have confirmed to a leader. The node then claims no
-    /// clean stop: neither for the last run, if it is still starting, nor for this one.
+    /// Notes that a replica lacks records that it may have confirmed to a leader. The node then
+    /// claims no clean stop: neither for the last run, if it is still starting, nor for this one.
     pub fn note_loss(&self) {
         self.has_loss.store(true, Ordering::Release);
     }
@@ -197,17 +212,17 @@ impl Membership {
         self.has_loss.swap(false, Ordering::AcqRel)
     }
 
-    /// The throttle of the followers on all shards. Do not hold it across a wait.
+    /// Locks the throttle of all shards' followers. Do not hold the guard across an `.await`.
     pub fn throttle(&self) -> MutexGuard<'_, Throttle> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The throttle of the leaders on all shards. Do not hold it across a wait.
+    /// Locks the throttle of all shards' leaders. Do not hold the guard across an `.await`.
     pub fn leader_throttle(&self) -> MutexGuard<'_, Throttle> {
         self.leader_throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For monitoring. Do not hold it across a wait.
+    /// Locks the status for monitoring. Do not hold the guard across an `.await`.
     pub fn status(&self) -> MutexGuard<'_, MemberStatus> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::logger;
 
-/// How long requests fail before that is worth a warning.
+/// Failures get a warning when they have lasted for this time.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
 /// The failures since the last success.
@@ -30,16 +30,19 @@ impl Outage {
         }
     }
 
-    /// Notes a failure that the operator has to hear of. A series has one warning.
+    /// Notes a failure that the operator has to know of. A series logs at most one warning.
     pub fn warn(&mut self, line: &str) {
         self.began.get_or_insert_with(Instant::now);
-        if !std::mem::replace(&mut self.has_warned, true) {
+        if !self.has_warned {
+            self.has_warned = true;
             logger::warn!("{line}");
         }
     }
 
     /// Notes a success. Returns whether it ends a series of failures.
     pub fn end(&mut self) -> bool {
-        std::mem::take(self).began.is_some()
+        let was_failing = self.began.is_some();
+        *self = Outage::default();
+        was_failing
     }
 }

@@ -1,9 +1,9 @@
 //! Cross-shard calls: a closure runs on the shard that owns a partition or coordinator, and its
 //! result comes back.
 //!
-//! A call owns what it takes along, so nothing mutable is shared. Calls of one shard for
-//! another begin in their order. A shard that is silent for [`SILENCE_MAX`] is unresponsive: its
-//! calls fail, and new ones at once, until it is back.
+//! A call owns its data, so nothing mutable is shared. The calls from one shard to another begin in
+//! the order in which they were made. A shard that is silent for [`SILENCE_MAX`] is *unresponsive*:
+//! the calls that wait for it fail, and new calls fail at once, until it is back.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -20,34 +20,38 @@ use crate::internals::EngineInternals;
 use crate::logger;
 use crate::shard::{Channel, Watchdog, runtime};
 
-/// Longer than any pause of a sound shard, and well within the 30 s that clients wait.
+/// The silence after which a shard is unresponsive. It is longer than any pause of a healthy shard,
+/// and well within the 30 s that clients wait.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// What a shard is sent: something to do on its thread.
+/// A closure that is sent to a shard, and runs on that shard's thread.
 pub type Message = Box<dyn FnOnce(&Rc<BrokerShard>) + Send>;
 
-/// The shard doesn't answer. It may run the call all the same, when it is back.
+/// The other shard does not respond. It may still run the call when it is back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unresponsive;
 
-/// One shard's way to all shards.
+/// Makes calls from one shard to any shard.
 pub struct Peers {
     shard: usize,
     broker: Weak<BrokerShard>,
     pub(crate) channel: Rc<Channel<Message>>,
+    /// All shards by their numbers, including this one.
     peers: Vec<Peer>,
-    tickets: Cell<u64>,
+    /// A ticket is the number that matches an outcome to its call.
+    next_ticket: Cell<u64>,
 }
 
 struct Peer {
     watchdog: Watchdog,
-    /// Looks in a row that found it silent.
-    silent_looks: Cell<u32>,
-    /// Who waits for calls there, by ticket: each a `oneshot::Sender` of its outcome's type.
+    /// The number of consecutive checks that have found the shard silent.
+    silent_checks: Cell<u32>,
+    /// The callers that wait for this shard, by ticket. Each value is a `oneshot::Sender` of the
+    /// call's outcome.
     waiting: RefCell<BTreeMap<u64, Box<dyn Any>>>,
 }
 
-/// The outcome of a call, to come.
+/// The future outcome of a call.
 pub enum Asked<T> {
     /// The call runs on this shard.
     Here(Pin<Box<dyn Future<Output = T>>>),
@@ -58,21 +62,24 @@ pub enum Asked<T> {
 }
 
 impl Peers {
-    /// Those of a shard that is about to be made.
+    /// Creates the peers of a shard that is being constructed.
     pub fn new(
         shard: usize,
         broker: Weak<BrokerShard>,
         channel: Rc<Channel<Message>>,
         watchdogs: &[Watchdog],
     ) -> Peers {
-        let peer =
-            |watchdog| Peer { watchdog, silent_looks: Cell::new(0), waiting: RefCell::default() };
-        let peers = watchdogs.iter().cloned().map(peer).collect();
-        Peers { shard, broker, channel, peers, tickets: Cell::new(0) }
+        let new_peer = |watchdog: &Watchdog| Peer {
+            watchdog: watchdog.clone(),
+            silent_checks: Cell::new(0),
+            waiting: RefCell::default(),
+        };
+        let peers = watchdogs.iter().map(new_peer).collect();
+        Peers { shard, broker, channel, peers, next_ticket: Cell::new(0) }
     }
 
-    /// Has a shard, this one or another, run `call`. Closures are invoked in the order in
-    /// which they were sent; the futures that they return run concurrently.
+    /// Runs `call` on a shard, which may be this one. Closures are invoked in the order in which
+    /// they were sent. The futures that they return run concurrently.
     pub fn ask<T, F>(
         &self,
         shard: usize,
@@ -83,30 +90,34 @@ impl Peers {
         F: Future<Output = T> + 'static,
     {
         if shard == self.shard {
-            return Asked::Here(Box::pin(call(self.broker.upgrade().expect("it owns its peers"))));
+            let broker = self.broker.upgrade().expect("it owns its peers");
+            return Asked::Here(Box::pin(call(broker)));
         }
         if self.peers[shard].is_unresponsive() {
             return Asked::Unsent;
         }
+
+        let ticket = self.next_ticket.get();
+        self.next_ticket.set(ticket + 1);
         let (sender, receiver) = oneshot::channel::<T>();
-        let asker = self.shard;
-        let ticket = self.tickets.replace(self.tickets.get() + 1);
         self.peers[shard].waiting.borrow_mut().insert(ticket, Box::new(sender));
-        self.tell(shard, move |broker| {
-            let running = call(broker.clone());
-            let broker = broker.clone();
+
+        let calling_shard = self.shard;
+        self.tell(shard, move |callee| {
+            let future = call(callee.clone());
+            let callee = callee.clone();
             runtime::spawn(async move {
-                let outcome = running.await;
-                broker
-                    .peers
-                    .tell(asker, move |broker| broker.peers.peers[shard].answered(ticket, outcome));
+                let outcome = future.await;
+                callee.peers.tell(calling_shard, move |caller| {
+                    caller.peers.peers[shard].deliver(ticket, outcome);
+                });
             });
         });
         Asked::There(receiver)
     }
 
-    /// As [`Peers::ask`] of another shard, for a call that may wait for long: it is dropped
-    /// there when this future is dropped here.
+    /// Like [`Peers::ask`], for a call to another shard that may wait for long. Dropping the
+    /// returned future also drops the call on that shard.
     ///
     /// # Errors
     /// [`Unresponsive`].
@@ -122,17 +133,24 @@ impl Peers {
         if self.peers[shard].is_unresponsive() {
             return Err(Unresponsive);
         }
-        let (wanted, unwanted) = oneshot::channel();
-        let mut cancel = CancelOnDrop { peers: self, shard, wanted: Some(wanted) };
-        let asked = self.ask(shard, |broker| async move {
-            tokio::select! { biased; _ = unwanted => None, outcome = call(broker) => Some(outcome) }
-        });
-        let outcome = asked.await?;
-        cancel.wanted = None;
+
+        let (cancel_sender, cancelled) = oneshot::channel();
+        let mut guard = CancelOnDrop { peers: self, shard, cancel_sender: Some(cancel_sender) };
+        let cancellable_call = |broker| async move {
+            tokio::select! {
+                biased;
+                _ = cancelled => None,
+                outcome = call(broker) => Some(outcome),
+            }
+        };
+        let outcome = self.ask(shard, cancellable_call).await?;
+
+        // The call has ended, so the guard need not send a message.
+        guard.cancel_sender = None;
         outcome.ok_or(Unresponsive)
     }
 
-    /// Has another shard do something that needs no response.
+    /// Runs a closure on another shard, without waiting for it.
     pub fn tell(&self, shard: usize, message: impl FnOnce(&Rc<BrokerShard>) + Send + 'static) {
         self.channel.send(shard, Box::new(message));
     }
@@ -142,38 +160,42 @@ impl Peers {
         self.peers[shard].is_unresponsive()
     }
 
-    /// Waits until these shards have opened all that this one has sent them, or are unresponsive.
+    /// Waits until these shards have received all messages that this shard has sent them, or are
+    /// unresponsive.
     pub async fn caught_up(&self, shards: impl Iterator<Item = usize>) {
-        for asked in Vec::from_iter(shards.map(|shard| self.ask(shard, |_| async {}))) {
-            let _ = asked.await;
+        let empty_calls: Vec<_> = shards.map(|shard| self.ask(shard, |_| async {})).collect();
+        for call in empty_calls {
+            let _ = call.await;
         }
     }
 }
 
-/// Cancels a call by a message. Dropping its sender here would wake the other shard directly,
-/// bypassing the channel.
+/// Cancels a call by sending `cancel_sender` to the other shard, which drops it. Dropping it here
+/// would wake the other shard directly, bypassing the channel.
 struct CancelOnDrop<'a> {
     peers: &'a Peers,
     shard: usize,
-    wanted: Option<oneshot::Sender<()>>,
+    cancel_sender: Option<oneshot::Sender<()>>,
 }
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(wanted) = self.wanted.take() {
-            self.peers.tell(self.shard, move |_| drop(wanted));
+        if let Some(cancel_sender) = self.cancel_sender.take() {
+            self.peers.tell(self.shard, move |_| drop(cancel_sender));
         }
     }
 }
 
 impl Peer {
-    /// One look is not enough: after a pause of the whole process everybody seems silent.
+    /// One silent check is not enough, because every shard seems silent after a pause of the whole
+    /// process.
     fn is_unresponsive(&self) -> bool {
-        2 <= self.silent_looks.get() && SILENCE_MAX < self.watchdog.silence()
+        2 <= self.silent_checks.get() && SILENCE_MAX < self.watchdog.silence()
     }
 
-    fn answered<T: 'static>(&self, ticket: u64, outcome: T) {
-        // Whoever asked may have been told that the shard is unresponsive, or be gone.
+    /// Passes the outcome of a call to its caller.
+    fn deliver<T: 'static>(&self, ticket: u64, outcome: T) {
+        // The caller may have been told that the shard is unresponsive, or may have given up.
         let Some(waiting) = self.waiting.borrow_mut().remove(&ticket) else { return };
         let sender: Box<oneshot::Sender<T>> = waiting.downcast().expect("a ticket has one type");
         let _ = sender.send(outcome);
@@ -192,32 +214,44 @@ impl<T> Future for Asked<T> {
     }
 }
 
-/// Carries out what other shards ask. Not before this shard serves: a topic that it doesn't show
-/// yet would be taken for a deleted one, and a transaction for finished whose marker is missing.
+/// Runs the calls of other shards, but only once this shard serves. Before that, a topic that the
+/// shard does not show yet would seem deleted, and a transaction would be finished without its
+/// marker.
 pub async fn serve_calls(broker: Rc<BrokerShard>) {
     broker.served().await;
     broker.peers.channel.receive(|message| message(&broker)).await;
 }
 
-/// Gives signs of life, and ends the wait for shards that give none.
+/// Updates this shard's watchdog periodically, and fails the calls to unresponsive shards.
 pub async fn watch(broker: Rc<BrokerShard>) {
-    let Peers { shard: own, peers, .. } = &broker.peers;
+    let this_shard = broker.peers.shard;
+    let peers = &broker.peers.peers;
+    let watchdog = &peers[this_shard].watchdog;
     loop {
-        peers[*own].watchdog.beat();
-        *peers[*own].watchdog.writes() = broker.engine.core().pending_writes.borrow_mut().beat();
+        watchdog.beat();
+        *watchdog.writes() = broker.engine.core().pending_writes.borrow_mut().beat();
+
         for (shard, peer) in peers.iter().enumerate() {
             let is_silent = broker.is_serving() && SILENCE_MAX < peer.watchdog.silence();
-            let looks = if is_silent { peer.silent_looks.get().saturating_add(1) } else { 0 };
-            match (peer.silent_looks.replace(looks), looks) {
-                (1, 2) => logger::error!(
-                    "shard {shard} doesn't answer shard {own}, its disk may hang: requests for its \
-                     partitions and groups are told to try again"
-                ),
-                (2.., 0) => logger::warn!("shard {shard} answers shard {own} again"),
-                _ => {}
+            let earlier_checks = peer.silent_checks.get();
+            if is_silent {
+                peer.silent_checks.set(earlier_checks.saturating_add(1));
+                if earlier_checks == 1 {
+                    logger::error!(
+                        "shard {shard} doesn't answer shard {this_shard}, its disk may hang: \
+                         requests for its partitions and groups are told to try again"
+                    );
+                }
+            } else {
+                peer.silent_checks.set(0);
+                if 2 <= earlier_checks {
+                    logger::warn!("shard {shard} answers shard {this_shard} again");
+                }
             }
+
             if peer.is_unresponsive() {
-                peer.waiting.take();
+                // Dropping the senders fails the calls.
+                drop(peer.waiting.take());
             }
         }
         tokio::time::sleep(Watchdog::EVERY).await;

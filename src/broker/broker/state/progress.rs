@@ -1,11 +1,11 @@
-//! How far a start has come with the partitions that it opens unasked.
+//! Counts the partitions that the start has to open before the broker is ready.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::broker::state::commands::Opened;
 
-/// Told by the shards, asked by whoever waits for the broker to be ready.
+/// The shards update this, and threads that wait for the broker to be ready read it.
 #[derive(Default)]
 pub struct Progress {
     state: Mutex<State>,
@@ -20,33 +20,39 @@ struct State {
 }
 
 impl Progress {
-    /// One more is waited for. All are announced before clients are served.
+    /// Adds a partition to wait for. All are added before clients are served.
     pub fn expect(&self) {
         self.lock().total += 1;
     }
 
-    /// One is over, with what was found if it was opened.
+    /// Notes that a partition's opening has ended. `opened` has the report if a log was opened.
     pub fn done(&self, opened: Option<Opened>) {
         let mut state = self.lock();
         state.done += 1;
-        state.opened.extend(opened);
+        if let Some(opened) = opened {
+            state.opened.push(opened);
+        }
         if state.done == state.total {
             self.all_done.notify_all();
         }
     }
 
-    /// How many are over, of how many.
+    /// Returns the number of openings that have ended, and the number of all openings.
     pub fn counts(&self) -> (usize, usize) {
         let state = self.lock();
         (state.done, state.total)
     }
 
-    /// What was found, once; `None` when not all are over within so long.
-    pub fn wait(&self, patience: Duration) -> Option<Vec<Opened>> {
-        let waited =
-            self.all_done.wait_timeout_while(self.lock(), patience, |it| it.done < it.total);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        (state.done == state.total).then(|| std::mem::take(&mut state.opened))
+    /// Waits until all openings have ended, and takes their reports. Returns `None` after the
+    /// timeout.
+    pub fn wait(&self, timeout: Duration) -> Option<Vec<Opened>> {
+        let is_unfinished = |state: &mut State| state.done < state.total;
+        let wakeup = self.all_done.wait_timeout_while(self.lock(), timeout, is_unfinished);
+        let (mut state, _) = wakeup.unwrap_or_else(PoisonError::into_inner);
+        if state.done != state.total {
+            return None;
+        }
+        Some(std::mem::take(&mut state.opened))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -1,4 +1,4 @@
-//! What a shard of a cluster's member knows of its replicas beyond their open logs.
+//! The state of a shard's replicas in a cluster, apart from their open logs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,41 +9,44 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
 use crate::replica::assignment::Health;
 
-/// Stays empty in standalone mode.
+/// The replicas that are closed, failed or refilling. There are none in standalone mode.
 #[derive(Default)]
 pub struct Replicas {
-    /// Wakes the fetcher: the follower has new facts.
+    /// Wakes the fetcher when the follower has new facts.
     pub(crate) changed: Notify,
     /// The replicas of this shard whose logs are not open.
     pub(crate) closed: RefCell<BTreeMap<Id, Past>>,
     /// The last journal record with batches of a log that was retired or dropped. A replay would
-    /// write them into the replica's next log, so that is opened only after the tail has passed it.
+    /// write those batches into the replica's next log. So that log is opened only after the
+    /// journal's tail has passed the record.
     pub(crate) journaled: RefCell<BTreeMap<Id, u64>>,
+    /// The failed replicas, each with the cause of its failure.
     causes: RefCell<BTreeMap<Id, String>>,
-    /// Those that were cut after a failure, and may lack records that they have confirmed.
+    /// The replicas that were truncated after a failure, and may lack records that they have
+    /// confirmed.
     refilling: RefCell<BTreeSet<Id>>,
     healed: Cell<u64>,
 }
 
-/// How far the checkpoints and the clean marker apply to the folder of a partition that is not
-/// open.
+/// The history of a closed partition. It decides whether the checkpoints and the marker of a clean
+/// stop apply to the partition's folder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Past {
-    /// They don't apply: it was created, or assigned to this node, during this run.
+    /// Neither applies: the partition was created, or assigned to this node, during this run.
     New,
-    /// They all apply: it is as the last run has left it.
+    /// Both apply: the folder is as the last run has left it.
     OfLastRun,
     /// Only the checkpoints apply: a replica's log, or an attempt to open it, has failed.
     Failed,
 }
 
 impl Replicas {
-    /// Why a replica is failed, if it is.
+    /// The cause of a replica's failure, or `None` if the replica is not failed.
     pub fn cause(&self, id: Id) -> Option<String> {
         self.causes.borrow().get(&id).cloned()
     }
 
-    /// How often a failed replica has become fit to follow again.
+    /// The number of times that a failed replica has become fit to follow again.
     pub fn healed(&self) -> u64 {
         self.healed.get()
     }
@@ -68,32 +71,36 @@ impl Replicas {
     }
 
     pub(crate) fn count_healed(&self) {
-        self.healed.update(|it| it + 1);
+        self.healed.update(|count| count + 1);
     }
 }
 
 impl BrokerShard {
-    /// Keeps why a replica is failed, if it is. Says whether it was failed before.
+    /// Records the cause of a replica's failure, or clears the failure if `cause` is `None`.
+    /// Returns whether the replica was failed before.
     pub(crate) fn note_failure(&self, id: Id, cause: Option<String>) -> bool {
-        let before = match cause {
+        let old_cause = match cause {
             Some(cause) => self.replicas.causes.borrow_mut().insert(id, cause),
             None => self.replicas.causes.borrow_mut().remove(&id),
         };
         self.report_health(id);
-        before.is_some()
+        old_cause.is_some()
     }
 
-    /// See [`Health::Refilling`].
+    /// Records whether a replica is [`Health::Refilling`].
     pub(crate) fn note_refilling(&self, id: Id, is_refilling: bool) {
-        match is_refilling {
-            true => self.replicas.refilling.borrow_mut().insert(id),
-            false => self.replicas.refilling.borrow_mut().remove(&id),
-        };
+        if is_refilling {
+            self.replicas.refilling.borrow_mut().insert(id);
+        } else {
+            self.replicas.refilling.borrow_mut().remove(&id);
+        }
         self.report_health(id);
     }
 
     fn report_health(&self, id: Id) {
-        self.shared.cluster.iter().for_each(|it| it.set_health(id, self.replicas.health(id)));
+        if let Some(cluster) = &self.shared.cluster {
+            cluster.set_health(id, self.replicas.health(id));
+        }
         // Consumers may not read from a follower that is not sound.
         self.notify_subscribers(id);
     }

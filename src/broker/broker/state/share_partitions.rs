@@ -1,4 +1,8 @@
-//! The share-partitions that a shard has loaded, within its memory. `shares` works on them.
+//! The share-partitions that a shard has loaded, within its memory limits. The module `shares`
+//! works on them.
+//!
+//! A *share-partition* is the delivery state of one partition for one share group. Its *span* is
+//! the number of offsets that it has in flight, and its *window* is the limit on those.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,15 +23,16 @@ use crate::shard::now;
 use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
 
-/// The share-partitions of a shard, without a memory budget.
+/// The most share-partitions of a shard, if there is no memory budget.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
-/// The offsets that all of them have in flight, without a memory budget.
+/// The most offsets that a shard's share-partitions have in flight, if there is no memory budget.
 const SHARE_OFFSETS_MAX: usize = 10_000_000;
 /// A share-partition may have so many offsets in flight even if the others have used the limit up.
 const SPAN_MIN: u64 = 16;
-/// So many bytes of a group's id count as a further share-partition.
+/// A long group id counts as one more share-partition for each multiple of this size.
 const GROUP_BYTES_PER_PLACE: usize = 2048;
-/// At the limit, share-partitions without locks give way to others at this interval.
+/// At the limit, share-partitions without locks are unloaded to make room, at most once in this
+/// interval.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// The share-partitions of one shard.
@@ -36,10 +41,12 @@ pub struct SharePartitions {
     pub stats: ShareStats,
     pub(crate) given_up: GivenUpRecords,
     loaded: RefCell<BTreeMap<ShareKey, Rc<Loaded>>>,
+    /// The room for further share-partitions, in the unit of [`places`].
     places_left: Cell<usize>,
+    /// The sum of the spans of all share-partitions.
     in_flight: Cell<u64>,
     in_flight_max: u64,
-    swept: Cell<Instant>,
+    last_sweep: Cell<Instant>,
 }
 
 /// The sums of the [`Outcomes`](crate::coordinator::share::Outcomes) on one shard.
@@ -57,11 +64,11 @@ pub struct ShareStats {
 pub struct HeldUp {
     /// The share-partition.
     pub key: ShareKey,
-    /// Its start offset, which is locked.
+    /// The share-partition's start offset, which is locked.
     pub offset: Offset,
     /// The holder of that lock.
     pub member: Arc<str>,
-    /// The number of that delivery.
+    /// The delivery count of the record at that offset.
     pub count: i16,
     /// The time since which this offset is the first in flight.
     pub since: Timestamp,
@@ -77,15 +84,15 @@ pub struct HeldUp {
 pub(crate) struct Loaded {
     pub key: ShareKey,
     pub leader_epoch: LeaderEpoch,
-    /// `None` before it is loaded, and after it is unloaded.
+    /// The state is `None` before it is loaded, and after it is unloaded.
     state: RefCell<Option<SharePartition>>,
     pub stage: Cell<LoadState>,
     /// The reason for which the loading keeps failing while consumers wait for it.
     pub stalled_by: Cell<Option<Stall>>,
-    /// The greatest number among the sessions that have fetched it.
+    /// The greatest number among the sessions that have fetched from the share-partition.
     pub newest_session: Cell<u64>,
     writes: Cell<WriteCounts>,
-    /// Wakes the driver.
+    /// Wakes the driver, which is the task that loads and stores the state.
     pub work: Notify,
     /// Wakes the fetches that wait.
     pub available: Notify,
@@ -100,7 +107,9 @@ pub(crate) struct Loaded {
     pub last_used: Cell<Instant>,
     /// The time of the last comparison with the stored state.
     pub last_compared: Cell<Instant>,
+    /// The time since which the first offset in flight has been the same.
     start_since: Cell<Timestamp>,
+    /// The last time that a record was accepted or rejected without moving the start offset.
     quiet_since: Cell<Timestamp>,
 }
 
@@ -112,11 +121,11 @@ pub(crate) enum LoadState {
     Retrying,
     /// The state is loaded, and records are handed out.
     Ready,
-    /// The shard has forgotten it, and its driver ends.
+    /// The shard has forgotten the share-partition, and the driver ends.
     Unloaded,
 }
 
-/// Why a share-partition cannot be loaded.
+/// The reason why a share-partition cannot be loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stall {
     /// The group has initialized the partition, and the share coordinator has no state for it.
@@ -134,17 +143,15 @@ struct WriteCounts {
 
 impl SharePartitions {
     pub(super) fn new(config: &ServerConfig) -> SharePartitions {
+        let places_max = config.memory.limit(MemoryUse::SharePartitions, SHARE_PARTITIONS_MAX);
         SharePartitions {
             stats: ShareStats::default(),
             given_up: GivenUpRecords::default(),
             loaded: RefCell::default(),
-            places_left: config
-                .memory
-                .limit(MemoryUse::SharePartitions, SHARE_PARTITIONS_MAX)
-                .into(),
+            places_left: Cell::new(places_max),
             in_flight: Cell::new(0),
             in_flight_max: u64_of(config.memory.limit(MemoryUse::ShareLocks, SHARE_OFFSETS_MAX)),
-            swept: Instant::now().into(),
+            last_sweep: Cell::new(Instant::now()),
         }
     }
 
@@ -171,27 +178,27 @@ impl SharePartitions {
     pub(crate) fn of_group(&self, group: &Arc<str>) -> Vec<Rc<Loaded>> {
         let first =
             ShareKey { group: group.clone(), topic: TopicId::ZERO, partition: PartitionId(0) };
-        let all = self.loaded.borrow();
-        let own = all.range(first..).take_while(|(key, _)| key.group == *group);
-        own.map(|(_, loaded)| loaded.clone()).collect()
+        let by_key = self.loaded.borrow();
+        let of_group = by_key.range(first..).take_while(|(key, _)| key.group == *group);
+        of_group.map(|(_, loaded)| loaded.clone()).collect()
     }
 
     /// Adds a share-partition that has yet to be loaded, if there is room.
     pub(crate) fn add(&self, key: ShareKey, leader_epoch: LeaderEpoch) -> Option<Rc<Loaded>> {
         let time = Instant::now();
-        if self.places_left.get() < places(&key) && self.swept.get() + SWEEP_EVERY <= time {
-            self.swept.set(time);
-            let all = Vec::from_iter(self.loaded.borrow().values().cloned());
-            for idle in all.iter().filter(|loaded| loaded.is_at_rest()) {
-                self.unload(idle);
-            }
+        let needed_places = places(&key);
+        if self.places_left.get() < needed_places && self.last_sweep.get() + SWEEP_EVERY <= time {
+            self.last_sweep.set(time);
+            self.unload_all_at_rest();
         }
-        self.places_left.set(self.places_left.get().checked_sub(places(&key))?);
+        let places_left = self.places_left.get().checked_sub(needed_places)?;
+        self.places_left.set(places_left);
+
         let loaded = Rc::new(Loaded {
             key: key.clone(),
             leader_epoch,
             state: RefCell::new(None),
-            stage: LoadState::Loading.into(),
+            stage: Cell::new(LoadState::Loading),
             stalled_by: Cell::new(None),
             newest_session: Cell::new(0),
             writes: Cell::default(),
@@ -199,16 +206,25 @@ impl SharePartitions {
             available: Notify::new(),
             written: Notify::new(),
             reading: Mutex::default(),
-            paused_until: time.into(),
-            narrow_until: time.into(),
-            last_used: time.into(),
-            last_compared: time.into(),
-            start_since: now().into(),
-            quiet_since: now().into(),
+            paused_until: Cell::new(time),
+            narrow_until: Cell::new(time),
+            last_used: Cell::new(time),
+            last_compared: Cell::new(time),
+            start_since: Cell::new(now()),
+            quiet_since: Cell::new(now()),
         });
         let replaced = self.loaded.borrow_mut().insert(key, loaded.clone());
         assert!(replaced.is_none());
         Some(loaded)
+    }
+
+    fn unload_all_at_rest(&self) {
+        let candidates: Vec<_> = self.loaded.borrow().values().cloned().collect();
+        for loaded in &candidates {
+            if loaded.is_at_rest() {
+                self.unload(loaded);
+            }
+        }
     }
 
     /// Takes the state that was loaded, unless the share-partition was unloaded meanwhile.
@@ -221,21 +237,26 @@ impl SharePartitions {
         }
     }
 
-    /// Forgets the state with its locks, and wakes all who wait for it.
+    /// Forgets the state with its locks, and wakes all tasks that wait for it.
     pub(crate) fn unload(&self, loaded: &Loaded) {
-        if loaded.stage.replace(LoadState::Unloaded) != LoadState::Unloaded {
-            self.loaded.borrow_mut().remove(&loaded.key);
-            self.places_left.update(|left| left + places(&loaded.key));
-            if let Some(state) = loaded.state.take() {
-                self.in_flight.update(|sum| sum - span(&state));
-            }
-            loaded.work.notify_one();
-            loaded.available.notify_waiters();
-            loaded.written.notify_waiters();
+        if loaded.stage.get() == LoadState::Unloaded {
+            return;
         }
+        loaded.stage.set(LoadState::Unloaded);
+
+        self.loaded.borrow_mut().remove(&loaded.key);
+        self.places_left.update(|left| left + places(&loaded.key));
+        if let Some(state) = loaded.state.take() {
+            self.in_flight.update(|sum| sum - span(&state));
+        }
+
+        loaded.work.notify_one();
+        loaded.available.notify_waiters();
+        loaded.written.notify_waiters();
     }
 
-    /// Applies an event to a state, if that is loaded, and wakes those whom it concerns.
+    /// Applies an event to the state, and wakes the tasks that the event concerns. Returns `None`
+    /// if the state is not loaded.
     pub(crate) fn update<T>(
         &self,
         loaded: &Loaded,
@@ -243,11 +264,13 @@ impl SharePartitions {
     ) -> Option<T> {
         let mut state = loaded.state.borrow_mut();
         let state = state.as_mut()?;
-        let before = span(state);
-        let start = state.in_flight().start;
+        let old_span = span(state);
+        let old_start = state.in_flight().start;
+
         let result = event(state);
+
         self.given_up.add(&loaded.key, state.take_given_up());
-        self.account(loaded, state, before, start);
+        self.note_event(loaded, state, old_span, old_start);
         Some(result)
     }
 
@@ -257,12 +280,20 @@ impl SharePartitions {
             // The other half is for the ranges that are stored beyond the window.
             return u64_of(RANGES_PER_STATE / 2);
         }
-        (span(state) + self.in_flight_max.saturating_sub(self.in_flight.get()))
-            .clamp(SPAN_MIN, SPAN_MAX)
+        let unused = self.in_flight_max.saturating_sub(self.in_flight.get());
+        (span(state) + unused).clamp(SPAN_MIN, SPAN_MAX)
     }
 
-    fn account(&self, loaded: &Loaded, state: &mut SharePartition, before: u64, start: Offset) {
-        self.in_flight.update(|sum| sum - before + span(state));
+    /// Updates the counters and the times after an event, and wakes the tasks that it concerns.
+    fn note_event(
+        &self,
+        loaded: &Loaded,
+        state: &mut SharePartition,
+        old_span: u64,
+        old_start: Offset,
+    ) {
+        self.in_flight.update(|sum| sum - old_span + span(state));
+
         let stats = &self.stats;
         let outcomes = state.take_outcomes();
         stats.accepted.update(|sum| sum + outcomes.accepted);
@@ -270,13 +301,15 @@ impl SharePartitions {
         stats.rejected.update(|sum| sum + outcomes.rejected);
         stats.expired.update(|sum| sum + outcomes.expired);
         stats.exhausted.update(|sum| sum + outcomes.exhausted);
-        let has_moved = start != state.in_flight().start;
-        if has_moved || before == 0 {
+
+        let has_start_moved = old_start != state.in_flight().start;
+        if has_start_moved || old_span == 0 {
             loaded.start_since.set(now());
         } else if outcomes.accepted + outcomes.rejected != 0 {
             loaded.quiet_since.set(now());
         }
-        if has_moved {
+
+        if has_start_moved {
             loaded.available.notify_waiters();
         }
         if state.has_change() {
@@ -286,12 +319,13 @@ impl SharePartitions {
 }
 
 impl Loaded {
-    /// Looks at the state, if that is loaded.
-    pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> Option<T> {
-        self.state.borrow().as_ref().map(look)
+    /// Calls `read` with the state. Returns `None` if the state is not loaded.
+    pub fn look<T>(&self, read: impl FnOnce(&SharePartition) -> T) -> Option<T> {
+        self.state.borrow().as_ref().map(read)
     }
 
-    /// Hands out no records until the driver has found that no reset has replaced the state.
+    /// Asks the driver to check that no reset has replaced the stored state. No records are handed
+    /// out until it has done so.
     pub fn compare_with_stored(&self) {
         self.last_compared.set(Instant::now());
         self.stage.set(LoadState::Loading);
@@ -319,22 +353,27 @@ impl Loaded {
         self.written.notify_waiters();
     }
 
-    /// Whether unloading it would lose nothing.
+    /// Whether unloading the share-partition would lose nothing.
     pub fn is_at_rest(&self) -> bool {
         let WriteCounts { begun, durable } = self.writes.get();
-        let is_busy = self.look(|state| state.has_change() || state.deadline().is_some());
-        self.stage.get() != LoadState::Loading && begun == durable && is_busy != Some(true)
+        let is_busy = |state: &SharePartition| state.has_change() || state.deadline().is_some();
+        let is_idle = !self.look(is_busy).unwrap_or(false);
+        self.stage.get() != LoadState::Loading && begun == durable && is_idle
     }
 
-    /// Waits for all changes until this call, and returns whether they are durable.
+    /// Waits until all changes before this call are durable. Returns `false` if the share-partition
+    /// is unloaded first.
     pub fn durable(self: Rc<Self>) -> impl Future<Output = bool> {
-        let needs_write = self.look(SharePartition::has_change) == Some(true);
-        let due = self.writes.get().begun + u64::from(needs_write);
+        let needs_another_write = self.look(SharePartition::has_change).unwrap_or(false);
+        let writes_needed = self.writes.get().begun + u64::from(needs_another_write);
         async move {
-            while self.writes.get().durable < due && self.stage.get() != LoadState::Unloaded {
+            while self.writes.get().durable < writes_needed {
+                if self.stage.get() == LoadState::Unloaded {
+                    return false;
+                }
                 self.written.notified().await;
             }
-            due <= self.writes.get().durable
+            true
         }
     }
 }
@@ -347,8 +386,8 @@ impl BrokerShard {
 
     /// The share-partitions of this shard whose windows keep records back.
     pub fn held_up_shares(&self) -> Vec<HeldUp> {
-        let all = self.shares.loaded.borrow();
-        all.values().filter_map(|loaded| self.held_up_share(loaded)).collect()
+        let by_key = self.shares.loaded.borrow();
+        by_key.values().filter_map(|loaded| self.held_up_share(loaded)).collect()
     }
 
     fn held_up_share(&self, loaded: &Loaded) -> Option<HeldUp> {
@@ -356,9 +395,11 @@ impl BrokerShard {
         let state = state.as_ref()?;
         let key = &loaded.key;
         let end = self.open_partition(key.topic, key.partition)?.cursors().high_watermark;
+
         let mut config = self.share_config(&key.group);
         let span_max = u32::try_from(self.shares.span_max(loaded, state)).ok()?;
         config.locks_max = config.locks_max.min(span_max);
+
         let (first, owner) = state.holder(end, &config)?;
         let since = loaded.start_since.get();
         Some(HeldUp {
@@ -374,11 +415,14 @@ impl BrokerShard {
     }
 }
 
+/// The number of share-partitions that this one counts as.
 fn places(key: &ShareKey) -> usize {
     1 + key.group.len() / GROUP_BYTES_PER_PLACE
 }
 
-/// A longer span consists of gaps in the log, which take no memory.
+/// The number of offsets in flight, up to [`SPAN_MAX`]. A longer span consists of gaps in the log,
+/// which take no memory.
 fn span(state: &SharePartition) -> u64 {
-    (state.in_flight().end.0 - state.in_flight().start.0).min(SPAN_MAX)
+    let in_flight = state.in_flight();
+    (in_flight.end.0 - in_flight.start.0).min(SPAN_MAX)
 }

@@ -23,34 +23,34 @@ use crate::tiered::Tier;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use crate::wire::topics::NodeEndpoint;
 
-/// What all shards know from the start.
+/// The state that all shards have from the start.
 pub struct Shared {
-    /// The settings.
+    /// The settings, without the changes that were made at run time.
     pub config: ServerConfig,
     /// The data directories, of which there is one so far.
     pub log_dirs: [LogDir; 1],
     /// The broker's id.
     pub node: BrokerId,
-    /// The broker as clients are told to reach it, for each listener.
+    /// The address that clients are told for this broker, for each listener.
     pub endpoints: Vec<NodeEndpoint>,
-    /// Their certificates, users and limits.
+    /// The listeners' certificates, users and limits.
     pub listeners: Listeners,
-    /// How many shards there are.
+    /// The number of shards.
     pub shards: usize,
-    /// Whether each of them runs.
+    /// The watchdog of each shard, which shows whether that shard runs.
     pub watchdogs: Vec<Watchdog>,
-    /// Files that one shard lends to others at a time.
+    /// The most files that one shard lends to other shards at a time.
     pub lent_files_max: usize,
-    /// What shards have copied for one another instead.
+    /// Counts the records that shards have copied for one another instead of lending a file.
     pub copies: Copies,
     /// The memory that the coordinators of all shards take.
     pub coordinator_memory: CoordinatorMemory,
     /// The bucket of the tiered topics, if the settings name one.
     pub tier: Option<Arc<Tier>>,
-    /// When the broker started.
+    /// The time at which the broker started.
     pub started: Instant,
-    /// What clients with a quota have sent and fetched, on whichever shard. Nobody else takes this
-    /// lock.
+    /// The bytes that clients with a quota have sent and fetched, on all shards. Clients without a
+    /// quota never take this lock.
     pub meters: std::sync::Mutex<Meters>,
     /// The share sessions, whose requests may come to any shard.
     pub share_sessions: std::sync::Mutex<ShareSessions>,
@@ -58,27 +58,29 @@ pub struct Shared {
     pub cluster_id: String,
     /// The cluster that this node has joined; `None` in standalone mode.
     pub cluster: Option<Arc<Membership>>,
-    /// How far the start has come.
+    /// The progress of opening partitions at the start.
     pub progress: Progress,
     /// Whether the broker is being stopped.
     pub is_stopping: AtomicBool,
-    /// When the stop was ordered. Its stages share one `disk_timeout`, which counts from here.
+    /// The time at which the stop was ordered. Its stages share one `disk_timeout`, which counts
+    /// from this time.
     pub stop_began: OnceLock<Instant>,
-    /// One block for all shards, so that each has ids while the controller's shard hangs.
+    /// The current block of producer ids. All shards share it, so that each has ids while the
+    /// controller's shard hangs.
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
-    /// Levels of what this process logs, where they can be changed.
+    /// The levels of this process's loggers, if they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
     /// The start's warning that the server has less security than before, if it has given one.
     pub security_warning: std::sync::OnceLock<String>,
 }
 
 impl Shared {
-    /// The share sessions, which must not be held across a wait.
+    /// Locks the share sessions. Do not hold the guard across an `.await`.
     pub fn share_sessions(&self) -> std::sync::MutexGuard<'_, ShareSessions> {
         self.share_sessions.lock().expect("nobody panics with it")
     }
 
-    /// A client is told the address of the listener that it came by.
+    /// The address to tell a client, which is that of the listener that it has connected to.
     pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
         &self.endpoints[connection.policy().number]
     }
@@ -95,16 +97,22 @@ impl Shared {
 
     /// See [`Membership::note_loss`].
     pub(crate) fn note_loss(&self) {
-        self.cluster.iter().for_each(|it| it.note_loss());
+        if let Some(cluster) = &self.cluster {
+            cluster.note_loss();
+        }
     }
 
-    /// The change that gives a partition a higher leader epoch, unless it is gone or has that
-    /// already.
+    /// Returns the change that raises a partition's leader epoch. The change does nothing if the
+    /// partition is gone, or already has at least that epoch.
     pub(crate) fn epoch_change(&self, id: (TopicId, PartitionId), epoch: LeaderEpoch) -> Decide {
         let record = self.partition_record(id, epoch);
+        let (topic_id, partition) = id;
         Box::new(move |image| {
-            let known = image.topic_by_id(id.0).and_then(|topic| topic.leader_epoch(id.1));
-            Ok(Vec::from_iter(known.is_some_and(|it| it < epoch).then_some(record)))
+            let topic = image.topic_by_id(topic_id);
+            match topic.and_then(|topic| topic.leader_epoch(partition)) {
+                Some(current_epoch) if current_epoch < epoch => Ok(vec![record]),
+                _ => Ok(Vec::new()),
+            }
         })
     }
 

@@ -1,4 +1,4 @@
-//! How far a shard has come in the server's stop, for the requests that wait.
+//! Tracks a shard's phase in the server's stop, for the requests that wait.
 //!
 //! A leader that loses a partition can't say whether its uncommitted records will survive. Their
 //! producers send them again, which doubles them unless the producer is idempotent, and records
@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 
-/// One shard's stage, and the wake-up of those who wait for the next.
+/// One shard's phase in the stop.
 #[derive(Default)]
 pub struct Stopping {
-    stage: Cell<StopPhase>,
+    phase: Cell<StopPhase>,
     changed: Notify,
 }
 
@@ -35,25 +35,30 @@ enum StopPhase {
 impl Stopping {
     /// Whether the requests of clients have to wait for [`Stopping::resumed`].
     pub fn is_paused(&self) -> bool {
-        self.stage.get() == StopPhase::Paused
+        self.phase.get() == StopPhase::Paused
     }
 
-    /// Waits for the end of the pause; `false` if the connections are closing by then.
+    /// Waits for the end of the pause. Returns `false` if the connections are closing by then.
     pub async fn resumed(&self) -> bool {
         while self.is_paused() {
             self.changed.notified().await;
         }
-        self.stage.get() != StopPhase::Closing
+        self.phase.get() != StopPhase::Closing
     }
 
-    /// The outcome of a wait that a stop ends, such as a long poll; `None` if it has done so.
+    /// Awaits a future that a stop may cut short, such as a long poll. Returns `None` if the
+    /// connections begin to close first.
     pub async fn unless_closing<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         let closing = async {
-            while self.stage.get() != StopPhase::Closing {
+            while self.phase.get() != StopPhase::Closing {
                 self.changed.notified().await;
             }
         };
-        tokio::select! { biased; outcome = wait => Some(outcome), () = closing => None }
+        tokio::select! {
+            biased;
+            outcome = wait => Some(outcome),
+            () = closing => None,
+        }
     }
 
     /// Ends all waits. The connections must take no request from here on.
@@ -61,8 +66,9 @@ impl Stopping {
         self.enter(StopPhase::Closing);
     }
 
-    fn enter(&self, stage: StopPhase) {
-        if self.stage.replace(stage) != stage {
+    fn enter(&self, phase: StopPhase) {
+        if self.phase.get() != phase {
+            self.phase.set(phase);
             self.changed.notify_waiters();
         }
     }
@@ -73,15 +79,16 @@ impl BrokerShard {
     pub(crate) fn pause_clients(&self) {
         let image = self.image();
         let node = self.shared.node;
-        let leads = image.topics().any(|topic| {
+        let leads_any = image.topics().any(|topic| {
             topic.partitions().any(|number| image.role(topic, number, node) == Role::Leader)
         });
-        self.stopping.enter(if leads { StopPhase::Paused } else { StopPhase::HandedOver });
+        let phase = if leads_any { StopPhase::Paused } else { StopPhase::HandedOver };
+        self.stopping.enter(phase);
     }
 
-    /// Has a pause follow the image that was just shown.
+    /// Ends or renews the pause of a controlled shutdown after a new image has been shown.
     pub(crate) fn update_pause(&self) {
-        if matches!(self.stopping.stage.get(), StopPhase::Paused | StopPhase::HandedOver) {
+        if matches!(self.stopping.phase.get(), StopPhase::Paused | StopPhase::HandedOver) {
             self.pause_clients();
         }
     }

@@ -1,8 +1,8 @@
-//! What a topic demands of a producer's batches, for the REST port.
+//! Tells the REST port which rules a topic has for a producer's batches.
 //!
-//! That port refuses a body before it appends any of it, so it has to know the topic's limits. The
-//! Kafka protocol tells them only with the right DescribeConfigs, which a producer need not have.
-//! The appends are checked all the same.
+//! That port refuses a body before it appends any part, so it has to know the topic's limits. The
+//! Kafka protocol tells them only to clients that are allowed DescribeConfigs, which a producer
+//! need not be. The appends are still checked as usual.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,54 +15,61 @@ use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::log::LogConfig;
 
-/// What a principal learns of a topic that it wants to write to.
+/// The information that a principal gets about a topic that it wants to write to.
 #[derive(Clone, Debug)]
 pub enum WriteRules {
     /// The broker knows neither its topics nor its ACLs yet, or has stopped.
     Unavailable,
-    /// It may not write there, and so learns nothing.
+    /// The principal may not write to the topic, and so learns nothing about it.
     Denied,
-    /// The topic is there.
+    /// The topic exists.
     Exists(TopicRules),
-    /// The topic is not there; a request for its metadata would create it like this.
+    /// The topic does not exist. A Metadata request would create it with these rules.
     Creatable(TopicRules),
-    /// The topic is not there, and `auto.create.topics.enable` is off.
+    /// The topic does not exist, and `auto.create.topics.enable` is off.
     Missing,
-    /// The topic cannot be created, because its name collides with this one, which it may describe.
+    /// The topic cannot be created, because its name collides with the given one. The principal may
+    /// describe that other topic.
     Collides(TopicName),
 }
 
-/// What decides whether a batch is accepted.
+/// The properties of a topic that decide whether a batch is accepted.
 #[derive(Clone, Debug)]
 pub struct TopicRules {
-    /// How many partitions the topic has.
+    /// The number of the topic's partitions.
     pub partitions: u32,
-    /// Its settings, with the broker's defaults.
+    /// The topic's settings, with the broker's defaults.
     pub config: LogConfig,
 }
 
 impl BrokerShard {
-    /// The rules of a topic, by the image that this shard shows.
+    /// The rules of a topic, according to the image that this shard shows.
     pub fn write_rules(&self, name: &TopicName, principal: &Arc<str>, peer: IpAddr) -> WriteRules {
         if !self.is_serving() {
             return WriteRules::Unavailable;
         }
         let image = self.image();
         let server = &self.shared.config;
-        let may =
+        let is_allowed =
             |operation, topic: &TopicName| self.allows(operation, topic.as_str(), principal, peer);
-        if !may(Operation::Write, name) {
+        if !is_allowed(Operation::Write, name) {
             return WriteRules::Denied;
         }
-        if let Some(topic) = image.topic(name.as_str()).filter(|it| 0 < it.partition_count()) {
+
+        if let Some(topic) = image.topic(name.as_str())
+            && 0 < topic.partition_count()
+        {
             let partitions = topic.partition_count();
             let config = self.config_of(topic);
             return WriteRules::Exists(TopicRules { partitions, config });
         }
+
         if !server.creates_topics {
             return WriteRules::Missing;
         }
-        if let Some(other) = image.colliding(name).filter(|it| may(Operation::Describe, it)) {
+        if let Some(other) = image.colliding(name)
+            && is_allowed(Operation::Describe, other)
+        {
             return WriteRules::Collides(other.clone());
         }
         let config = TopicConfigs::new(&self.config()).resolve(&Overrides::new());
@@ -77,10 +84,9 @@ impl BrokerShard {
         principal: &Arc<str>,
         address: IpAddr,
     ) -> bool {
+        let Some(config) = &self.shared.config.authorizer else { return true };
         let image = self.image();
-        self.shared.config.authorizer.as_ref().is_none_or(|config| {
-            let rights = Rights { config, acls: image.acls(), principal, address };
-            rights.rule(operation, Resource::Topic(topic)).allows()
-        })
+        let rights = Rights { config, acls: image.acls(), principal, address };
+        rights.rule(operation, Resource::Topic(topic)).allows()
     }
 }

@@ -1,5 +1,5 @@
-//! Notices when the wall clock is set. Coordinators write its time into records, but a session or a
-//! rebalance lasts as long as it was meant to.
+//! Notices when the wall clock is set. Coordinators write wall-clock times into their records, but
+//! a session or a rebalance must last as long as it was meant to, even if that clock jumps.
 
 use std::cell::Cell;
 use std::time::Instant;
@@ -7,27 +7,51 @@ use std::time::Instant;
 use crate::shard::now;
 use crate::units::Timestamp;
 
-/// Less than this is rounding, or a delay between reading the two clocks.
+/// A smaller difference is due to rounding, or to a delay between reading the two clocks.
 const JUMP_MS_MIN: i64 = 250;
 
-/// Both clocks as of the last jump.
-pub struct Clock(Cell<(Instant, Timestamp)>);
+/// Compares the wall clock with the monotonic clock.
+pub struct Clock {
+    last_jump: Cell<BothClocks>,
+}
+
+#[derive(Clone, Copy)]
+struct BothClocks {
+    monotonic: Instant,
+    wall: Timestamp,
+}
+
+/// A reading of the wall clock.
+pub struct Reading {
+    pub now: Timestamp,
+    /// The milliseconds by which the clock has jumped since the last reading, if it has.
+    pub jump_ms: Option<i64>,
+}
+
+impl BothClocks {
+    fn read() -> BothClocks {
+        BothClocks { monotonic: Instant::now(), wall: now() }
+    }
+}
 
 impl Clock {
     pub fn new() -> Clock {
-        Clock(Cell::new((Instant::now(), now())))
+        Clock { last_jump: Cell::new(BothClocks::read()) }
     }
 
-    /// The time, and by how many milliseconds it has jumped since the last reading.
-    pub fn read(&self) -> (Timestamp, Option<i64>) {
-        let (since, then) = self.0.get();
-        let instant = Instant::now();
-        let now = now();
-        let passed_ms = i64::try_from((instant - since).as_millis()).expect("an uptime");
-        let jump_ms = Some(now.0 - then.0 - passed_ms).filter(|it| JUMP_MS_MIN <= it.abs());
-        if jump_ms.is_some() {
-            self.0.set((instant, now));
+    /// Reads the wall clock. Each jump is reported once.
+    pub fn read(&self) -> Reading {
+        let earlier = self.last_jump.get();
+        let current = BothClocks::read();
+
+        let elapsed = current.monotonic - earlier.monotonic;
+        let elapsed_ms = i64::try_from(elapsed.as_millis()).expect("an uptime");
+        let jump_ms = current.wall.0 - earlier.wall.0 - elapsed_ms;
+        if jump_ms.abs() < JUMP_MS_MIN {
+            return Reading { now: current.wall, jump_ms: None };
         }
-        (now, jump_ms)
+
+        self.last_jump.set(current);
+        Reading { now: current.wall, jump_ms: Some(jump_ms) }
     }
 }

@@ -1,4 +1,9 @@
-//! One partition's coordinator: its state, the requests that wait for it, its timers.
+//! Drives the coordinator of one partition: loads its state, passes requests to it, appends its
+//! records and runs its timers.
+//!
+//! The coordinator is a state machine. Each event yields an [`Output`]: records to write,
+//! responses, and *effects*, which are actions for the rest of the broker. The driver holds the
+//! responses and effects back until the high watermark has passed all records written so far.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -9,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::coordinators::clock::Clock;
-use crate::broker::coordinators::held::{Answered, Held, is_producers_fault, refusal_of};
+use crate::broker::coordinators::held::{Held, ResponseSender, is_producers_fault, refusal_of};
 use crate::broker::coordinators::load::{self, LoadError, Loaded};
 use crate::broker::coordinators::memory::Charge;
 use crate::broker::coordinators::service::Service;
@@ -24,26 +29,27 @@ use crate::shard::{HighWatermarkWait, Partition, now, runtime};
 use crate::units::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use crate::wire::error::ErrorCode;
 
-/// Time between two tries to load a partition that can't be loaded.
+/// The pause between two attempts to load a partition that can't be loaded.
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// So long after its partition was opened, requests wait for a coordinator that is being loaded.
+/// Requests wait for a coordinator that is being loaded until this time has passed since its driver
+/// was created.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Changes that a coordinator hears of when it has been loaded; further ones are lost to it, which
-/// costs offsets of deleted topics until they expire.
-const TOLD_MAX: usize = 1_000;
+/// The most notifications that are kept for a coordinator while it is being loaded. Further ones
+/// are lost, so the offsets of a deleted topic may stay until they expire.
+const NOTIFICATIONS_MAX: usize = 1_000;
 
-/// Time between two looks at the timers, at least: should a coordinator break its promise about
-/// deadlines the shard still serves others.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(1);
+/// The shortest wait for a timer. It lets the shard serve others even if a coordinator keeps
+/// reporting a deadline that has passed.
+const TIMER_WAIT_MIN: Duration = Duration::from_millis(1);
 
 type OutputOf<C> = Output<<C as Coordinator>::Response, <C as Coordinator>::Effect>;
 
 enum State<C> {
-    /// The log is being read, or will be tried again.
+    /// The log is being read, or reading it will be tried again.
     Loading,
-    /// It serves.
+    /// The coordinator serves requests.
     Active(C),
     /// The leadership is over, or the topic is gone.
     Ended,
@@ -59,8 +65,17 @@ impl<C> State<C> {
     }
 }
 
+/// The last batch that the state reflects.
+struct LastWrite {
+    /// The batch is committed when the high watermark reaches this offset.
+    due: Offset,
+    /// Tells whether the batch has been committed or has failed.
+    wait: HighWatermarkWait,
+}
+
 /// One partition's coordinator on its shard.
 pub struct Driver<C: Coordinator> {
+    /// The partition's name, for the log.
     name: String,
     id: PartitionId,
     partition: Partition,
@@ -68,29 +83,29 @@ pub struct Driver<C: Coordinator> {
     settings: RefCell<Rc<C::Settings>>,
     service: Rc<Service<C>>,
     state: RefCell<State<C>>,
-    /// The memory of the state; `None` unless that is active.
+    /// The memory that is charged for the state. It is `None` unless the state is active.
     charge: RefCell<Option<Charge>>,
-    /// Requests whose responses have not come out of the state yet.
-    waiting: RefCell<HashMap<Ticket, Answered<C>>>,
-    /// What it has to hear of as soon as it is loaded.
-    told: RefCell<Vec<C::Request>>,
+    /// The requests for which the coordinator has not produced a response yet.
+    waiting: RefCell<HashMap<Ticket, ResponseSender<C>>>,
+    /// The requests from [`Driver::tell`] that wait until the coordinator is loaded.
+    notifications: RefCell<Vec<C::Request>>,
     /// Whether the last load has failed.
     has_failed: Cell<bool>,
-    /// How often the state was thrown away.
+    /// The number of times that the state was thrown away.
     reloads: Cell<u64>,
-    tickets: Cell<u64>,
-    /// Where the last batch that the state knows of is due, and what has become of it.
-    last_write: RefCell<Option<(Offset, HighWatermarkWait)>>,
-    /// Told when the state or its deadline may have changed.
+    /// A ticket is the number that matches a response to its request.
+    next_ticket: Cell<u64>,
+    last_write: RefCell<Option<LastWrite>>,
+    /// Notified when the state or its deadline may have changed.
     changed: Notify,
-    /// Told when a load has ended, well or not, and when the driver ends.
+    /// Notified when a load has succeeded or failed, and when the driver ends.
     load_ended: Notify,
-    opened: Instant,
+    created_at: Instant,
     clock: Clock,
 }
 
 impl<C: Coordinator> Driver<C> {
-    /// Makes a driver. [`Driver::run`] then loads its coordinator.
+    /// Creates a driver. [`Driver::run`] then loads its coordinator.
     pub fn new(
         name: String,
         id: PartitionId,
@@ -109,31 +124,33 @@ impl<C: Coordinator> Driver<C> {
             state: RefCell::new(State::Loading),
             charge: RefCell::default(),
             waiting: RefCell::default(),
-            told: RefCell::default(),
+            notifications: RefCell::default(),
             has_failed: Cell::new(false),
             reloads: Cell::new(0),
-            tickets: Cell::new(0),
+            next_ticket: Cell::new(0),
             last_write: RefCell::default(),
             changed: Notify::new(),
             load_ended: Notify::new(),
-            opened: Instant::now(),
+            created_at: Instant::now(),
             clock: Clock::new(),
         }
     }
 
-    /// The leadership that it belongs to, until that is over.
+    /// The leadership that the driver belongs to, or `None` if that leadership is over.
     pub fn leadership(&self) -> Option<LeadershipId> {
         let has_resigned = self.service.cluster.is_some()
             && self.partition.leadership() != Some(self.leadership.epoch);
-        (!has_resigned && !self.is_ended()).then_some(self.leadership)
+        if has_resigned || self.is_ended() { None } else { Some(self.leadership) }
     }
 
-    /// Changes whenever a load begins that finds out anew what is left to do.
+    /// The number of reloads. Each reload finds out again from the log which effects are left to
+    /// carry out.
     pub fn reloads(&self) -> u64 {
         self.reloads.get()
     }
 
-    /// The leadership is over: whoever waits is told, and [`Driver::run`] ends.
+    /// Ends the driver because its leadership is over. Waiting requests fail, and [`Driver::run`]
+    /// returns.
     pub fn end(&self) {
         *self.state.borrow_mut() = State::Ended;
         self.charge.take();
@@ -152,7 +169,7 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// The coordinator follows a change of its settings, at once or when it is loaded.
+    /// Applies new settings to the coordinator, at once or when it has been loaded.
     pub fn configure(&self, settings: &Rc<C::Settings>) {
         *self.settings.borrow_mut() = settings.clone();
         if let State::Active(coordinator) = &mut *self.state.borrow_mut() {
@@ -160,31 +177,32 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// Looks at the state, if it is loaded.
-    pub fn look<T>(&self, look: impl FnOnce(&C) -> T) -> Option<T> {
+    /// Calls `read` with the coordinator. Returns `None` if the coordinator is not loaded.
+    pub fn look<T>(&self, read: impl FnOnce(&C) -> T) -> Option<T> {
         match &*self.state.borrow() {
-            State::Active(coordinator) => Some(look(coordinator)),
+            State::Active(coordinator) => Some(read(coordinator)),
             State::Loading | State::Ended => None,
         }
     }
 
-    /// Waits a while for the first load: not every client tries again when it is told of one.
+    /// Waits a limited time for the first load, because not every client tries again after
+    /// COORDINATOR_LOAD_IN_PROGRESS.
     pub async fn await_load(&self) {
-        let until = self.opened + LOAD_WAIT_MAX;
+        let deadline = self.created_at + LOAD_WAIT_MAX;
         let is_loading = matches!(*self.state.borrow(), State::Loading) && !self.has_failed.get();
-        if is_loading && Instant::now() < until {
-            let _ = timeout_at(until, self.load_ended.notified()).await;
+        if is_loading && Instant::now() < deadline {
+            let _ = timeout_at(deadline, self.load_ended.notified()).await;
         }
     }
 
-    /// Puts a request to the coordinator and waits for its response.
+    /// Sends a request to the coordinator, and waits for the response.
     ///
     /// # Errors
     /// See [`Store::ask_partition`](super::Store::ask_partition).
     pub async fn ask(self: &Rc<Self>, request: C::Request) -> Result<C::Response, ErrorCode> {
-        let (response, answered) = oneshot::channel();
-        self.submit(request, response)?;
-        answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+        let (sender, receiver) = oneshot::channel();
+        self.submit(request, sender)?;
+        receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
     /// Asks the coordinator for a listing, which writes nothing. In a cluster it doesn't wait for
@@ -197,26 +215,32 @@ impl<C: Coordinator> Driver<C> {
         if self.service.cluster.is_none() {
             return self.ask(request).await;
         }
+
         let mut state = self.state.borrow_mut();
         let coordinator = state.active()?;
-        let now = self.now(coordinator);
+        let now = self.read_clock(coordinator);
         let output = coordinator.handle(self.new_ticket(), request, now);
         assert!(output.writes.is_empty(), "a listing writes nothing");
-        Ok(output.responses.into_iter().next().expect("a listing is answered at once").1)
+        let (_, response) =
+            output.responses.into_iter().next().expect("a listing is answered at once");
+        Ok(response)
     }
 
-    /// Puts a request whose response doesn't matter to the coordinator, when it is being loaded
-    /// afterwards.
+    /// Sends a request whose response does not matter. A coordinator that is being loaded gets the
+    /// request afterwards.
     pub fn tell(self: &Rc<Self>, request: C::Request) {
         if matches!(*self.state.borrow(), State::Loading) {
-            let mut told = self.told.borrow_mut();
-            if told.len() < TOLD_MAX {
-                return told.push(request);
+            let mut notifications = self.notifications.borrow_mut();
+            if notifications.len() < NOTIFICATIONS_MAX {
+                notifications.push(request);
+            } else {
+                logger::warn!("{}: {NOTIFICATIONS_MAX} changes wait already", self.name);
             }
-            return logger::warn!("{}: {TOLD_MAX} changes wait already", self.name);
+            return;
         }
-        let (response, _) = oneshot::channel();
-        if let Err(error) = self.submit(request, response) {
+
+        let (sender, _) = oneshot::channel();
+        if let Err(error) = self.submit(request, sender) {
             logger::warn!("{}: it could not follow a change: {error}", self.name);
         }
     }
@@ -224,18 +248,18 @@ impl<C: Coordinator> Driver<C> {
     fn submit(
         self: &Rc<Self>,
         request: C::Request,
-        response: Answered<C>,
+        sender: ResponseSender<C>,
     ) -> Result<(), ErrorCode> {
         let output = {
             let mut state = self.state.borrow_mut();
             let coordinator = state.active()?;
-            if C::may_write(&request) && !self.is_serving() {
+            if C::may_write(&request) && !self.can_write() {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             let ticket = self.new_ticket();
-            self.waiting.borrow_mut().insert(ticket, response);
-            self.limit(coordinator);
-            let now = self.now(coordinator);
+            self.waiting.borrow_mut().insert(ticket, sender);
+            self.update_limits(coordinator);
+            let now = self.read_clock(coordinator);
             coordinator.handle(ticket, request, now)
         };
         self.carry_out(output);
@@ -243,27 +267,29 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn new_ticket(&self) -> Ticket {
-        Ticket(self.tickets.replace(self.tickets.get() + 1))
+        let number = self.next_ticket.get();
+        self.next_ticket.set(number + 1);
+        Ticket(number)
     }
 
-    /// The time; if the clock was set, the coordinator's timers follow first.
-    fn now(&self, coordinator: &mut C) -> Timestamp {
-        let (now, jump_ms) = self.clock.read();
-        if let Some(jump_ms) = jump_ms {
+    /// Returns the time. If the wall clock has jumped, this first shifts the coordinator's timers.
+    fn read_clock(&self, coordinator: &mut C) -> Timestamp {
+        let reading = self.clock.read();
+        if let Some(jump_ms) = reading.jump_ms {
             coordinator.shift_timers(jump_ms);
         }
-        now
+        reading.now
     }
 
     /// Tells the coordinator the largest batch and the memory that its next event may take.
-    fn limit(&self, coordinator: &mut C) {
+    fn update_limits(&self, coordinator: &mut C) {
         let config = self.partition.config();
         coordinator.limit_batches(config.batch_bytes_max.min(config.segment_bytes));
         coordinator.limit_growth(self.service.memory.room());
     }
 
-    /// Charges the pool with what the state takes after an event.
-    fn recharge(&self) {
+    /// Charges the memory pool with the size of the state after an event.
+    fn update_charge(&self) {
         if let State::Active(coordinator) = &mut *self.state.borrow_mut()
             && let Some(charge) = &mut *self.charge.borrow_mut()
         {
@@ -272,64 +298,51 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    fn is_serving(&self) -> bool {
+    fn can_write(&self) -> bool {
         matches!(self.partition.state(), LogState::Serving)
             && self.service.has_enough_replicas(self.leadership.topic, self.id)
     }
 
-    /// Loads the partition and keeps its timers, until it is ended.
+    /// Loads the coordinator and runs its timers, until the driver ends.
     pub async fn run(self: Rc<Self>) {
         loop {
-            let deadline = match &mut *self.state.borrow_mut() {
+            let next = match &mut *self.state.borrow_mut() {
                 State::Ended => return,
-                State::Loading => Wait::Load,
+                State::Loading => NextAction::Load,
                 State::Active(coordinator) => {
-                    self.now(coordinator);
-                    Wait::Until(coordinator.deadline())
+                    // A jump of the clock moves the deadline.
+                    self.read_clock(coordinator);
+                    NextAction::RunTimers { deadline: coordinator.deadline() }
                 }
             };
-            match deadline {
-                Wait::Load => self.load().await,
-                Wait::Until(deadline) => self.wait_until(deadline).await,
+            match next {
+                NextAction::Load => self.load().await,
+                NextAction::RunTimers { deadline } => self.run_timers_at(deadline).await,
             }
         }
     }
 
+    /// Makes one attempt to load the coordinator. After a failure it waits until the next is due.
     async fn load(self: &Rc<Self>) {
         let settings = self.settings.borrow().clone();
-        let loaded = tokio::select! {
+        let outcome = tokio::select! {
             biased;
             () = self.ended() => return,
-            loaded = load::load::<C>(&self.partition, &settings, &self.service) => loaded,
+            outcome = load::load::<C>(&self.partition, &settings, &self.service) => outcome,
         };
         if self.leadership().is_none() {
-            return self.end();
+            self.end();
+            return;
         }
+
         self.load_ended.notify_waiters();
-        match loaded {
-            Ok(Loaded { mut coordinator, end, charge }) => {
-                logger::debug!("{} is loaded", self.name);
-                // A new leader's log may end in records that are not committed yet.
-                self.last_write.take();
-                if self.partition.cursors().high_watermark < end {
-                    self.note_write(end);
-                }
-                // They may have changed meanwhile.
-                coordinator.configure(&self.settings.borrow());
-                self.limit(&mut coordinator);
-                let output = coordinator.loaded(self.clock.read().0);
-                *self.state.borrow_mut() = State::Active(coordinator);
-                self.charge.replace(Some(charge));
-                self.service.memory.note_loaded();
-                self.has_failed.set(false);
-                self.carry_out(output);
-                let told = std::mem::take(&mut *self.told.borrow_mut());
-                told.into_iter().for_each(|request| self.tell(request));
-            }
+        match outcome {
+            Ok(loaded) => self.activate(loaded),
             Err(LoadError::TooLarge { bytes }) => self.await_memory(bytes).await,
             Err(error) => {
-                // Said once: an offline log stays so until the next start.
-                if !self.has_failed.replace(true) {
+                // Only the first failure is logged, because a log is offline until the next start.
+                if !self.has_failed.get() {
+                    self.has_failed.set(true);
                     logger::error!("{}: its coordinator can't be loaded: {error}", self.name);
                 }
                 tokio::time::sleep(LOAD_AGAIN_AFTER).await;
@@ -337,7 +350,34 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// Waits until a state of this size fits, which it may when other state has been deleted.
+    /// Begins to serve with a coordinator that has just been loaded.
+    fn activate(self: &Rc<Self>, loaded: Loaded<C>) {
+        let Loaded { mut coordinator, end, charge } = loaded;
+        logger::debug!("{} is loaded", self.name);
+
+        // A new leader's log may end in records that are not committed yet.
+        self.last_write.take();
+        if self.partition.cursors().high_watermark < end {
+            self.note_write(end);
+        }
+
+        // The settings may have changed during the load.
+        coordinator.configure(&self.settings.borrow());
+        self.update_limits(&mut coordinator);
+        let output = coordinator.loaded(self.clock.read().now);
+
+        *self.state.borrow_mut() = State::Active(coordinator);
+        self.charge.replace(Some(charge));
+        self.service.memory.note_loaded();
+        self.has_failed.set(false);
+
+        self.carry_out(output);
+        for request in self.notifications.take() {
+            self.tell(request);
+        }
+    }
+
+    /// Waits until a state of this size fits, which may happen when other state is deleted.
     async fn await_memory(&self, bytes: usize) {
         self.has_failed.set(true);
         let memory = &self.service.memory;
@@ -351,86 +391,121 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    async fn wait_until(self: &Rc<Self>, deadline: Option<Timestamp>) {
-        let Some(deadline) = deadline else { return self.changed.notified().await };
-        let left = u64::try_from(deadline.0.saturating_sub(now().0)).unwrap_or(0);
-        let left = Duration::from_millis(left).max(LOOK_AGAIN_AFTER);
-        if tokio::time::timeout(left, self.changed.notified()).await.is_ok() {
+    /// Waits for the deadline, and then runs the timers that have expired. It returns early if the
+    /// state changes, because the deadline may be different then.
+    async fn run_timers_at(self: &Rc<Self>, deadline: Option<Timestamp>) {
+        let Some(deadline) = deadline else {
+            self.changed.notified().await;
+            return;
+        };
+        let wait_ms = u64::try_from(deadline.0.saturating_sub(now().0)).unwrap_or(0);
+        let wait = Duration::from_millis(wait_ms).max(TIMER_WAIT_MIN);
+        let has_changed = tokio::time::timeout(wait, self.changed.notified()).await.is_ok();
+        if has_changed {
             return;
         }
-        // What would be written waits, as the requests do.
-        if !self.is_serving() {
-            return tokio::time::sleep(LOAD_AGAIN_AFTER).await;
+
+        // A timer may write records, so it has to wait until the log takes them.
+        if !self.can_write() {
+            tokio::time::sleep(LOAD_AGAIN_AFTER).await;
+            return;
         }
+
         let output = match &mut *self.state.borrow_mut() {
             State::Active(coordinator) => {
-                self.limit(coordinator);
-                let now = self.now(coordinator);
+                self.update_limits(coordinator);
+                let now = self.read_clock(coordinator);
                 coordinator.expire(now)
             }
-            _ => return,
+            State::Loading | State::Ended => return,
         };
         self.carry_out(output);
     }
 
+    /// Appends the records of an event, and releases its responses and effects once all records so
+    /// far are committed.
     fn carry_out(self: &Rc<Self>, output: OutputOf<C>) {
         self.changed.notify_one();
         let Output { writes, responses, effects } = output;
-        let unwritten = writes.iter().map(Write::record_bytes).sum();
-        let _unwritten = self.service.memory.unwritten.charge(unwritten);
-        let held = Held { responses: self.take_waiting(responses), effects, _unwritten };
-        // Nobody may have been waiting for a write that has failed.
-        let earlier = self.last_write.borrow().as_ref().and_then(|(_, it)| it.outcome());
-        let written = earlier
-            .unwrap_or(Ok(()))
-            .and_then(|()| writes.into_iter().try_for_each(|write| self.write(write)));
-        self.recharge();
-        if let Err(error) = written {
-            return self.write_failed(&error, held);
-        }
-        if held.responses.is_empty() && held.effects.is_empty() {
+        let record_bytes = writes.iter().map(Write::record_bytes).sum();
+        let charge = self.service.memory.unwritten.charge(record_bytes);
+        let held = Held { responses: self.take_waiting(responses), effects, _unwritten: charge };
+
+        let outcome = self.write_all(writes);
+        self.update_charge();
+        if let Err(error) = outcome {
+            self.write_failed(&error, held);
             return;
         }
-        let due = self.last_write.borrow().as_ref().map(|(due, _)| *due);
-        let Some(due) = due else { return self.release(held) };
-        let reached = self.partition.wait_for_high_watermark(due);
-        match (reached.outcome(), &self.service.cluster) {
-            (Some(outcome), _) => self.over(outcome, held),
-            (None, None) => runtime::spawn(self.clone().hold(reached, held)),
+        if held.is_empty() {
+            return;
+        }
+
+        let due = self.last_write.borrow().as_ref().map(|write| write.due);
+        let Some(due) = due else {
+            self.release(held);
+            return;
+        };
+        let commit = self.partition.wait_for_high_watermark(due);
+        match (commit.outcome(), &self.service.cluster) {
+            (Some(outcome), _) => self.complete(outcome, held),
+            (None, None) => runtime::spawn(self.clone().hold(commit, held)),
             (None, Some(rules)) => {
-                runtime::spawn(self.clone().hold_for(rules.write_timeout, reached, held));
+                runtime::spawn(self.clone().hold_with_timeout(rules.write_timeout, commit, held));
             }
         }
     }
 
-    async fn hold(self: Rc<Self>, reached: HighWatermarkWait, held: Held<C>) {
-        let outcome = reached.await;
-        self.over(outcome, held);
+    /// Appends the writes in their order, up to the first that fails.
+    fn write_all(&self, writes: Vec<Write>) -> Result<(), AppendError> {
+        // An earlier write may have failed unnoticed, if nothing was waiting for it.
+        let earlier = self.last_write.borrow().as_ref().and_then(|write| write.wait.outcome());
+        if let Some(Err(error)) = earlier {
+            return Err(error);
+        }
+        for write in writes {
+            self.write(write)?;
+        }
+        Ok(())
     }
 
-    /// After `limit` the clients are told to try again. The records stay, so the state is right,
-    /// and the effects are due whenever the followers have them.
-    async fn hold_for(
+    async fn hold(self: Rc<Self>, commit: HighWatermarkWait, held: Held<C>) {
+        let outcome = commit.await;
+        self.complete(outcome, held);
+    }
+
+    /// Like [`Driver::hold`], but tells the clients to try again after the timeout. The records
+    /// stay in the log, so the state is still right, and the effects are released whenever the
+    /// followers have the records.
+    async fn hold_with_timeout(
         self: Rc<Self>,
-        limit: Duration,
-        mut reached: HighWatermarkWait,
+        timeout: Duration,
+        mut commit: HighWatermarkWait,
         mut held: Held<C>,
     ) {
-        let mut deadline = Some(Instant::now() + limit);
-        while !held.responses.is_empty() || !held.effects.is_empty() {
+        let deadline = Instant::now() + timeout;
+        let mut has_timed_out = false;
+        while !held.is_empty() {
             tokio::select! {
                 biased;
-                outcome = &mut reached => return self.over(outcome, held),
-                () = self.ended() => return held.refuse(ErrorCode::NotCoordinator),
-                () = sleep_until(deadline.unwrap_or(self.opened)), if deadline.is_some() => {
+                outcome = &mut commit => {
+                    self.complete(outcome, held);
+                    return;
+                }
+                () = self.ended() => {
+                    held.refuse(ErrorCode::NotCoordinator);
+                    return;
+                }
+                () = sleep_until(deadline), if !has_timed_out => {
                     held.refuse(ErrorCode::CoordinatorNotAvailable);
-                    deadline = None;
+                    has_timed_out = true;
                 }
             }
         }
     }
 
-    fn over(&self, outcome: Result<(), AppendError>, mut held: Held<C>) {
+    /// Handles the end of a wait for the high watermark.
+    fn complete(&self, outcome: Result<(), AppendError>, mut held: Held<C>) {
         match outcome {
             Ok(()) => self.release(held),
             Err(error) => {
@@ -440,39 +515,44 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
+    /// Sends the responses, and carries out the effects.
     fn release(&self, held: Held<C>) {
-        for (answered, response) in held.responses {
-            // Whoever asked may be gone.
-            drop(answered.send(Ok(response)));
+        for (sender, response) in held.responses {
+            // The caller may have given up.
+            drop(sender.send(Ok(response)));
         }
-        // The next coordinator finds in the log what is left to do.
+
+        // If the leadership is over, the next coordinator finds in the log what is left to do.
         if self.leadership().is_some() {
-            held.effects.into_iter().for_each(|effect| (self.service.act)(self.id, effect));
+            for effect in held.effects {
+                (self.service.on_effect)(self.id, effect);
+            }
         }
     }
 
+    /// Pairs each response with the sender of its request, which no longer counts as waiting.
     fn take_waiting(
         &self,
         responses: Vec<(Ticket, C::Response)>,
-    ) -> Vec<(Answered<C>, C::Response)> {
+    ) -> Vec<(ResponseSender<C>, C::Response)> {
         let mut waiting = self.waiting.borrow_mut();
-        let taken = responses.into_iter().map(|(ticket, response)| {
-            (waiting.remove(&ticket).expect("a ticket is answered once"), response)
+        let pairs = responses.into_iter().map(|(ticket, response)| {
+            let sender = waiting.remove(&ticket).expect("a ticket is answered once");
+            (sender, response)
         });
-        taken.collect()
+        pairs.collect()
     }
 
     fn write(&self, write: Write) -> Result<(), AppendError> {
         let appended = match write {
             Write::Records(records) => {
-                let builder = builder(ProducerId::NONE, ProducerEpoch(-1), C::SEQUENCE);
-                self.partition.append(batch(builder, &records))?
+                let builder = new_builder(ProducerId::NONE, ProducerEpoch(-1), C::SEQUENCE);
+                self.partition.append(build_batch(builder, &records))?
             }
             Write::Transactional { producer_id, producer_epoch, records } => {
-                let builder = builder(producer_id, producer_epoch, C::SEQUENCE).transactional();
-                let appended = self
-                    .partition
-                    .append_guarded(batch(builder, &records), AppendOrigin::Coordinator)?;
+                let builder = new_builder(producer_id, producer_epoch, C::SEQUENCE).transactional();
+                let batch = build_batch(builder, &records);
+                let appended = self.partition.append_guarded(batch, AppendOrigin::Coordinator)?;
                 self.replay(&records, Origin::Transaction(producer_id), appended);
                 appended
             }
@@ -489,7 +569,8 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn note_write(&self, due: Offset) {
-        self.last_write.replace(Some((due, self.partition.wait_for_high_watermark(due))));
+        let wait = self.partition.wait_for_high_watermark(due);
+        self.last_write.replace(Some(LastWrite { due, wait }));
     }
 
     /// Applies appended records to the coordinator's state.
@@ -510,21 +591,21 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// Throws the state away: it says more than the log does.
+    /// Throws the state away after a failed write, because the state then has more than the log.
     fn reload(&self, error: &AppendError) {
         if self.leadership().is_none() {
-            return self.end();
+            self.end();
+            return;
         }
-        {
-            let mut state = self.state.borrow_mut();
-            // Of many answers that fail at once the first has done it.
-            if !matches!(*state, State::Active(_)) {
-                return;
-            }
-            *state = State::Loading;
-            self.charge.take();
-            self.reloads.update(|it| it + 1);
+        // When many waits fail at once, the first of them has already begun the reload.
+        if !matches!(*self.state.borrow(), State::Active(_)) {
+            return;
         }
+
+        *self.state.borrow_mut() = State::Loading;
+        self.charge.take();
+        self.reloads.update(|count| count + 1);
+
         let why = match self.service.cluster {
             Some(_) => error.replica_message(),
             None => error.to_string(),
@@ -535,21 +616,24 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn refuse_waiting(&self, code: ErrorCode) {
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        waiting.into_values().for_each(|answered| drop(answered.send(Err(code))));
+        for sender in self.waiting.take().into_values() {
+            drop(sender.send(Err(code)));
+        }
     }
 }
 
-enum Wait {
+/// The next step of [`Driver::run`], which is chosen while the state is borrowed and taken
+/// afterwards.
+enum NextAction {
     Load,
-    Until(Option<Timestamp>),
+    RunTimers { deadline: Option<Timestamp> },
 }
 
-fn builder(producer_id: ProducerId, epoch: ProducerEpoch, sequence: Sequence) -> BatchBuilder {
+fn new_builder(producer_id: ProducerId, epoch: ProducerEpoch, sequence: Sequence) -> BatchBuilder {
     BatchBuilder::new(Codec::None).with_producer(producer_id, epoch, sequence)
 }
 
-fn batch(mut builder: BatchBuilder, records: &[Record]) -> RecordBatch {
+fn build_batch(mut builder: BatchBuilder, records: &[Record]) -> RecordBatch {
     let timestamp = now();
     for Record { key, value } in records {
         let value = value.as_deref();

@@ -1,5 +1,5 @@
-//! Answers and effects that wait for the records before them, and what their clients are told when
-//! those can't be written.
+//! Responses and effects that wait until earlier records are committed, and the errors that clients
+//! get when those records can't be written.
 
 use tokio::sync::oneshot;
 
@@ -8,25 +8,31 @@ use crate::coordinator::Coordinator;
 use crate::log::AppendError;
 use crate::wire::error::ErrorCode;
 
-/// Where the response to a request goes.
-pub type Answered<C> = oneshot::Sender<Result<<C as Coordinator>::Response, ErrorCode>>;
+/// Delivers the response to a request.
+pub type ResponseSender<C> = oneshot::Sender<Result<<C as Coordinator>::Response, ErrorCode>>;
 
-/// What one event has led to.
+/// The responses and effects of one event.
 pub struct Held<C: Coordinator> {
-    pub responses: Vec<(Answered<C>, C::Response)>,
+    pub responses: Vec<(ResponseSender<C>, C::Response)>,
     pub effects: Vec<C::Effect>,
-    /// Counts the event's records for as long as somebody waits for them.
+    /// Charges the memory pool with the event's records for as long as anything waits for them.
     pub _unwritten: Charge,
 }
 
 impl<C: Coordinator> Held<C> {
+    pub fn is_empty(&self) -> bool {
+        self.responses.is_empty() && self.effects.is_empty()
+    }
+
     /// Sends an error in the place of each response. The effects stay.
     pub fn refuse(&mut self, code: ErrorCode) {
-        self.responses.drain(..).for_each(|(answered, _)| drop(answered.send(Err(code))));
+        for (sender, _) in self.responses.drain(..) {
+            drop(sender.send(Err(code)));
+        }
     }
 }
 
-/// Whether the log refuses one producer, so that everybody else's state is right.
+/// Whether the log has only refused one producer. The coordinator's state is still right then.
 pub fn is_producers_fault(error: &AppendError) -> bool {
     matches!(
         error,
@@ -38,9 +44,9 @@ pub fn is_producers_fault(error: &AppendError) -> bool {
     )
 }
 
-/// What a client is told when a record can't be written
-/// (`CoordinatorOperationExceptionHelper`): to look for the coordinator and try again, unless it
-/// was the record's fault.
+/// The error that a client gets when a record can't be written, as in Kafka's
+/// `CoordinatorOperationExceptionHelper`. Unless the record was at fault, the error makes the
+/// client look for the coordinator and try again.
 pub fn refusal_of(error: &AppendError) -> ErrorCode {
     match error {
         _ if error.is_not_leader() => ErrorCode::NotCoordinator,

@@ -7,7 +7,7 @@ use crate::format::names::TopicName;
 use crate::format::share_state::SNAPSHOT_BYTES_MAX;
 use crate::log::{CleanupPolicy, LogConfig};
 
-/// What is coordinated.
+/// A kind of coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Consumer groups.
@@ -21,11 +21,11 @@ pub enum Kind {
 impl Kind {
     /// The kind whose records a topic has, if it is an internal topic.
     pub fn of_topic(name: &TopicName) -> Option<Kind> {
-        let mut kinds = [Kind::Groups, Kind::Transactions, Kind::ShareState].into_iter();
-        kinds.find(|it| it.topic_name() == name.as_str())
+        let kinds = [Kind::Groups, Kind::Transactions, Kind::ShareState];
+        kinds.into_iter().find(|kind| kind.topic_name() == name.as_str())
     }
 
-    /// Name of the topic that has the records.
+    /// The name of the internal topic.
     pub const fn topic_name(self) -> &'static str {
         match self {
             Kind::Groups => "__consumer_offsets",
@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    /// What the coordinators hold, for people.
+    /// Describes the state of this kind, for messages.
     pub const fn contents(self) -> &'static str {
         match self {
             Kind::Groups => "groups, members and offsets",
@@ -43,7 +43,7 @@ impl Kind {
         }
     }
 
-    /// What to do when they take too much memory.
+    /// The advice to an operator when the state of this kind takes too much memory.
     pub const fn memory_remedy(self) -> &'static str {
         match self {
             Kind::Groups => {
@@ -64,20 +64,19 @@ impl Kind {
 
     /// The topic to create when it is first needed.
     pub fn new_topic(self, config: &CoordinatorConfig) -> NewTopic {
-        let config = match self {
+        let topic_config = match self {
             Kind::Groups => config.offsets_topic,
             Kind::Transactions => config.transaction_topic,
             Kind::ShareState => config.share_topic,
         };
-        let overrides = self.overrides(config);
-        NewTopic { name: self.name(), partitions: config.partitions, overrides }
+        let overrides = self.overrides(topic_config);
+        NewTopic { name: self.name(), partitions: topic_config.partitions, overrides }
     }
 
-    /// What Kafka sets for the topic when it makes it
+    /// The configs that Kafka sets when it creates the topic
     /// (`GroupCoordinatorService#groupMetadataTopicConfigs`,
     /// `TransactionStateManager#transactionTopicConfigs`).
     fn overrides(self, config: InternalTopicConfig) -> Overrides {
-        let segment_bytes = config.segment_bytes.to_string();
         let fixed: &[(&str, &str)] = match self {
             Kind::Groups => &[("cleanup.policy", "compact"), ("compression.type", "producer")],
             Kind::Transactions => &[
@@ -93,8 +92,13 @@ impl Kind {
                 ("retention.ms", "-1"),
             ],
         };
-        let fixed = fixed.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        fixed.chain([("segment.bytes".to_owned(), segment_bytes)]).collect()
+
+        let mut overrides = Overrides::new();
+        for &(name, value) in fixed {
+            overrides.insert(name.to_owned(), value.to_owned());
+        }
+        overrides.insert("segment.bytes".to_owned(), config.segment_bytes.to_string());
+        overrides
     }
 }
 

@@ -1,48 +1,50 @@
-//! Reading a partition of an internal topic into its coordinator.
+//! Loads a coordinator by replaying its partition of an internal topic.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::broker::coordinators::lost_markers::LostMarkers;
 use crate::broker::coordinators::memory::{Charge, Pool};
 use crate::broker::coordinators::service::Service;
-use crate::coordinator::{Coordinator, Entry, Origin};
-use crate::format::batch::RecordBatch;
-use crate::format::codec;
-use crate::format::record::RecordsIter;
+use crate::coordinator::{Coordinator, Entry, Origin, ReplayError};
+use crate::format::batch::{BatchError, RecordBatch};
+use crate::format::codec::{self, CodecError};
+use crate::format::record::{RecordError, RecordsIter};
 use crate::internals::PartitionInternals;
 use crate::log::LogState;
 use crate::logger;
 use crate::shard::{Partition, ReadError};
 use crate::units::{ByteCount, Offset, u64_of};
 
-/// How much of the log is read at a time.
+/// The bytes that are read from the log at a time.
 const LOAD_BYTES: ByteCount = ByteCount(1 << 20);
 
-/// Most bytes of one batch's records when they are decompressed.
+/// The most bytes of one batch's records after decompression.
 const DECOMPRESSED_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
-/// Records that can't be read and are named one by one; the rest is counted.
+/// The most batches with unreadable records that get a log line each. Further ones are only
+/// counted.
 const NAMED_MAX: u64 = 10;
 
-/// The state's memory is counted after so many bytes of records, since that looks at whole groups.
+/// The state's memory is counted only after this many bytes of records, because counting visits
+/// whole groups.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
-/// The memory that measuring a state takes.
+/// The most memory that [`measure`] takes.
 const MEASURED_BYTES_MAX: usize = 2 << 20;
 
-/// The classes of keys that are measured; the others are taken to be alike.
+/// The most classes of keys that are measured. The other classes are assumed to be alike.
 const MEASURED_CLASSES_MAX: usize = 8;
 
-/// More classes would not help: a single record can be too large.
+/// The most classes of keys. More would not help, because a single record can be too large.
 const CLASSES_MAX: usize = 4096;
 
-/// Why a partition can't be loaded.
+/// The reason why a partition can't be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The log is offline.
     #[error("the partition is offline")]
     Offline,
-    /// Nothing waits for a high watermark while the log is read-only.
+    /// The last records are not committed, and a read-only log lets nothing wait for that.
     #[error("the partition is out of space, and its last records are not replicated")]
     Unreplicated,
     /// The state does not fit the memory that is left.
@@ -56,10 +58,10 @@ pub enum LoadError {
     Read(#[from] ReadError),
 }
 
-/// A coordinator as the log's stored records make it.
+/// A coordinator whose state reflects all records that the log has stored.
 pub struct Loaded<C> {
     pub coordinator: C,
-    /// Where those records end. That may be beyond the high watermark.
+    /// The offset at which those records end. It may be beyond the high watermark.
     pub end: Offset,
     pub charge: Charge,
 }
@@ -67,48 +69,57 @@ pub struct Loaded<C> {
 /// Loads a coordinator. Damaged batches are reported and left out.
 ///
 /// # Errors
-/// [`LoadError`]; trying again may help.
+/// [`LoadError`]. Another attempt may succeed.
 pub async fn load<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
     service: &Service<C>,
 ) -> Result<Loaded<C>, LoadError> {
-    // What was appended before is over first, however it ends: nothing may become visible behind
-    // the reading.
+    // Earlier appends must succeed or fail first, so that no record becomes visible after the log
+    // has been read.
     let _ = partition.wait_until_stored(partition.cursors().next).await;
     let _loading = service.memory.loading.charge(1);
     let _permit = service.loads.acquire().await;
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }
+
     let loaded = load_within(partition, settings, &service.memory).await?;
-    let is_unconfirmed = partition.cell().log().first_unconfirmed(Offset(0)).is_some();
-    if !is_unconfirmed || !partition.cell().log().has_corrupt_ranges() {
+    let has_unconfirmed_index = partition.cell().log().first_unconfirmed(Offset(0)).is_some();
+    if !has_unconfirmed_index || !partition.cell().log().has_corrupt_ranges() {
         return Ok(loaded);
     }
-    // The transaction indexes have stood in for markers that the damage may have taken.
+
+    // The load has relied on the transaction indexes for markers that may lie in damaged ranges. So
+    // those indexes are confirmed, and the load is repeated.
     drop(loaded);
     partition.confirm_all().await?;
     load_within(partition, settings, &service.memory).await
 }
 
+/// Replays the whole log, as long as the state fits into the memory pool.
 async fn load_within<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
     memory: &Pool,
 ) -> Result<Loaded<C>, LoadError> {
     let mut charge = memory.used.charge(0);
-    let fits = |bytes| {
+    let try_charge = |bytes| {
+        // The old charge is released first, so that this state does not count twice.
         charge.set(0);
         let fits = bytes == 0 || memory.may_load(bytes);
-        charge.set(if fits { bytes } else { 0 });
+        if fits {
+            charge.set(bytes);
+        }
         fits
     };
-    let Replayed { coordinator, peak_bytes } = replay(partition, settings, Keys::ALL, fits).await?;
+    let Replayed { coordinator, peak_bytes } =
+        replay(partition, settings, KeyClass::ALL, try_charge).await?;
     let Some(coordinator) = coordinator else {
         let bytes = measure::<C>(partition, settings).await?.max(peak_bytes);
         return Err(LoadError::TooLarge { bytes });
     };
+
     let end = partition.stored_end();
     if partition.cursors().high_watermark < end && partition.state() != LogState::Serving {
         return Err(LoadError::Unreplicated);
@@ -122,41 +133,46 @@ async fn measure<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
 ) -> Result<usize, LoadError> {
-    let mut classes = 1;
-    'dividing: loop {
-        let measured = classes.min(MEASURED_CLASSES_MAX);
-        let mut sum = 0;
-        for class in 0..measured {
+    let mut class_count = 1;
+    'divide_further: loop {
+        let measured_classes = class_count.min(MEASURED_CLASSES_MAX);
+        let mut measured_bytes = 0;
+        for remainder in 0..measured_classes {
+            let keys = KeyClass { remainder, class_count };
             let fits = |bytes| bytes <= MEASURED_BYTES_MAX;
-            let replayed = replay::<C>(partition, settings, Keys { class, classes }, fits).await?;
-            if replayed.coordinator.is_none() && classes < CLASSES_MAX {
-                classes *= MEASURED_CLASSES_MAX;
-                continue 'dividing;
+            let replayed = replay::<C>(partition, settings, keys, fits).await?;
+            let is_class_too_large = replayed.coordinator.is_none();
+            if is_class_too_large && class_count < CLASSES_MAX {
+                class_count *= MEASURED_CLASSES_MAX;
+                continue 'divide_further;
             }
-            sum += replayed.peak_bytes;
+            measured_bytes += replayed.peak_bytes;
         }
-        return Ok(sum * (classes / measured));
+        return Ok(measured_bytes * (class_count / measured_classes));
     }
 }
 
-/// The keys whose hash has the remainder `class`.
+/// The keys whose hash leaves `remainder` when it is divided by `class_count`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Keys {
-    class: usize,
-    classes: usize,
+struct KeyClass {
+    remainder: usize,
+    class_count: usize,
 }
 
-impl Keys {
-    const ALL: Keys = Keys { class: 0, classes: 1 };
+impl KeyClass {
+    const ALL: KeyClass = KeyClass { remainder: 0, class_count: 1 };
 
-    fn has(self, key: &[u8]) -> bool {
-        let hash = || BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
-        self == Keys::ALL || hash() % u64_of(self.classes) == u64_of(self.class)
+    fn contains(self, key: &[u8]) -> bool {
+        if self == KeyClass::ALL {
+            return true;
+        }
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+        hash % u64_of(self.class_count) == u64_of(self.remainder)
     }
 }
 
 struct Replayed<C> {
-    /// `None` if it did not fit.
+    /// It is `None` if the state did not fit.
     coordinator: Option<C>,
     /// The most memory that the state has taken.
     peak_bytes: usize,
@@ -166,84 +182,117 @@ struct Replayed<C> {
 async fn replay<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
-    keys: Keys,
+    keys: KeyClass,
     mut fits: impl FnMut(usize) -> bool,
 ) -> Result<Replayed<C>, LoadError> {
-    let markers = LostMarkers::default();
-    let mut loading = Some(Loading { coordinator: C::new(settings), keys, unreadable: 0, markers });
+    // The loader is dropped as soon as its state no longer fits.
+    let mut loader = Some(Loader::<C>::new(settings, keys));
     let mut peak_bytes = 0;
-    let mut is_too_large = |loading: &mut Loading<C>| {
-        let bytes = loading.coordinator.memory_bytes();
+    let mut drop_if_too_large = |loader: &mut Option<Loader<C>>| {
+        let Some(active) = loader else { return };
+        let bytes = active.coordinator.memory_bytes();
         peak_bytes = peak_bytes.max(bytes);
-        !fits(bytes)
+        if !fits(bytes) {
+            *loader = None;
+        }
     };
+
     let mut uncounted_bytes = 0;
-    let take = |batch: RecordBatch| {
-        let Some(current) = &mut loading else { return };
-        current.take(partition, &batch);
+    let on_batch = |batch: RecordBatch| {
+        let Some(active) = &mut loader else { return };
+        active.add_batch(partition, &batch);
         uncounted_bytes += batch.payload().len();
         if UNCOUNTED_BYTES_MAX < uncounted_bytes {
             uncounted_bytes = 0;
-            loading.take_if(&mut is_too_large);
+            drop_if_too_large(&mut loader);
         }
     };
-    partition.replay(partition.cursors().log_start, LOAD_BYTES, take).await?;
-    loading.take_if(&mut is_too_large);
-    let coordinator = loading.map(|loading| loading.finish(partition));
+    partition.replay(partition.cursors().log_start, LOAD_BYTES, on_batch).await?;
+
+    drop_if_too_large(&mut loader);
+    let coordinator = loader.map(|loader| loader.finish(partition));
     Ok(Replayed { coordinator, peak_bytes })
 }
 
-struct Loading<C> {
+/// Builds a coordinator's state from the batches of its log.
+struct Loader<C> {
     coordinator: C,
-    keys: Keys,
+    keys: KeyClass,
+    /// The number of batches with a record that could not be read.
     unreadable: u64,
     markers: LostMarkers,
 }
 
-impl<C: Coordinator> Loading<C> {
-    fn take(&mut self, partition: &Partition, batch: &RecordBatch) {
-        self.end_lost(partition, batch.header().base().unwrap_or_default());
-        self.markers.take(batch.header());
+/// A record or a whole batch that can't be read.
+struct Unreadable {
+    offset: i64,
+    cause: UnreadableCause,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum UnreadableCause {
+    #[error(transparent)]
+    Header(#[from] BatchError),
+    #[error(transparent)]
+    Compression(#[from] CodecError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Content(#[from] ReplayError),
+}
+
+impl<C: Coordinator> Loader<C> {
+    fn new(settings: &C::Settings, keys: KeyClass) -> Loader<C> {
+        let coordinator = C::new(settings);
+        Loader { coordinator, keys, unreadable: 0, markers: LostMarkers::default() }
+    }
+
+    fn add_batch(&mut self, partition: &Partition, batch: &RecordBatch) {
+        self.replay_lost_markers(partition, batch.header().base().unwrap_or_default());
+        self.markers.note_batch(batch.header());
+
+        let Err(Unreadable { offset, cause }) = self.replay_records(batch) else { return };
         // With only some of its keys, a state may lack what a sound record refers to.
-        if let Err((offset, error)) = self.replay(batch)
-            && self.keys == Keys::ALL
-        {
-            self.unreadable += 1;
-            if self.unreadable <= NAMED_MAX {
-                let place = partition.directory().display();
-                logger::error!("{place}: offset {offset}: {error}; it is passed over");
-            }
+        if self.keys != KeyClass::ALL {
+            return;
+        }
+        self.unreadable += 1;
+        if self.unreadable <= NAMED_MAX {
+            let directory = partition.directory().display();
+            logger::error!("{directory}: offset {offset}: {cause}; it is passed over");
         }
     }
 
     fn finish(mut self, partition: &Partition) -> C {
-        self.end_lost(partition, partition.stored_end());
+        self.replay_lost_markers(partition, partition.stored_end());
         if self.unreadable > NAMED_MAX {
             let count = self.unreadable;
-            let place = partition.directory().display();
-            logger::error!("{place}: {count} records can't be read; they are passed over");
+            let directory = partition.directory().display();
+            logger::error!("{directory}: {count} records can't be read; they are passed over");
         }
         self.coordinator
     }
 
-    /// Ends the transactions whose markers may lie in damage before `base`.
-    fn end_lost(&mut self, partition: &Partition, base: Offset) {
-        for (producer_id, commits) in self.markers.before(&partition.cell().log(), base) {
-            self.coordinator.replay_marker(producer_id, commits);
+    /// Ends the transactions whose markers may lie in a damaged range before `base`.
+    fn replay_lost_markers(&mut self, partition: &Partition, base: Offset) {
+        for marker in self.markers.take_before(&partition.cell().log(), base) {
+            self.coordinator.replay_marker(marker.producer_id, marker.commits);
         }
     }
 
-    /// Fails with the last record that can't be read, after all others were taken.
-    fn replay(&mut self, batch: &RecordBatch) -> Result<(), (i64, String)> {
+    /// Replays the records of a batch. Damage to the batch ends the replay at once. A record that
+    /// the coordinator refuses is skipped, and the last such record is the error.
+    fn replay_records(&mut self, batch: &RecordBatch) -> Result<(), Unreadable> {
         let header = batch.header();
         let base = header.base_offset;
-        let damaged = |error: String| (base, error);
-        let codec = header.codec().map_err(|error| damaged(error.to_string()))?;
-        let payload = codec::decompress(codec, batch.payload(), DECOMPRESSED_BYTES_MAX);
-        let payload = payload.map_err(|error| damaged(error.to_string()))?;
+        let damaged = |cause| Unreadable { offset: base, cause };
+        let codec = header.codec().map_err(|error| damaged(error.into()))?;
+        let payload = codec::decompress(codec, batch.payload(), DECOMPRESSED_BYTES_MAX)
+            .map_err(|error| damaged(error.into()))?;
+
         let mut outcome = Ok(());
         for record in RecordsIter::new(header, &payload) {
-            let record = record.map_err(|error| damaged(error.to_string()))?;
+            let record = record.map_err(|error| damaged(error.into()))?;
             let offset = base + i64::from(record.offset_delta);
             let Some(key) = record.key else { continue };
             if header.is_control() {
@@ -252,25 +301,28 @@ impl<C: Coordinator> Loading<C> {
                 }
                 continue;
             }
-            if !self.keys.has(key) {
+            if !self.keys.contains(key) {
                 continue;
             }
-            let origin = match header.is_transactional() {
-                true => Origin::Transaction(header.producer_id),
-                false => Origin::Own,
+
+            let origin = if header.is_transactional() {
+                Origin::Transaction(header.producer_id)
+            } else {
+                Origin::Own
             };
-            let replayed =
-                self.coordinator.replay(Entry { key, value: record.value, origin, offset });
-            if let Err(error) = replayed {
-                outcome = Err((offset, error.to_string()));
+            let entry = Entry { key, value: record.value, origin, offset };
+            if let Err(error) = self.coordinator.replay(entry) {
+                outcome = Err(Unreadable { offset, cause: error.into() });
             }
         }
         outcome
     }
 }
 
-/// Whether a control record commits a transaction; `None` when it doesn't end one.
+/// Whether the control record with this key commits or aborts a transaction. Returns `None` if the
+/// record does not end a transaction.
 fn marker_of(key: &[u8]) -> Option<bool> {
+    // The key has two bytes for the version and two for the type.
     match key {
         [_, _, 0, 0, ..] => Some(false),
         [_, _, 0, 1, ..] => Some(true),

@@ -1,7 +1,8 @@
-//! Which task may write the markers of a decided transaction.
+//! Decides which task may write the markers of a decided transaction. The work of one such task is
+//! a *round*.
 //!
-//! After a coordinator was loaded again it starts a new task. The earlier one must then stop,
-//! because the producer may be in its next transaction by then.
+//! A coordinator that has been loaded again starts a new task. The earlier task must then stop,
+//! because the producer may soon be in its next transaction.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -18,7 +19,8 @@ pub struct MarkerRounds {
 impl MarkerRounds {
     /// Begins a round, which replaces any earlier one, and returns its number.
     pub fn begin(&self, id: TransactionalId) -> u64 {
-        let number = self.next.replace(self.next.get() + 1);
+        let number = self.next.get();
+        self.next.set(number + 1);
         self.current.borrow_mut().insert(id, number);
         number
     }
@@ -28,7 +30,7 @@ impl MarkerRounds {
         self.current.borrow().get(id) == Some(&number)
     }
 
-    /// Ends a round. A later one stays.
+    /// Ends a round, unless a later round has replaced it.
     pub fn end(&self, id: &TransactionalId, number: u64) {
         if self.is_current(id, number) {
             self.current.borrow_mut().remove(id);

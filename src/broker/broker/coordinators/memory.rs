@@ -18,14 +18,16 @@ use crate::units::{u64_of, usize_of};
 /// The limit of loading, as a multiple of the portion.
 const LOADED_PORTIONS_MAX: usize = 2;
 
-/// New groups and ids leave this fraction of the portion to the existing ones.
+/// One part in so many of the portion is reserved for existing groups and ids.
 const RESERVED_FRACTION: usize = 8;
 
-/// The log warns when the pool has filled to the first, and again after it fell to the second.
+/// A warning is logged when the pool has filled to this percentage.
 const WARN_PERCENT: usize = 80;
+
+/// The warning may be repeated after the pool has fallen below this percentage.
 const REARM_PERCENT: usize = 75;
 
-/// An advised budget is a multiple of this.
+/// The budget that the log advises is a multiple of this size.
 const ADVICE_STEP_BYTES: u64 = 16 << 20;
 
 /// The pools of all kinds.
@@ -44,7 +46,7 @@ pub struct CoordinatorMemory {
 pub struct Pool {
     kind: Kind,
     budget: MemoryBudget,
-    /// `None` without a budget.
+    /// The pool's part of the budget, or `None` if there is no budget.
     portion: Option<usize>,
     /// The state of the coordinators that are loaded or being loaded.
     pub(super) used: Counter,
@@ -54,7 +56,8 @@ pub struct Pool {
     pub(super) unloaded: Counter,
     /// The number of coordinators that are being loaded.
     pub(super) loading: Counter,
-    /// Whether more than the portion was loaded, which a larger budget has left.
+    /// Whether more than the portion was loaded, because the state was written under a larger
+    /// budget.
     is_overfull: AtomicBool,
     has_warned: AtomicBool,
     /// The largest budget that the log has advised.
@@ -73,7 +76,7 @@ pub(super) struct Charge {
 }
 
 impl CoordinatorMemory {
-    /// Empty pools.
+    /// Creates empty pools.
     pub fn new(budget: MemoryBudget) -> CoordinatorMemory {
         let pool = |kind| Arc::new(Pool::new(kind, budget));
         CoordinatorMemory {
@@ -111,21 +114,22 @@ impl Pool {
         self.used.get()
     }
 
-    /// The memory from which on new groups or ids are refused; `None` without a budget.
+    /// The memory use at which new groups or ids are refused, or `None` if there is no budget.
     pub fn bytes_max(&self) -> Option<usize> {
         self.portion.map(|portion| portion - portion / RESERVED_FRACTION)
     }
 
     /// The memory that the next event of a coordinator may take.
     pub(super) fn room(&self) -> Room {
-        let Some((portion, new_max)) = self.portion.zip(self.bytes_max()) else {
-            return Room::UNLIMITED;
-        };
+        let Some(portion) = self.portion else { return Room::UNLIMITED };
+        let Some(new_max) = self.bytes_max() else { return Room::UNLIMITED };
+
         let writes_max = self.budget.limit(MemoryUse::CoordinatorWrites, usize::MAX);
         let is_backlogged = writes_max < self.unwritten.get();
         if process_memory::is_full(&self.budget) {
             return Room { new_bytes: 0, existing_bytes: 0, is_backlogged };
         }
+
         // The members of loaded groups must be able to join, also in a budget that was lowered.
         let is_overfull = self.is_overfull.load(Ordering::Relaxed);
         let existing_max = if is_overfull { portion + new_max } else { portion };
@@ -140,8 +144,10 @@ impl Pool {
     pub(super) fn may_load(&self, bytes: usize) -> bool {
         let Some(portion) = self.portion else { return true };
         let total = self.used.get().saturating_add(bytes);
-        total <= portion
-            || (total <= LOADED_PORTIONS_MAX * portion && !process_memory::is_full(&self.budget))
+        if total <= portion {
+            return true;
+        }
+        total <= LOADED_PORTIONS_MAX * portion && !process_memory::is_full(&self.budget)
     }
 
     /// Notes that a coordinator has been loaded.
@@ -150,8 +156,8 @@ impl Pool {
         self.is_overfull.store(is_overfull, Ordering::Relaxed);
     }
 
-    /// Warns once when the pool is nearly full. Clients can fill it between two surveys of
-    /// monitoring, which warns of the other limits.
+    /// Warns once when the pool is nearly full. Monitoring warns of the other limits, but clients
+    /// can fill this pool between two of its surveys.
     pub(super) fn warn_if_near(&self) {
         let Some(max) = self.bytes_max() else { return };
         let percent = self.used.get() / max.div_ceil(100);
@@ -159,8 +165,13 @@ impl Pool {
         if has_warned && percent < REARM_PERCENT {
             self.has_warned.store(false, Ordering::Relaxed);
         }
-        if !has_warned && WARN_PERCENT <= percent && !self.has_warned.swap(true, Ordering::Relaxed)
-        {
+        if has_warned || percent < WARN_PERCENT {
+            return;
+        }
+
+        // Several shards may get here at once, and only the first of them warns.
+        let is_first = !self.has_warned.swap(true, Ordering::Relaxed);
+        if is_first {
             logger::warn!(
                 "At {percent}% of a limit: {} have used {} of their {} of memory, and further ones \
                  are refused at the limit. {}",
@@ -175,9 +186,11 @@ impl Pool {
     /// Logs the budget that the coordinators need, once all have been loaded or measured.
     pub(super) fn advise(&self) {
         let needed = self.needed_budget();
-        if self.loading.get() == 0
-            && self.advised_bytes.fetch_max(needed, Ordering::Relaxed) < needed
-        {
+        if self.loading.get() != 0 {
+            return;
+        }
+        let advised_before = self.advised_bytes.fetch_max(needed, Ordering::Relaxed);
+        if advised_before < needed {
             logger::error!("{}", self.shortage());
         }
     }
@@ -192,13 +205,17 @@ impl Pool {
         )
     }
 
-    /// The budget that loads everything, with a margin for what was only estimated.
+    /// The budget in which all coordinators can be loaded, with a margin because some sizes are
+    /// estimates.
     fn needed_budget(&self) -> u64 {
         let budget = self.budget.bytes.map_or(0, |bytes| bytes.0);
         let loaded_max = u64_of(LOADED_PORTIONS_MAX * self.portion.unwrap_or(0)).max(1);
-        let state = u64_of(self.used.get() + self.unloaded.get());
-        let needed = state.saturating_mul(budget / loaded_max).max(budget);
-        (needed + needed / 8).next_multiple_of(ADVICE_STEP_BYTES)
+        let budget_per_state_byte = budget / loaded_max;
+
+        let state_bytes = u64_of(self.used.get() + self.unloaded.get());
+        let needed = state_bytes.saturating_mul(budget_per_state_byte).max(budget);
+        let margin = needed / 8;
+        (needed + margin).next_multiple_of(ADVICE_STEP_BYTES)
     }
 }
 
@@ -217,7 +234,9 @@ impl Counter {
 impl Charge {
     pub fn set(&mut self, amount: usize) {
         if amount != self.amount {
-            self.sum.fetch_add(amount.wrapping_sub(self.amount), Ordering::Relaxed);
+            // If the amount shrinks, the difference wraps around and the addition subtracts.
+            let difference = amount.wrapping_sub(self.amount);
+            self.sum.fetch_add(difference, Ordering::Relaxed);
             self.amount = amount;
         }
     }

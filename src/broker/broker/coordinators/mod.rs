@@ -9,9 +9,9 @@
 //! for each partition, which loads the state, appends its records and runs its timers.
 //! `coordinator_routing` finds the shard for a request, and `transactions` writes markers.
 //!
-//! The state runs ahead of the log, as the log runs ahead of its files. Responses wait until
-//! everything before them is durable. When a record can't be appended or written the state is
-//! thrown away and loaded again from what the log has; who waits gets an error that makes clients
+//! The state runs ahead of the log, as the log runs ahead of its files. Responses wait until all
+//! earlier records are durable. When a record can't be appended or written, the state is thrown
+//! away and loaded again from the log. The requests that wait then get an error that makes clients
 //! try again.
 //!
 //! Under a memory budget the state is charged to a [`Pool`], which limits its growth and loading.
@@ -60,21 +60,21 @@ use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId, usize_of};
 
 /// The coordinators of one shard.
 pub struct Coordinators {
-    /// Those of groups.
+    /// The group coordinators.
     pub groups: Store<GroupCoordinator>,
-    /// Those of transactions.
+    /// The transaction coordinators.
     pub transactions: Store<Transactions>,
     /// The share coordinators.
     pub shares: Store<ShareCoordinator>,
-    /// Who writes the markers of each decided transaction.
+    /// Tracks which task writes the markers of each decided transaction.
     pub marker_rounds: MarkerRounds,
     /// The memory of the share groups in `groups`.
     share_bytes: Arc<AtomicUsize>,
 }
 
 impl Coordinators {
-    /// Coordinators without partitions. `on_effect` carries out the effects of transactions, and
-    /// `on_task` those of share groups.
+    /// Creates the stores, which have no partitions yet. `on_effect` carries out the effects of
+    /// transactions, and `on_task` those of share groups.
     pub fn new(
         config: &ServerConfig,
         memory: &CoordinatorMemory,
@@ -82,93 +82,108 @@ impl Coordinators {
         on_task: impl Fn(PartitionId, Arc<StateTask>) + 'static,
         has_min_isr: impl Fn(TopicId, PartitionId) -> bool + 'static,
     ) -> Coordinators {
-        // As in Kafka, records of groups are appended whatever the ISR, unlike those of
-        // transactions.
-        let of_groups = config.cluster.as_ref().map(|it| ClusterRules {
-            write_timeout: Duration::from_millis(it.commit_timeout_ms),
+        // As in Kafka, the records of groups are appended whatever the size of the ISR, and those
+        // of transactions are not.
+        let group_rules = config.cluster.as_ref().map(|cluster| ClusterRules {
+            write_timeout: Duration::from_millis(cluster.commit_timeout_ms),
             has_min_isr: None,
         });
-        let of_transactions = config.cluster.as_ref().map(|it| ClusterRules {
-            write_timeout: Duration::from_millis(it.request_timeout_ms),
+        let transaction_rules = config.cluster.as_ref().map(|cluster| ClusterRules {
+            write_timeout: Duration::from_millis(cluster.request_timeout_ms),
             has_min_isr: Some(Box::new(has_min_isr)),
         });
-        let image = Arc::default();
-        let share_bytes = Arc::default();
+
         let loads_max = config.memory.limit(MemoryUse::Openings, Semaphore::MAX_PERMITS);
-        let loads = Rc::new(Semaphore::new(loads_max.div_ceil(config.memory.shards.max(1))));
-        let groups = Service {
-            act: Box::new(on_task),
-            cluster: of_groups,
+        let loads_per_shard = loads_max.div_ceil(config.memory.shards.max(1));
+        let loads = Rc::new(Semaphore::new(loads_per_shard));
+        let group_service = Service {
+            on_effect: Box::new(on_task),
+            cluster: group_rules,
             memory: memory.groups.clone(),
             loads: loads.clone(),
         };
-        let transactions = Service {
-            act: Box::new(on_effect),
-            cluster: of_transactions,
+        let transaction_service = Service {
+            on_effect: Box::new(on_effect),
+            cluster: transaction_rules,
             memory: memory.transactions.clone(),
             loads: loads.clone(),
         };
-        let states = state_service(config, memory.share_state.clone(), loads);
+        let share_service = state_service(config, memory.share_state.clone(), loads);
+
+        let image = Arc::default();
+        let share_bytes = Arc::default();
         Coordinators {
-            groups: Store::new(group_context(config, &image, &share_bytes), groups),
-            transactions: Store::new(transaction_settings(config, &image), transactions),
-            shares: Store::new(state_context(config, &image), states),
+            groups: Store::new(group_context(config, &image, &share_bytes), group_service),
+            transactions: Store::new(transaction_settings(config, &image), transaction_service),
+            shares: Store::new(state_context(config, &image), share_service),
             marker_rounds: MarkerRounds::default(),
             share_bytes,
         }
     }
 
-    /// Follows an image, and the leaderships of the logs that `open` finds on this shard.
+    /// Applies an image: updates the coordinators' settings, and loads or unloads them to match the
+    /// leaderships. `find_log` returns a partition if it is open on this shard.
     pub fn follow(
         &self,
         config: &ServerConfig,
         node: BrokerId,
         image: &Arc<Image>,
-        open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
+        find_log: impl Fn(TopicId, PartitionId) -> Option<Partition>,
     ) {
-        let member = config.cluster.as_ref().map(|_| node);
-        let role = |topic: Option<&Arc<Topic>>, id| {
+        let member_id = config.cluster.is_some().then_some(node);
+        let role_and_log = |topic: Option<&Arc<Topic>>, id| {
             let Some(topic) = topic else { return (PartitionRole::Deleted, None) };
-            let log = open(topic.id, id);
-            (role(member, topic.as_ref(), id, log.as_ref()), log)
+            let log = find_log(topic.id, id);
+            let role = partition_role(member_id, topic, id, log.as_ref());
+            (role, log)
         };
+
         let topic = image.topic(Kind::Groups.topic_name());
         self.groups.configure(group_context(config, image, &self.share_bytes));
-        self.groups.follow(topic, |id| role(topic, id));
+        self.groups.follow(topic, |id| role_and_log(topic, id));
+
         let topic = image.topic(Kind::Transactions.topic_name());
         self.transactions.configure(transaction_settings(config, image));
-        self.transactions.follow(topic, |id| role(topic, id));
+        self.transactions.follow(topic, |id| role_and_log(topic, id));
+
         let topic = image.topic(Kind::ShareState.topic_name());
         self.shares.configure(state_context(config, image));
-        self.shares.follow(topic, |id| role(topic, id));
+        self.shares.follow(topic, |id| role_and_log(topic, id));
     }
 
-    /// These topics are gone: groups forget their offsets, and share coordinators their state.
+    /// Makes the groups forget their offsets of deleted topics, and the share coordinators their
+    /// state of those topics.
     pub fn topics_deleted(&self, topics: &[Arc<Topic>]) {
         if topics.is_empty() {
             return;
         }
-        let mut ids = Vec::from_iter(topics.iter().map(|it| it.id));
+
+        let mut ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
         ids.dyn_sort();
         let ids = Arc::<[_]>::from(ids);
         self.shares.tell_all(|| StateRequest::TopicsDeleted(ids.clone()));
-        let topics: Arc<[_]> = topics.iter().map(|it| (it.name.to_string(), it.id)).collect();
-        self.groups.tell_all(|| Request::TopicsDeleted(topics.clone()));
+
+        let names_and_ids: Arc<[_]> =
+            topics.iter().map(|topic| (topic.name.to_string(), topic.id)).collect();
+        self.groups.tell_all(|| Request::TopicsDeleted(names_and_ids.clone()));
     }
 }
 
-/// `member` is this broker's id in a cluster.
-fn role(
-    member: Option<BrokerId>,
+/// This broker's role for a partition of an internal topic. `member_id` is the broker's id in a
+/// cluster, and `None` in standalone mode.
+fn partition_role(
+    member_id: Option<BrokerId>,
     topic: &Topic,
     id: PartitionId,
     log: Option<&Partition>,
 ) -> PartitionRole {
     let leader = |epoch| PartitionRole::Leader(LeadershipId { topic: topic.id, epoch });
-    let Some(node) = member else {
-        // A standalone broker raises epochs too, but nobody else leads between them.
-        return log.map_or(PartitionRole::Follower, |_| leader(LeaderEpoch(0)));
+    let Some(node) = member_id else {
+        // A standalone broker raises epochs too, but no other broker leads between them. So all its
+        // epochs count as one leadership.
+        return if log.is_some() { leader(LeaderEpoch(0)) } else { PartitionRole::Follower };
     };
+
     let Some(registration) = topic.registration(id) else { return PartitionRole::Deleted };
     let epoch = registration.leader_epoch;
     match registration.role_of(node) {
@@ -184,13 +199,13 @@ fn group_context(
     share_bytes: &Arc<AtomicUsize>,
 ) -> GroupContext {
     let topics = ImageTopics::new(config, image);
+    let shard_members_max = config.memory.limit(MemoryUse::ShareMembers, SHARE_MEMBERS_MAX);
     GroupContext {
         settings: config.coordinators.groups.clone(),
         topics: Arc::new(topics),
         share_limits: ShareLimits {
             members_max: config.coordinators.shares.members_max,
-            bytes_max: MEMBER_BYTES
-                * config.memory.limit(MemoryUse::ShareMembers, SHARE_MEMBERS_MAX),
+            bytes_max: MEMBER_BYTES * shard_members_max,
             used_bytes: share_bytes.clone(),
         },
         keeps_unserved: config.cluster.is_some(),
@@ -199,12 +214,13 @@ fn group_context(
 
 fn state_context(config: &ServerConfig, image: &Arc<Image>) -> StateContext {
     let topic = image.topic(Kind::ShareState.topic_name());
-    let coordinators = usize_of(topic.map_or(1, |it| it.partition_count().max(1)).into());
-    let all_max = config.memory.limit(MemoryUse::ShareStates, SHARE_STATES_MAX * coordinators);
+    let partition_count = topic.map_or(1, |topic| topic.partition_count().max(1));
+    let coordinators = usize_of(partition_count.into());
+    let total_max = config.memory.limit(MemoryUse::ShareStates, SHARE_STATES_MAX * coordinators);
     StateContext {
         topics: Arc::new(ImageTopics::new(config, image)),
         updates_per_snapshot: config.coordinators.shares.updates_per_snapshot,
-        states_max: all_max.div_ceil(coordinators),
+        states_max: total_max.div_ceil(coordinators),
     }
 }
 
@@ -215,19 +231,25 @@ fn state_service(
 ) -> Service<ShareCoordinator> {
     let write_timeout = Duration::from_millis(config.coordinators.shares.write_timeout_ms);
     let cluster =
-        config.cluster.as_ref().map(|_| ClusterRules { write_timeout, has_min_isr: None });
-    Service { act: Box::new(|_, effect| match effect {}), cluster, memory, loads }
+        config.cluster.is_some().then_some(ClusterRules { write_timeout, has_min_isr: None });
+    // A share coordinator's effect is a type without values.
+    Service { on_effect: Box::new(|_, effect| match effect {}), cluster, memory, loads }
 }
 
 fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {
-    let level = config.cluster.as_ref().map(|_| image.feature(TRANSACTION_VERSION).unwrap_or(0));
-    let own = &config.coordinators.transactions;
+    let version = if config.cluster.is_some() {
+        let level = image.feature(TRANSACTION_VERSION).unwrap_or(0);
+        TransactionVersion::of_level(level).unwrap_or(TransactionVersion::Two)
+    } else {
+        TransactionVersion::Two
+    };
+    let transactions = &config.coordinators.transactions;
     Settings {
-        timeout_ms_max: own.timeout_ms_max,
-        id_expiration_ms: own.id_expiration_ms,
-        abort_interval_ms: own.abort_interval_ms,
-        expiration_interval_ms: own.expiration_interval_ms,
+        timeout_ms_max: transactions.timeout_ms_max,
+        id_expiration_ms: transactions.id_expiration_ms,
+        abort_interval_ms: transactions.abort_interval_ms,
+        expiration_interval_ms: transactions.expiration_interval_ms,
         ids_max: config.transactional_ids_max(),
-        version: level.and_then(TransactionVersion::of_level).unwrap_or(TransactionVersion::Two),
+        version,
     }
 }

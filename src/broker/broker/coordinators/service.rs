@@ -1,4 +1,4 @@
-//! What the coordinators of one kind get from the rest of the broker.
+//! The callbacks and limits that the coordinators of one kind get from the rest of the broker.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,28 +13,30 @@ use crate::units::{PartitionId, TopicId};
 /// Says whether a partition of this shard has `min.insync.replicas` in its ISR.
 pub type HasMinIsr = Box<dyn Fn(TopicId, PartitionId) -> bool>;
 
-/// Shared by the drivers of a store.
+/// The part of their environment that all drivers of a store share.
 pub struct Service<C: Coordinator> {
-    /// Is handed the effects, once what led to them is committed.
-    pub act: Box<dyn Fn(PartitionId, C::Effect)>,
-    /// `None` in standalone mode.
+    /// Carries out an effect. It is called when the records that led to the effect are committed.
+    pub on_effect: Box<dyn Fn(PartitionId, C::Effect)>,
+    /// It is `None` in standalone mode.
     pub cluster: Option<ClusterRules>,
     pub memory: Arc<Pool>,
-    /// A permit for each log that the shard may read at a time, whatever its kind.
+    /// Limits the coordinators that the shard loads at a time. All kinds share these permits.
     pub loads: Rc<Semaphore>,
 }
 
-/// For records that wait for other brokers.
+/// The rules for records that have to be replicated to other brokers.
 pub struct ClusterRules {
-    /// How long a response waits for the followers.
+    /// The longest time that a response waits for the followers.
     pub write_timeout: Duration,
-    /// Asked before a write, as with acks=all; `None` writes in any case.
+    /// The check before a write, as with acks=all. With `None`, the size of the ISR is not checked.
     pub has_min_isr: Option<HasMinIsr>,
 }
 
 impl<C: Coordinator> Service<C> {
     pub fn has_enough_replicas(&self, topic: TopicId, partition: PartitionId) -> bool {
-        let check = self.cluster.as_ref().and_then(|it| it.has_min_isr.as_ref());
-        check.is_none_or(|has_min_isr| has_min_isr(topic, partition))
+        match &self.cluster {
+            Some(ClusterRules { has_min_isr: Some(check), .. }) => check(topic, partition),
+            _ => true,
+        }
     }
 }

@@ -28,38 +28,45 @@ impl<C: Coordinator> Store<C> {
         Store { settings, service, drivers: RefCell::default() }
     }
 
-    /// All coordinators, those that are to come included, have these settings from now on.
+    /// Applies new settings to all present and future coordinators.
     pub fn configure(&self, settings: C::Settings) {
         let settings = Rc::new(settings);
-        self.drivers.borrow().values().for_each(|driver| driver.configure(&settings));
+        for driver in self.drivers.borrow().values() {
+            driver.configure(&settings);
+        }
         *self.settings.borrow_mut() = settings;
     }
 
-    /// Loads and unloads coordinators. `role` says what this broker is for a partition of the
-    /// internal topic, and gives the log if that is open on this shard.
+    /// Loads and unloads coordinators. `role_and_log` returns this broker's role for a partition of
+    /// the internal topic, and the log if that is open on this shard.
     pub(super) fn follow(
         &self,
         topic: Option<&Arc<Topic>>,
-        role: impl Fn(PartitionId) -> (PartitionRole, Option<Partition>),
+        role_and_log: impl Fn(PartitionId) -> (PartitionRole, Option<Partition>),
     ) {
         let mut drivers = self.drivers.borrow_mut();
-        let mut ids = BTreeSet::from_iter(drivers.keys().copied());
-        ids.extend(topic.into_iter().flat_map(|it| it.partitions()));
+        let mut ids: BTreeSet<_> = drivers.keys().copied().collect();
+        if let Some(topic) = topic {
+            ids.extend(topic.partitions());
+        }
+
         for id in ids {
-            let (role, log) = role(id);
-            let driver = drivers.get(&id);
-            let current = driver.and_then(|it| it.leadership());
+            let (role, log) = role_and_log(id);
+            let current = drivers.get(&id).and_then(|driver| driver.leadership());
             let decision = decide(current, role);
-            // One that has seen for itself that its leadership is over goes in any case.
-            if (decision != Decision::Keep || current.is_none())
-                && let Some(driver) = drivers.remove(&id)
-            {
+
+            // A driver that has noticed the end of its leadership is removed in any case.
+            let is_kept = decision == Decision::Keep && current.is_some();
+            if !is_kept && let Some(driver) = drivers.remove(&id) {
                 driver.end();
             }
-            if let (Decision::Load(leadership), Some(topic), Some(log)) = (decision, topic, log) {
+
+            if let Decision::Load(leadership) = decision
+                && let Some(topic) = topic
+                && let Some(log) = log
+            {
                 let name = format!("{}-{id}", topic.name);
-                let settings = self.settings.borrow();
-                let settings = settings.clone();
+                let settings = self.settings.borrow().clone();
                 let service = self.service.clone();
                 let driver = Rc::new(Driver::new(name, id, log, leadership, settings, service));
                 runtime::spawn(driver.clone().run());
@@ -73,12 +80,13 @@ impl<C: Coordinator> Store<C> {
         self.drivers.borrow().get(&id)?.leadership()
     }
 
-    /// How often it was loaded again in that leadership, after a write had failed.
+    /// The number of times that a partition's coordinator was loaded again in its current
+    /// leadership, after a write had failed.
     pub fn reloads(&self, id: PartitionId) -> Option<u64> {
-        self.drivers.borrow().get(&id).map(|it| it.reloads())
+        self.drivers.borrow().get(&id).map(|driver| driver.reloads())
     }
 
-    /// Waits a while if the coordinator of a partition is being loaded.
+    /// Waits a limited time if the coordinator of a partition is being loaded.
     pub async fn await_load(&self, id: PartitionId) {
         let driver = self.drivers.borrow().get(&id).cloned();
         if let Some(driver) = driver {
@@ -86,12 +94,13 @@ impl<C: Coordinator> Store<C> {
         }
     }
 
-    /// Puts a request to the coordinator of a partition of this shard, and waits for its response.
+    /// Sends a request to the coordinator of a partition of this shard, and waits for the response.
     ///
     /// # Errors
-    /// NOT_COORDINATOR when the shard doesn't lead the partition, COORDINATOR_LOAD_IN_PROGRESS,
-    /// COORDINATOR_NOT_AVAILABLE when the records can't be written or replicated in time; for
-    /// transactional writes what the log says of the producer.
+    /// - NOT_COORDINATOR if the shard does not lead the partition.
+    /// - COORDINATOR_LOAD_IN_PROGRESS while the coordinator is not loaded.
+    /// - COORDINATOR_NOT_AVAILABLE if the records can't be written, or replicated in time.
+    /// - For a transactional write, the error with which the log refuses the producer.
     pub async fn ask_partition(
         &self,
         id: PartitionId,
@@ -116,32 +125,37 @@ impl<C: Coordinator> Store<C> {
         for driver in drivers {
             driver.await_load().await;
             match driver.list(request()).await {
-                // It has moved meanwhile, and is another broker's to list.
+                Ok(response) => responses.push(response),
+                // The partition has moved meanwhile, so another broker lists it.
                 Err(ErrorCode::NotCoordinator) => {}
-                response => responses.push(response?),
+                Err(code) => return Err(code),
             }
         }
         Ok(responses)
     }
 
-    /// The partitions that this shard has.
+    /// The partitions for which this shard has a coordinator.
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.drivers.borrow().keys().copied().collect()
     }
 
-    /// How many of them are not loaded.
+    /// The number of coordinators that are not loaded.
     pub fn loading(&self) -> usize {
-        self.drivers.borrow().values().filter(|it| it.look(|_| ()).is_none()).count()
+        let is_loaded = |driver: &Driver<C>| driver.look(|_| ()).is_some();
+        self.drivers.borrow().values().filter(|driver| !is_loaded(driver)).count()
     }
 
-    /// Looks at the state of one, which may be ahead of its log; `None` unless it is loaded.
-    pub fn look<T>(&self, id: PartitionId, look: impl FnOnce(&C) -> T) -> Option<T> {
-        self.drivers.borrow().get(&id)?.look(look)
+    /// Calls `read` with a partition's coordinator, whose state may be ahead of its log. Returns
+    /// `None` if the coordinator is not loaded.
+    pub fn look<T>(&self, id: PartitionId, read: impl FnOnce(&C) -> T) -> Option<T> {
+        self.drivers.borrow().get(&id)?.look(read)
     }
 
-    /// Tells every partition of this shard something whose response doesn't matter; one that is
-    /// being loaded hears of it afterwards.
+    /// Sends a request whose response does not matter to every coordinator of this shard. A
+    /// coordinator that is being loaded gets the request afterwards.
     pub fn tell_all(&self, request: impl Fn() -> C::Request) {
-        self.drivers.borrow().values().for_each(|driver| driver.tell(request()));
+        for driver in self.drivers.borrow().values() {
+            driver.tell(request());
+        }
     }
 }

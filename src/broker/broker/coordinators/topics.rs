@@ -1,4 +1,4 @@
-//! The image as group coordinators see it.
+//! Gives the group and share coordinators their view of the metadata image.
 
 use std::sync::Arc;
 
@@ -52,10 +52,10 @@ impl Topics for ImageTopics {
 
     fn is_visible(&self, name: &str, Client { principal, host, .. }: &Client) -> bool {
         let Some(config) = &self.authorizer else { return true };
-        host.trim_start_matches('/').parse().is_ok_and(|address| {
-            let rights = Rights { config, acls: self.image.acls(), principal, address };
-            rights.rule(Operation::Describe, Resource::Topic(name)).allows()
-        })
+        // The host is written as in Java, with a leading slash.
+        let Ok(address) = host.trim_start_matches('/').parse() else { return false };
+        let rights = Rights { config, acls: self.image.acls(), principal, address };
+        rights.rule(Operation::Describe, Resource::Topic(name)).allows()
     }
 
     fn group_config(&self, group: &str, name: &str) -> Option<i32> {

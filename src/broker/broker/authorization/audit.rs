@@ -13,39 +13,49 @@ use crate::format::acl::Operation;
 use crate::logger;
 use crate::net::ConnectionInfo;
 
-/// The logger's name as `tracing` has it.
+/// The logger's name in the form that `tracing` uses.
 pub const TARGET: &str = "kafka::authorizer::logger";
 
-/// Different denials that a shard logs in a second.
+/// The most distinct denials that a shard logs in a second.
 const DENIALS_PER_SECOND_MAX: usize = 100;
 
-/// Characters of a user's text in a line.
+/// The most characters that a line shows of a text that a user has chosen.
 const TEXT_CHARACTERS_MAX: usize = 1024;
 
-/// Picks the denials that get a line. A refused consumer repeats itself many times a second; it
-/// must neither fill the log nor crowd out the denials of others.
+/// Chooses the denials that are logged. A refused consumer repeats its request many times a second,
+/// and must neither fill the log nor crowd out the denials of others.
 #[derive(Default)]
 pub struct Denials {
-    /// All since the start, logged or not.
+    /// The number of denials since the start, whether they were logged or not.
     pub total: u64,
+    /// The current second, counted in uptime.
     second: u64,
+    /// The denials that were logged in the current second.
     logged: HashSet<Fingerprint>,
+    /// The number of denials that were not logged in the current second.
     left_out: u64,
 }
 
 impl Denials {
-    /// Whether this one gets a line. The first of a second says how many before it got none.
+    /// Decides whether a denial is logged. The first call in a new second logs how many earlier
+    /// denials were left out.
     pub(crate) fn admit(&mut self, denial: Fingerprint, now_ms: u64) -> bool {
-        if self.second != now_ms / 1000 {
-            self.second = now_ms / 1000;
+        let second = now_ms / 1000;
+        if self.second != second {
+            self.second = second;
             self.logged.clear();
-            if let count @ 1.. = std::mem::take(&mut self.left_out) {
-                logger::info!(target: TARGET, "{count} more denials were left out");
+            if self.left_out != 0 {
+                logger::info!(target: TARGET, "{} more denials were left out", self.left_out);
+                self.left_out = 0;
             }
         }
-        let is_logged = self.logged.len() < DENIALS_PER_SECOND_MAX && self.logged.insert(denial);
-        self.left_out += u64::from(!is_logged);
-        is_logged
+
+        if DENIALS_PER_SECOND_MAX <= self.logged.len() || self.logged.contains(&denial) {
+            self.left_out += 1;
+            return false;
+        }
+        self.logged.insert(denial);
+        true
     }
 }
 
@@ -63,20 +73,20 @@ impl Author {
         Author { principal: connection.principal(), address: connection.peer.ip() }
     }
 
-    /// Logs what the client has done, and to what.
-    pub fn log(&self, verb: &str, what: &impl Display) {
+    /// Logs that the client has done `verb` to `object`.
+    pub fn log(&self, verb: &str, object: &impl Display) {
         logger::info!(
             target: TARGET,
             "Principal = {} from host = {} {verb} {}",
             escaped(&self.principal),
             java_address(self.address),
-            escaped(&what.to_string())
+            escaped(&object.to_string())
         );
     }
 }
 
-/// Says at the start if everybody or nobody gets in, though the ACLs or the settings suggest
-/// otherwise.
+/// Warns at the start if all clients are allowed or all are denied, although the ACLs or the
+/// settings suggest otherwise.
 pub fn announce(config: Option<&AuthorizerConfig>, acls: &Acls) {
     match (config, acls.count()) {
         (None, count @ 1..) => logger::warn!(
@@ -91,7 +101,7 @@ pub fn announce(config: Option<&AuthorizerConfig>, acls: &Acls) {
     }
 }
 
-/// The line of a decision.
+/// Formats the log line of a decision.
 pub(crate) fn line(
     rights: Rights<'_>,
     operation: Operation,
@@ -99,23 +109,24 @@ pub(crate) fn line(
     api: &str,
 ) -> String {
     let rule = rights.rule(operation, resource);
+    let verdict = if rule.allows() { "Allowed" } else { "Denied" };
+    let rule_text = match rule {
+        Rule::MatchingAcl(acl) => format!("MatchingAcl(acl={})", escaped(&acl.to_string())),
+        Rule::SuperUser | Rule::DefaultAllow | Rule::DefaultDeny => format!("{rule:?}"),
+    };
     let (kind, name) = resource.parts();
     format!(
-        "Principal = {} is {} operation = {} from host = {} on resource = {kind:?}:LITERAL:{} for \
-         request = {api} with resourceRefCount = 1 based on rule {}",
+        "Principal = {} is {verdict} operation = {} from host = {} on resource = \
+         {kind:?}:LITERAL:{} for request = {api} with resourceRefCount = 1 based on rule \
+         {rule_text}",
         escaped(rights.principal),
-        if rule.allows() { "Allowed" } else { "Denied" },
         operation.name(),
         java_address(rights.address),
         escaped(name),
-        match rule {
-            Rule::MatchingAcl(acl) => format!("MatchingAcl(acl={})", escaped(&acl.to_string())),
-            Rule::SuperUser | Rule::DefaultAllow | Rule::DefaultDeny => format!("{rule:?}"),
-        }
     )
 }
 
-/// An address as Java prints one: no part of it is left out.
+/// Formats an address as Java does, which abbreviates no part of an IPv6 address.
 pub fn java_address(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
@@ -123,7 +134,8 @@ pub fn java_address(address: IpAddr) -> String {
     }
 }
 
-/// A user's text can neither end the line, nor steer a terminal, nor pass for one of the fields.
+/// Escapes and shortens a user's text, so that it can't end the line, control a terminal, or pass
+/// for one of the line's fields.
 pub(crate) fn escaped(text: &str) -> String {
     let mut shown = String::new();
     let mut rest = text.chars();
@@ -134,5 +146,8 @@ pub(crate) fn escaped(text: &str) -> String {
             _ => shown.extend(character.escape_debug()),
         }
     }
-    shown + rest.next().map_or("", |_| "...")
+    if rest.next().is_some() {
+        shown.push_str("...");
+    }
+    shown
 }

@@ -1,7 +1,8 @@
-//! One shard's decisions since the ACLs last changed.
+//! Caches one shard's authorization decisions until the ACLs change.
 //!
-//! A question is kept as its SipHash of 128 bits under a secret key, so that nobody can aim at
-//! another's entry, and an entry has one size however long its names are.
+//! The key of a decision is a 128-bit SipHash of the question under a secret key. So no client can
+//! craft a collision with another's entry, and all entries have the same size however long their
+//! names are.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,13 +12,13 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use crate::broker::authorization::decide::{Resource, Rights};
 use crate::format::acl::Operation;
 
-/// Decisions that a shard keeps, in 2.4 MB. One more, and it begins anew.
+/// The most decisions that a shard keeps. They take 2.4 MB. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 110_000;
 
-/// Stands for a client and what it asks.
+/// A hash of a client, an operation and a resource.
 pub type Fingerprint = [u8; 16];
 
-/// Decisions of one authorizer.
+/// The cached decisions of one authorizer.
 pub struct Cache {
     hasher: SipHasher13,
     acls_version: u64,
@@ -25,7 +26,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// An empty one; `secret` has to be random.
+    /// Creates an empty cache. `secret` has to be random.
     pub fn new(secret: &[u8; 16]) -> Cache {
         Cache {
             hasher: SipHasher13::new_with_key(secret),
@@ -34,7 +35,7 @@ impl Cache {
         }
     }
 
-    /// As [`Rights::rule`] decides.
+    /// Whether [`Rights::rule`] allows the operation.
     pub fn allows(
         &mut self,
         rights: Rights<'_>,
@@ -42,16 +43,16 @@ impl Cache {
         resource: Resource<'_>,
     ) -> bool {
         let question = self.fingerprint(rights, operation, Some(resource));
-        self.get_or(rights, question, || rights.rule(operation, resource).allows())
+        self.get_or_decide(rights, question, || rights.rule(operation, resource).allows())
     }
 
-    /// As [`Rights::may_write_some_topic`].
+    /// The cached result of [`Rights::may_write_some_topic`].
     pub fn may_write_some_topic(&mut self, rights: Rights<'_>) -> bool {
         let question = self.fingerprint(rights, Operation::Write, None);
-        self.get_or(rights, question, || rights.may_write_some_topic())
+        self.get_or_decide(rights, question, || rights.may_write_some_topic())
     }
 
-    /// How many decisions it has.
+    /// The number of cached decisions.
     pub fn count(&self) -> usize {
         self.decisions.len()
     }
@@ -67,7 +68,7 @@ impl Cache {
         hasher.finish128().as_bytes()
     }
 
-    fn get_or(
+    fn get_or_decide(
         &mut self,
         rights: Rights<'_>,
         question: Fingerprint,

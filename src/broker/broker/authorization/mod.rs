@@ -1,6 +1,6 @@
-//! Who may do what. [`decide`] has the rules, [`cache`] keeps a shard's decisions, [`audit`] logs
-//! them, and `api::caller` joins the three for one request. What each API requires stands in
-//! `api/admission.rs`.
+//! Decides which client may do what. [`decide`] has the rules, [`cache`] keeps a shard's decisions,
+//! [`audit`] logs them, and `api::caller` joins the three for one request. `api/admission.rs` lists
+//! the rights that each API requires.
 
 pub mod decide;
 

@@ -18,15 +18,12 @@ use crate::format::acl::Permission::{Allow, Deny};
 use crate::format::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 
 fn acl(permission: Permission, operation: Operation, name: &str) -> Acl {
-    let name = name.into();
-    let principal = "User:a".into();
-    let host = "*".into();
     Acl {
         resource_type: ResourceType::Topic,
-        name,
+        name: name.into(),
         pattern: Literal,
-        principal,
-        host,
+        principal: "User:a".into(),
+        host: "*".into(),
         operation,
         permission,
     }
@@ -38,14 +35,14 @@ fn indexed(list: &[Acl]) -> Acls {
     acls
 }
 
-/// What `User:a` may do with a topic.
+/// The operations that `User:a` may perform on a topic.
 fn allowed(list: &[Acl], address: &str, topic: &str) -> Vec<Operation> {
     let config = &AuthorizerConfig::default();
     let acls = &indexed(list);
     let principal = &"User:a".into();
     let rights = Rights { config, acls, principal, address: address.parse().expect("an address") };
-    let all = ResourceType::Topic.operations().iter().copied();
-    all.filter(|it| rights.rule(*it, Topic(topic)).allows()).collect()
+    let operations = ResourceType::Topic.operations().iter().copied();
+    operations.filter(|&operation| rights.rule(operation, Topic(topic)).allows()).collect()
 }
 
 #[test]
@@ -60,7 +57,8 @@ fn an_allow_implies_describe_and_a_deny_beats_it_but_implies_nothing() {
         (vec![(Deny, Describe), (Allow, Read)], vec![Read]),
         (vec![(Allow, Read), (Deny, All)], vec![]),
     ] {
-        let list: Vec<_> = rules.iter().map(|it| acl(it.0, it.1, "t")).collect();
+        let list: Vec<_> =
+            rules.iter().map(|&(permission, operation)| acl(permission, operation, "t")).collect();
         assert_eq!(allowed(&list, "::1", "t"), expected, "{rules:?}");
     }
 }
@@ -127,23 +125,23 @@ fn any_acl() -> impl Strategy<Value = Acl> {
     )
 }
 
-/// The rules without an index.
+/// Applies the rules to a plain list, without an index.
 fn may_write(list: &[Acl], rights: Rights<'_>, topic: &str) -> bool {
     let covering =
-        list.iter().filter(|it| it.resource_type == ResourceType::Topic && it.covers(topic));
-    let own = covering.clone().filter(|it| {
-        ["User:*", rights.principal].contains(&&*it.principal)
-            && ["*", &rights.address.to_string()].contains(&&*it.host)
-            && it.operation != Read
+        list.iter().filter(|acl| acl.resource_type == ResourceType::Topic && acl.covers(topic));
+    let matching = covering.clone().filter(|acl| {
+        ["User:*", rights.principal].contains(&&*acl.principal)
+            && ["*", &rights.address.to_string()].contains(&&*acl.host)
+            && acl.operation != Read
     });
     let by_default = rights.config.allows_without_acl && covering.count() == 0;
-    own.map(|it| it.permission).min().map_or(by_default, |strongest| strongest == Allow)
+    matching.map(|acl| acl.permission).min().map_or(by_default, |strongest| strongest == Allow)
 }
 
 fn check_decisions(list: &[Acl], rights: Rights<'_>, cache: &mut Cache) {
     let mut is_any = false;
-    for topic in NAMES.iter().flat_map(|it| [it.to_string(), format!("{it}z")]).chain(["z".into()])
-    {
+    let topics = NAMES.iter().flat_map(|name| [name.to_string(), format!("{name}z")]);
+    for topic in topics.chain(["z".into()]) {
         let expected = may_write(list, rights, &topic);
         assert_eq!(cache.allows(rights, Write, Topic(&topic)), expected, "{topic}");
         is_any |= expected;
@@ -161,9 +159,11 @@ fn check_filters(list: &[Acl], acls: &Acls, like: &Acl) {
             pattern: (fields / 8 + 1).try_into().expect("one of four"),
             ..AclFilter::default()
         };
-        let found: Vec<_> = acls.candidates(&filter).filter(|it| filter.matches(&it.1)).collect();
-        let expected = list.iter().filter(|it| filter.matches(it)).count();
-        assert_eq!([found.len(), BTreeSet::from_iter(found).len()], [expected; 2], "{filter:?}");
+        let matches: Vec<_> =
+            acls.candidates(&filter).filter(|entry| filter.matches(&entry.1)).collect();
+        let distinct: BTreeSet<_> = matches.iter().collect();
+        let expected = list.iter().filter(|acl| filter.matches(acl)).count();
+        assert_eq!([matches.len(), distinct.len()], [expected; 2], "{filter:?}");
     }
 }
 

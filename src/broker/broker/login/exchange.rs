@@ -1,12 +1,12 @@
-//! The tokens of each mechanism. A client hears Kafka's words, which are the same for a wrong
-//! password and an unknown user; the cause goes to the log.
+//! Exchanges the tokens of each SASL mechanism. A refused client gets Kafka's message, which is the
+//! same for a wrong password and an unknown user. The real cause goes to the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::steps::Visit;
+use super::steps::LoginContext;
 use crate::broker::listeners::jwks::Jwks;
 use crate::broker::listeners::mechanisms::{Enabled, Passwords, Verifier};
 use crate::broker::state::BrokerShard;
@@ -18,72 +18,102 @@ use crate::tasks;
 
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
-/// Which token comes next.
+/// The token that the client has to send next.
 pub enum Exchange {
+    /// The first token of any mechanism.
     First,
+    /// The response to a SCRAM challenge.
     Proof(Box<Challenge>),
-    /// RFC 7628: a client that has heard why its token is bad says so, and is refused then.
+    /// A client that has been told why its OAuth token is invalid acknowledges that, and is refused
+    /// only then (RFC 7628).
     Acknowledgement,
+}
+
+/// The server's response to a token that it does not refuse.
+pub struct TokenResponse {
+    /// The token for the client.
+    pub reply: String,
+    /// The authenticated user, or `None` if the client has to send another token.
+    pub user: Option<User>,
 }
 
 pub struct User {
     pub name: String,
-    /// How long its credential still holds.
+    /// The remaining lifetime of the user's credential, if that expires.
     pub valid_for: Option<Duration>,
 }
 
+/// The refusal of a login.
 pub struct Denial {
-    /// For the log.
+    /// The cause, for the log.
     pub reason: String,
-    /// For the client.
+    /// The message for the client.
     pub message: String,
 }
 
+/// The first message of OAUTHBEARER.
+struct BearerMessage<'a> {
+    /// The user as whom the client wants to act, if it names one.
+    authorization_id: Option<String>,
+    token: &'a str,
+}
+
+impl User {
+    fn without_expiry(name: &str) -> User {
+        User { name: name.to_owned(), valid_for: None }
+    }
+}
+
 impl Exchange {
-    /// The reply to a token, and the user when it was the last.
+    /// Handles the client's next token.
     pub async fn step(
         &mut self,
-        Visit { broker, connection, .. }: Visit<'_>,
+        LoginContext { broker, connection, .. }: LoginContext<'_>,
         enabled: &Enabled,
         token: &[u8],
-    ) -> Result<(String, Option<User>), Denial> {
-        let invalid = |reason: &str| Denial {
-            reason: reason.to_owned(),
-            message: format!(
-                "Authentication failed during {}authentication due to invalid credentials with \
-                 SASL mechanism {}",
-                if &*connection.principal() == ANONYMOUS { "" } else { "re-" },
+    ) -> Result<TokenResponse, Denial> {
+        let invalid = |reason: &str| {
+            let prefix = if &*connection.principal() == ANONYMOUS { "" } else { "re-" };
+            let message = format!(
+                "Authentication failed during {prefix}authentication due to invalid credentials \
+                 with SASL mechanism {}",
                 enabled.mechanism.name()
-            ),
+            );
+            Denial { reason: reason.to_owned(), message }
         };
         let token = str::from_utf8(token).map_err(|_| invalid("the token is not UTF-8"))?;
-        let lasting = |name: &str| Some(User { name: name.to_owned(), valid_for: None });
+
         match (&*self, &enabled.verifier) {
-            (Exchange::First, Verifier::Passwords(known)) => {
-                Ok((String::new(), lasting(plain(known, token)?)))
+            (Exchange::First, Verifier::Passwords(passwords)) => {
+                let name = verify_plain(passwords, token)?;
+                Ok(TokenResponse { reply: String::new(), user: Some(User::without_expiry(name)) })
             }
             (Exchange::First, Verifier::Credentials(scram)) => {
                 let challenge = challenge(broker, *scram, token).await.map_err(invalid)?;
                 let reply = challenge.message.clone();
                 *self = Exchange::Proof(Box::new(challenge));
-                Ok((reply, None))
+                Ok(TokenResponse { reply, user: None })
             }
             (Exchange::Proof(challenge), _) => {
-                let user = &challenge.credential.user;
-                let refused = |why| invalid(&format!("user {}: {why}", quoted(user)));
-                Ok((challenge.verify(token).map_err(refused)?, lasting(user)))
+                let name = &challenge.credential.user;
+                let refused = |why| invalid(&format!("user {}: {why}", quoted(name)));
+                let reply = challenge.verify(token).map_err(refused)?;
+                Ok(TokenResponse { reply, user: Some(User::without_expiry(name)) })
             }
             (Exchange::First, Verifier::Tokens(jwks)) => {
-                let (acts_as, jwt) = bearer(token).ok_or_else(|| invalid("no bearer token"))?;
-                match verify(jwks.clone(), jwt.to_owned()).await {
-                    Ok(claims) => Ok((String::new(), Some(holder(claims, acts_as)?))),
+                let message = parse_bearer(token).ok_or_else(|| invalid("no bearer token"))?;
+                match verify_jwt(jwks.clone(), message.token.to_owned()).await {
+                    Ok(claims) => {
+                        let user = user_of(claims, message.authorization_id)?;
+                        Ok(TokenResponse { reply: String::new(), user: Some(user) })
+                    }
                     Err(error) => {
-                        // Told now: some clients leave without another word.
+                        // The cause is logged now, because some clients never acknowledge.
                         broker.log_client_fault(|| {
                             format!("{}: OAUTHBEARER: {error}", connection.peer)
                         });
                         *self = Exchange::Acknowledgement;
-                        Ok((INVALID_TOKEN.to_owned(), None))
+                        Ok(TokenResponse { reply: INVALID_TOKEN.to_owned(), user: None })
                     }
                 }
             }
@@ -95,62 +125,81 @@ impl Exchange {
     }
 }
 
-/// `[authorization id] NUL user NUL password`.
-fn plain<'a>(known: &Passwords, token: &'a str) -> Result<&'a str, Denial> {
+/// Checks the token of PLAIN, `[authorization id] NUL user NUL password`, and returns the user.
+fn verify_plain<'a>(passwords: &Passwords, token: &'a str) -> Result<&'a str, Denial> {
     let parts: Vec<_> = token.splitn(4, '\0').collect();
-    let [acts_as, user, password] = parts[..] else {
+    let [authorization_id, user, password] = parts[..] else {
         let message =
             format!("Invalid SASL/PLAIN response: expected 3 tokens, got {}", parts.len());
         return Err(Denial { reason: message.clone(), message });
     };
-    let why = match (user, password) {
-        ("", _) => "username not specified",
-        (_, "") => "password not specified",
-        _ if !known.has(user, password) => "Invalid username or password",
-        _ if acts_as.is_empty() || acts_as == user => return Ok(user),
-        _ => "Client requested an authorization id that is different from username",
+
+    let why = if user.is_empty() {
+        "username not specified"
+    } else if password.is_empty() {
+        "password not specified"
+    } else if !passwords.has(user, password) {
+        "Invalid username or password"
+    } else if !authorization_id.is_empty() && authorization_id != user {
+        "Client requested an authorization id that is different from username"
+    } else {
+        return Ok(user);
     };
     let reason = format!("user {}: {why}", quoted(user));
     Err(Denial { reason, message: format!("Authentication failed: {why}") })
 }
 
-/// An unknown user is challenged too. Kafka refuses it here, which tells who exists.
+/// Creates the SCRAM challenge for a client's first message. An unknown user is challenged too,
+/// with a decoy credential. Kafka refuses such a user here, which reveals which users exist.
 async fn challenge(
     broker: &BrokerShard,
     scram: Scram,
-    first: &str,
+    first_message: &str,
 ) -> Result<Challenge, &'static str> {
     broker.served().await;
     let image = broker.image();
-    let known = image.settings().credentials();
-    Challenge::new(scram, first, &scram::random_word(), |user| {
-        let decoy = scram.decoy(user, known.values().find(|it| it.mechanism == scram.code()));
-        known.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy)
+    let credentials = image.settings().credentials();
+    Challenge::new(scram, first_message, &scram::random_word(), |user| {
+        let model = credentials.values().find(|credential| credential.mechanism == scram.code());
+        let decoy = scram.decoy(user, model);
+        credentials.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy)
     })
 }
 
-/// `n,[a=user],^Aauth=Bearer token^A[name=value^A ...]^A`.
-fn bearer(message: &str) -> Option<(Option<String>, &str)> {
-    let (acts_as, pairs) = message.strip_prefix("n,")?.split_once(",\x01")?;
-    let acts_as = match acts_as {
-        "" => None,
-        named => Some(scram::unescaped(named.strip_prefix("a=")?)?),
+/// Parses `n,[a=user],^Aauth=Bearer token^A[name=value^A ...]^A`, where `^A` is the byte 1.
+fn parse_bearer(message: &str) -> Option<BearerMessage<'_>> {
+    let (authorization, pairs) = message.strip_prefix("n,")?.split_once(",\x01")?;
+    let authorization_id = if authorization.is_empty() {
+        None
+    } else {
+        let escaped_id = authorization.strip_prefix("a=")?;
+        Some(scram::unescaped(escaped_id)?)
     };
+
     let mut pairs = pairs.strip_suffix("\x01\x01")?.split('\x01');
-    let (scheme, token) = pairs.find_map(|it| it.strip_prefix("auth="))?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some((acts_as, token.trim_start()))
+    let auth = pairs.find_map(|pair| pair.strip_prefix("auth="))?;
+    let (scheme, token) = auth.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return None;
+    }
+    Some(BearerMessage { authorization_id, token: token.trim_start() })
 }
 
-/// Off the shard, and one at a time: a flood of tokens takes one thread's share and no more.
-async fn verify(jwks: Arc<Jwks>, token: String) -> Result<Claims, TokenError> {
-    static TURN: Semaphore = Semaphore::const_new(1);
-    let _turn = TURN.acquire().await;
-    let verified = tasks::spawn_blocking(move || jwks.verify(&token)).await;
-    verified.unwrap_or(Err(TokenError::Malformed))
+/// Verifies a token on another thread. Only one is verified at a time, so a flood of tokens
+/// occupies at most one thread.
+async fn verify_jwt(jwks: Arc<Jwks>, token: String) -> Result<Claims, TokenError> {
+    static ONE_AT_A_TIME: Semaphore = Semaphore::const_new(1);
+    let _permit = ONE_AT_A_TIME.acquire().await;
+    let outcome = tasks::spawn_blocking(move || jwks.verify(&token)).await;
+    outcome.unwrap_or(Err(TokenError::Malformed))
 }
 
-fn holder(Claims { subject, expires }: Claims, acts_as: Option<String>) -> Result<User, Denial> {
-    if let Some(other) = acts_as.filter(|it| *it != subject) {
+/// The user of a verified token. The client may not act as another user.
+fn user_of(claims: Claims, authorization_id: Option<String>) -> Result<User, Denial> {
+    let Claims { subject, expires } = claims;
+    if let Some(other) = authorization_id
+        && other != subject
+    {
         let message = format!(
             "Authentication failed: Client requested an authorization id ({other}) that is \
              different from the token's principal name ({subject})"

@@ -1,4 +1,4 @@
-//! Markers for partitions that this broker leads, on whichever shard.
+//! Writes transaction markers to the partitions that this broker leads, on any shard.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -8,7 +8,9 @@ use futures_util::future::join_all;
 
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors;
+use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::peers::Asked;
 use crate::broker::state::routing::{Location, UNRESPONSIVE};
 use crate::coordinator::group;
 use crate::coordinator::transactions::TopicPartition;
@@ -16,7 +18,7 @@ use crate::log::producers::Marker;
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
-/// What became of a marker on one partition.
+/// A partition, and the outcome of writing a marker to it.
 pub type Marked = (TopicPartition, Result<(), ErrorCode>);
 
 /// Writes a marker to all of the partitions at the same time, as with acks=all. The outcomes come
@@ -27,32 +29,41 @@ pub async fn write_marker(
     partitions: Vec<TopicPartition>,
 ) -> Vec<Marked> {
     let image = broker.image();
-    let ask = |it: &TopicPartition| {
-        let topic = image.topic(it.topic.as_str()).ok_or(&ErrorCode::UnknownTopicOrPartition);
-        let location = broker.location(topic.map(|it| &**it), it.partition.0.cast_signed())?;
-        Ok(match it.topic.as_str() == Kind::Groups.topic_name() {
-            true => broker
-                .peers
-                .ask(location.shard, move |broker| tell_groups(broker, marker, location.partition)),
-            false => broker
-                .peers
-                .ask(location.shard, move |broker| append_when_open(&broker, marker, location)),
-        })
-    };
-    let in_flight = partitions.into_iter().map(|partition| {
-        let asked: Result<_, ErrorCode> = ask(&partition);
+    let writes = partitions.into_iter().map(|partition| {
+        let call = start_write(broker, &image, marker, &partition);
         async move {
-            match asked {
-                // A second try comes behind the first, and a partition takes a marker twice.
-                Ok(asked) => (partition, asked.await.unwrap_or(Err(UNRESPONSIVE))),
-                Err(code) => (partition, Err(code)),
-            }
+            // It is safe to try again after UNRESPONSIVE: the second attempt reaches the shard
+            // after the first, and a partition accepts a marker twice.
+            let outcome = match call {
+                Ok(call) => call.await.unwrap_or(Err(UNRESPONSIVE)),
+                Err(code) => Err(code),
+            };
+            (partition, outcome)
         }
     });
-    join_all(in_flight).await
+    join_all(writes).await
 }
 
-/// Appends as soon as the partition is open, behind the batches that wait for that.
+/// Asks the shard of a partition to write the marker.
+fn start_write(
+    broker: &BrokerShard,
+    image: &Image,
+    marker: Marker,
+    partition: &TopicPartition,
+) -> Result<Asked<Result<(), ErrorCode>>, ErrorCode> {
+    let topic = image.topic(partition.topic.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let location = broker.location(Ok(topic), partition.partition.0.cast_signed())?;
+
+    let peers = &broker.peers;
+    let call = if partition.topic.as_str() == Kind::Groups.topic_name() {
+        peers.ask(location.shard, move |owner| tell_groups(owner, marker, location.partition))
+    } else {
+        peers.ask(location.shard, move |owner| append_when_open(&owner, marker, location))
+    };
+    Ok(call)
+}
+
+/// Appends a marker as soon as the partition is open, after the batches that already wait for that.
 fn append_when_open(
     broker: &BrokerShard,
     marker: Marker,
@@ -61,36 +72,45 @@ fn append_when_open(
     if !broker.is_pending(location.topic, location.partition) {
         return Box::pin(append(broker, &marker, location));
     }
-    let appended = broker.when_open(location, move |broker| append(broker, &marker, location));
-    Box::pin(async { appended.await.expect("every opening ends").await })
+    let opening = broker.when_open(location, move |broker| append(broker, &marker, location));
+    Box::pin(async {
+        let commit = opening.await.expect("every opening ends");
+        commit.await
+    })
 }
 
-/// Appends now; the future is the acknowledgement.
+/// Appends a marker at once. The returned future waits until the marker is committed.
 fn append(
     broker: &BrokerShard,
     marker: &Marker,
     location: Location,
 ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-    let appended = broker.led_partition(location).and_then(|partition| {
+    let commit = broker.led_partition(location).and_then(|partition| {
         broker.check_min_isr(location)?;
-        let appended = partition.append_marker(marker).map_err(|error| errors::of_append(&error));
-        Ok(partition.wait_for_high_watermark(appended?.due))
+        let appended =
+            partition.append_marker(marker).map_err(|error| errors::of_append(&error))?;
+        Ok(partition.wait_for_high_watermark(appended.due))
     });
     let cluster = broker.shared.config.cluster.as_ref();
-    let limit = cluster.map(|it| Duration::from_millis(it.request_timeout_ms));
+    let timeout = cluster.map(|cluster| Duration::from_millis(cluster.request_timeout_ms));
+
     async move {
-        let late = |_| ErrorCode::RequestTimedOut;
-        let outcome = match limit {
-            Some(limit) => tokio::time::timeout(limit, appended?).await.map_err(late)?,
-            None => appended?.await,
+        let commit = commit?;
+        let outcome = match timeout {
+            Some(timeout) => tokio::time::timeout(timeout, commit)
+                .await
+                .map_err(|_| ErrorCode::RequestTimedOut)?,
+            None => commit.await,
         };
         outcome.map_err(|error| errors::of_append(&error))
     }
 }
 
-/// A marker for a partition of `__consumer_offsets` goes by its coordinator, which learns that the
-/// producer's offsets count. One that isn't ready is NOT_LEADER_OR_FOLLOWER, as in Kafka: whoever
-/// writes the marker tries again.
+/// Writes a marker to a partition of `__consumer_offsets` through the group coordinator, which so
+/// learns whether the producer's offsets count.
+///
+/// A coordinator that is not ready yields NOT_LEADER_OR_FOLLOWER, as in Kafka, so that the writer
+/// of the marker tries again.
 async fn tell_groups(
     broker: Rc<BrokerShard>,
     marker: Marker,

@@ -1,5 +1,5 @@
-//! The markers of a decided transaction: to the leader of every partition of it, again and again
-//! until each has its own; then the transaction is over.
+//! Writes the markers of a decided transaction to the leaders of all its partitions. It tries again
+//! until each partition has its marker, and then completes the transaction.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,30 +16,40 @@ use crate::shard::runtime;
 use crate::units::{LeaderEpoch, PartitionId};
 use crate::wire::error::ErrorCode;
 
-/// Time between two tries.
+/// The pause between two attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Starts the task that writes all markers of a decided transaction, then its last record. An
 /// earlier task for the same id stops, and so does this one when the coordinator is unloaded.
 pub(super) fn start(broker: &Rc<BrokerShard>, coordinator: PartitionId, due: MarkersDue) {
-    let Some(leadership) = broker.coordinators.transactions.leadership(coordinator) else { return };
-    // Read now: by the time that the task runs, the log may have another leader's epoch.
+    let coordinators = &broker.coordinators;
+    let Some(leadership) = coordinators.transactions.leadership(coordinator) else { return };
+
+    // The epoch is read now, because the log may have another leader's epoch when the task runs.
     let log = broker.open_partition(leadership.topic, coordinator);
-    let marker = due.marker(log.map_or(LeaderEpoch(0), |it| it.leader_epoch()));
-    let (broker, round) = (broker.clone(), broker.coordinators.marker_rounds.begin(due.id.clone()));
-    // The task of the next load may begin late, and must not find the transaction over.
-    let reloads = broker.coordinators.transactions.reloads(coordinator);
+    let coordinator_epoch = log.map_or(LeaderEpoch(0), |log| log.leader_epoch());
+    let marker = due.marker(coordinator_epoch);
+
+    let round = coordinators.marker_rounds.begin(due.id.clone());
+    // A reload stops this task at once. The task of the next load may begin late, and must not find
+    // the transaction already over.
+    let reloads = coordinators.transactions.reloads(coordinator);
+
+    let broker = broker.clone();
     runtime::spawn(async move {
+        let coordinators = &broker.coordinators;
         let is_current = || {
-            broker.coordinators.marker_rounds.is_current(&due.id, round)
-                && broker.coordinators.transactions.leadership(coordinator) == Some(leadership)
-                && broker.coordinators.transactions.reloads(coordinator) == reloads
+            coordinators.marker_rounds.is_current(&due.id, round)
+                && coordinators.transactions.leadership(coordinator) == Some(leadership)
+                && coordinators.transactions.reloads(coordinator) == reloads
         };
         finish(&broker, coordinator, &due, marker, is_current).await;
-        broker.coordinators.marker_rounds.end(&due.id, round);
+        coordinators.marker_rounds.end(&due.id, round);
     });
 }
 
+/// Writes all markers and then completes the transaction. It gives up as soon as `is_current`
+/// returns `false`.
 async fn finish(
     broker: &BrokerShard,
     coordinator: PartitionId,
@@ -47,33 +57,45 @@ async fn finish(
     marker: Marker,
     is_current: impl Fn() -> bool,
 ) {
-    let mut left = due.partitions.clone();
+    let mut unmarked = due.partitions.clone();
     while is_current() {
-        let marked = write(broker, marker, std::mem::take(&mut left)).await;
-        let is_over = |(it, outcome): &Marked| is_done(broker, &due.id, it, *outcome);
-        let (done, again): (Vec<_>, Vec<_>) = marked.into_iter().partition(is_over);
-        left = again.into_iter().map(|(it, _)| it).collect();
-        if left.is_empty() || !is_current() {
+        let outcomes = write(broker, marker, unmarked).await;
+        unmarked = Vec::new();
+        let mut done = Vec::new();
+        for (partition, outcome) in outcomes {
+            if is_done(broker, &due.id, &partition, outcome) {
+                done.push(partition);
+            } else {
+                unmarked.push(partition);
+            }
+        }
+        if unmarked.is_empty() || !is_current() {
             break;
         }
-        // Whoever describes the transaction sees what is left.
-        let partitions = done.into_iter().map(|(it, _)| it).collect();
-        let request = Request::Marked { id: due.id.clone(), partitions };
+
+        // The coordinator is told, so that DescribeTransactions shows the remaining partitions.
+        let request = Request::Marked { id: due.id.clone(), partitions: done };
         let _ = broker.coordinators.transactions.ask_partition(coordinator, request).await;
         tokio::time::sleep(AGAIN_AFTER).await;
     }
-    while left.is_empty() && is_current() {
+    if !unmarked.is_empty() {
+        return;
+    }
+
+    while is_current() {
         let request = Request::Finish(due.complete.clone());
         match broker.coordinators.transactions.ask_partition(coordinator, request).await {
-            // The transaction is another broker's now, or gone with the topic.
+            // After NOT_COORDINATOR the transaction belongs to another broker, or is gone with the
+            // topic.
             Ok(_) | Err(ErrorCode::NotCoordinator) => return,
-            // When the coordinator has been loaded again the markers are somebody else's.
+            // If the coordinator is loaded again meanwhile, the loop ends and a new task takes
+            // over.
             Err(_) => tokio::time::sleep(AGAIN_AFTER).await,
         }
     }
 }
 
-/// Whether nothing more is to be done for a partition.
+/// Whether a partition needs no further attempt after this outcome. It also logs a failure.
 fn is_done(
     broker: &BrokerShard,
     id: &TransactionalId,
@@ -82,10 +104,11 @@ fn is_done(
 ) -> bool {
     match outcome {
         Ok(()) => true,
-        // A later coordinator's marker may not be replicated yet. This one is about to be unloaded.
+        // A later coordinator's marker may not be replicated yet. This coordinator is about to be
+        // unloaded.
         Err(ErrorCode::TransactionCoordinatorFenced) if broker.is_member() => false,
-        // The partition knows of a later epoch: this transaction is over there. Kafka gives the
-        // whole transaction up until the coordinator is loaded again.
+        // The partition knows of a later epoch, so this transaction is over there. Kafka instead
+        // gives the whole transaction up until the coordinator is loaded again.
         Err(code @ (ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced)) => {
             logger::warn!(target: LOGGER, "transaction {id:?}: marker for {partition}: {code}");
             true
@@ -104,12 +127,18 @@ fn is_done(
 }
 
 /// Writes a marker to all of the partitions at the same time, wherever their leaders are now.
-async fn write(broker: &BrokerShard, marker: Marker, mut here: Vec<TopicPartition>) -> Vec<Marked> {
-    let elsewhere = remote::split_off(broker, &mut here).into_iter();
-    let elsewhere =
-        join_all(elsewhere.map(|(leader, led)| remote::write_marker(broker, marker, leader, led)));
-    let (elsewhere, mut marked) =
-        tokio::join!(elsewhere, local::write_marker(broker, marker, here));
-    marked.extend(elsewhere.into_iter().flatten());
-    marked
+async fn write(
+    broker: &BrokerShard,
+    marker: Marker,
+    mut partitions: Vec<TopicPartition>,
+) -> Vec<Marked> {
+    let by_remote_leader = remote::split_off(broker, &mut partitions);
+    let remote_writes = by_remote_leader
+        .into_iter()
+        .map(|(leader, led)| remote::write_marker(broker, marker, leader, led));
+    let local_write = local::write_marker(broker, marker, partitions);
+
+    let (remote_outcomes, mut outcomes) = tokio::join!(join_all(remote_writes), local_write);
+    outcomes.extend(remote_outcomes.into_iter().flatten());
+    outcomes
 }

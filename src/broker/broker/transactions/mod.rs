@@ -1,5 +1,5 @@
-//! The transaction service: passes requests to the coordinators, and carries out what they decide.
-//! That is writing markers, and aborting a transaction that has timed out.
+//! The transaction service passes requests to the coordinators, and carries out their decisions: it
+//! writes markers, and aborts transactions that have timed out.
 
 pub mod local;
 
@@ -19,13 +19,13 @@ use crate::shard::runtime;
 use crate::units::{PartitionId, ProducerId};
 use crate::wire::error::ErrorCode;
 
-/// Operators know this service under the logger of the coordinators.
+/// This service logs under the name of the coordinators, by which operators know it.
 const LOGGER: &str = "uringlog::broker::coordinators::transactions";
 
-/// Puts a request to the coordinator of an id, which has to be on this broker.
+/// Sends a request to the coordinator of a transactional id, which has to be on this broker.
 ///
 /// # Errors
-/// INVALID_REQUEST for no id (Kafka's `TransactionCoordinator`); as
+/// INVALID_REQUEST for an empty id, as in Kafka's `TransactionCoordinator`, and the errors of
 /// [`Router::ask`](crate::broker::coordinator_routing::Router::ask).
 pub async fn ask(
     broker: &BrokerShard,
@@ -38,39 +38,42 @@ pub async fn ask(
     TRANSACTIONS.ask(broker, id, request).await
 }
 
-/// Puts a request to the coordinator of an id on behalf of a partition.
+/// Sends a request to the coordinator of a transactional id on behalf of a partition.
 ///
 /// # Errors
-/// As [`ask`]; COORDINATOR_NOT_AVAILABLE while there is no `__transaction_state`.
+/// The errors of [`ask`], and COORDINATOR_NOT_AVAILABLE while there is no `__transaction_state`.
 pub async fn ask_for_partition(
     broker: &BrokerShard,
     id: &TransactionalId,
     request: Request,
 ) -> Result<TxnResponse, ErrorCode> {
-    internal_topic(broker, Kind::Transactions).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    if internal_topic(broker, Kind::Transactions).is_none() {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
     ask(broker, id, request).await
 }
 
-/// Puts a request to the coordinator of an id that may take a new producer id.
+/// Sends a request for which the coordinator may need a new producer id. The request is first sent
+/// without one, and is repeated with one if the coordinator asks for it.
 ///
 /// # Errors
-/// As [`ask`], and when no producer id can be had.
+/// The errors of [`ask`] and of [`BrokerShard::new_producer_id`].
 pub async fn ask_with_producer_id(
     broker: &BrokerShard,
     id: &str,
     request: impl Fn(Option<ProducerId>) -> Request,
 ) -> Result<TxnResponse, Refusal> {
-    let refused = |code: ErrorCode| Refusal::new(code, code.name());
-    let mut fresh = None;
+    let to_refusal = |code: ErrorCode| Refusal::new(code, code.name());
+    let mut new_producer_id = None;
     loop {
-        match ask(broker, id, request(fresh)).await.map_err(refused)? {
-            TxnResponse::NeedsProducerId => fresh = Some(broker.new_producer_id().await?),
+        match ask(broker, id, request(new_producer_id)).await.map_err(to_refusal)? {
+            TxnResponse::NeedsProducerId => new_producer_id = Some(broker.new_producer_id().await?),
             response => return Ok(response),
         }
     }
 }
 
-/// Starts what the coordinator of this partition has decided.
+/// Starts to carry out a decision of this partition's coordinator.
 pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, effect: Effect) {
     match effect {
         Effect::Markers(due) => markers::start(broker, partition, due),
@@ -80,8 +83,8 @@ pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, effect: Effec
     }
 }
 
-/// Aborts a transaction that is open for too long and takes a new producer id. If that can't be
-/// had the next look comes back to it.
+/// Aborts a transaction that has been open for too long, where the abort needs a new producer id.
+/// If no id is available, the coordinator's next check for timeouts tries again.
 async fn time_out(broker: Rc<BrokerShard>, partition: PartitionId, id: TransactionalId) {
     match broker.new_producer_id().await {
         Ok(fresh) => {

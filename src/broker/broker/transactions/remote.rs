@@ -1,4 +1,4 @@
-//! Markers and verifications for partitions that other brokers lead.
+//! Sends markers and verifications to the other brokers that lead their partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::units::BrokerId;
 use crate::wire::cluster::{AdditionEntry, MarkerEntry, TxnEntry};
 use crate::wire::error::ErrorCode;
 
-/// How often a call that is not answered looks whether its broker still leads.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The interval at which a call without a response checks whether its broker still leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The coordinator of a transactional id on another broker.
 pub struct RemoteCoordinator {
@@ -27,18 +27,20 @@ pub struct RemoteCoordinator {
 }
 
 impl RemoteCoordinator {
-    /// `None` if this broker is the coordinator, or none is.
+    /// Finds the coordinator of an id. Returns `None` if it is on this broker, or if there is none.
     pub fn of(broker: &BrokerShard, id: &str) -> Option<RemoteCoordinator> {
         let topic = internal_topic(broker, Kind::Transactions)?;
         let partition = partition_for(id, topic.partition_count());
         let partition = TopicPartition { topic: topic.name.clone(), partition };
-        Some(RemoteCoordinator { leader: other_leader(broker, &partition)?, partition })
+        let leader = other_leader(broker, &partition)?;
+        Some(RemoteCoordinator { leader, partition })
     }
 
-    /// Those of the entry's partitions that belong to the transaction now.
+    /// Sends an AddPartitionsToTxn entry. Returns those of its partitions that now belong to the
+    /// transaction.
     ///
     /// # Errors
-    /// What the coordinator refuses; COORDINATOR_NOT_AVAILABLE when it is worth asking again.
+    /// The coordinator's error, or COORDINATOR_NOT_AVAILABLE if another attempt may succeed.
     pub async fn add(
         self,
         broker: &BrokerShard,
@@ -48,17 +50,22 @@ impl RemoteCoordinator {
         if TEXT_BYTES_MAX < entry.id.len() {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
+
         let partitions = entry.partitions.clone();
         let led = [self.partition];
         let codes = call(broker, &broker.broker_calls.additions, self.leader, &led, entry).await;
+
         let mut members = BTreeSet::new();
         for (partition, code) in partitions.into_iter().zip(codes) {
             match code {
-                ErrorCode::None => drop(members.insert(partition)),
+                ErrorCode::None => {
+                    members.insert(partition);
+                }
                 ErrorCode::TransactionAbortable => {}
                 // It is this broker that lacks the right, not the producer.
                 ErrorCode::ClusterAuthorizationFailed => return Err(ErrorCode::InvalidTxnState),
-                // The last two: the coordinator has not heard of a new partition yet.
+                // The last two codes mean that the coordinator has not heard of a new partition
+                // yet.
                 UNANSWERED
                 | ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::OperationNotAttempted => {
@@ -71,21 +78,21 @@ impl RemoteCoordinator {
     }
 }
 
-/// Takes out the partitions that other brokers lead, and gives them by leader.
+/// Takes out the partitions that other brokers lead, and returns them grouped by leader.
 pub(super) fn split_off(
     broker: &BrokerShard,
     partitions: &mut Vec<TopicPartition>,
 ) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-    partitions.retain(|it| {
-        let Some(leader) = other_leader(broker, it) else { return true };
-        by_leader.entry(leader).or_default().push(it.clone());
+    partitions.retain(|partition| {
+        let Some(leader) = other_leader(broker, partition) else { return true };
+        by_leader.entry(leader).or_default().push(partition.clone());
         false
     });
     by_leader
 }
 
-/// Has another broker write a marker to its partitions.
+/// Asks another broker to write a marker to partitions that it leads.
 pub(super) async fn write_marker(
     broker: &BrokerShard,
     marker: Marker,
@@ -96,17 +103,19 @@ pub(super) async fn write_marker(
     let codes = call(broker, &broker.broker_calls.markers, leader, &partitions, entry).await;
     let outcomes = codes.into_iter().map(|code| match code {
         ErrorCode::None => Ok(()),
-        // It may only be behind or have lost its replica. Whether a partition is deleted is for
-        // this broker's image to say.
+        // The other broker may only be lagging, or may have lost its replica. This broker's image
+        // alone decides whether a partition is deleted.
         ErrorCode::UnknownTopicOrPartition => Err(ErrorCode::NotLeaderOrFollower),
         code => Err(code),
     });
     partitions.into_iter().zip(outcomes).collect()
 }
 
-/// Calls the leader of the partitions `led`. A broker that hangs is given up once it leads none of
-/// them. Not sooner: a second marker could overtake the first, which would then end the producer's
-/// next transaction.
+/// Sends an entry to the leader of the partitions in `led`, and returns a code for each of the
+/// entry's partitions.
+///
+/// A broker that hangs is given up only when it leads none of `led`. If it were given up sooner, a
+/// second marker could overtake the first, which would then end the producer's next transaction.
 async fn call<E: TxnEntry + 'static>(
     broker: &BrokerShard,
     queues: &Queues<E>,
@@ -115,22 +124,25 @@ async fn call<E: TxnEntry + 'static>(
     entry: E,
 ) -> Vec<ErrorCode> {
     let count = entry.partitions().len();
-    let replaced = async {
-        while led.iter().any(|it| other_leader(broker, it) == Some(leader)) {
-            tokio::time::sleep(LOOK_EVERY).await;
+    let leader_replaced = async {
+        while led.iter().any(|partition| other_leader(broker, partition) == Some(leader)) {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
         }
     };
     let codes = tokio::select! {
         biased;
         codes = queues.call(broker, leader, Group::awaiting(led), entry) => codes,
-        () = replaced => None,
+        () = leader_replaced => None,
     };
     codes.unwrap_or_else(|| vec![UNANSWERED; count])
 }
 
+/// The leader of a partition, if that is another broker.
 fn other_leader(broker: &BrokerShard, partition: &TopicPartition) -> Option<BrokerId> {
-    broker.shared.cluster.as_ref()?;
+    if !broker.is_member() {
+        return None;
+    }
     let image = broker.image();
     let registration = image.topic(partition.topic.as_str())?.registration(partition.partition)?;
-    registration.leader().filter(|it| *it != broker.shared.node)
+    registration.leader().filter(|&leader| leader != broker.shared.node)
 }

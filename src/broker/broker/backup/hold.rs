@@ -1,5 +1,5 @@
-//! The moment in which a backup opens its files. The controller changes nothing and no segment is
-//! renamed, while appends, reads and rolls go on.
+//! A *hold* is the period in which a backup opens its files. During a hold the controller changes
+//! nothing and no segment is renamed, while appends, reads and rolls go on.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -24,22 +24,22 @@ use crate::log::LogState;
 use crate::shard::{Mailbox, runtime};
 use crate::units::{Offset, Position};
 
-/// How long a shard, the controller, or the swap of a compaction is waited for.
+/// The longest wait for a shard, for the controller, or for a compaction to swap its segments.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How often the command hears that partitions are still being opened.
+/// The interval at which the command is told that partitions are still being opened.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// Between two looks at a swap, and after a pause that was in vain.
+/// The pause between two checks on a swap, and after a rendezvous that has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(25);
 
-/// How often the shards try to meet during one hold.
+/// The most attempts at a rendezvous of the shards during one hold.
 const MEETINGS_MAX: usize = 20;
 
-/// A shard copies about so many unwritten bytes before its clients go on.
+/// A shard copies about this many unwritten bytes at a time, and then serves its clients again.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
-/// Why there is no point in time now.
+/// The reason why the server can't provide a consistent point in time now.
 #[derive(Debug, thiserror::Error)]
 pub enum HoldError {
     #[error("the server is stopping, or one of its shards does not answer")]
@@ -54,78 +54,105 @@ pub enum HoldError {
     Changed,
 }
 
-/// A partition at the point, with the number of its log if it has one.
-pub type Mark = (Option<u32>, PartitionPoint);
+/// A partition at the backup's point in time.
+pub struct Mark {
+    /// The number of the partition's log in the engine, or `None` if the log is not open or is
+    /// offline.
+    log_number: Option<u32>,
+    pub point: PartitionPoint,
+}
 
-/// Ends when it is dropped.
+/// The place up to which a backup takes the bytes of a log.
+struct BackupEnd {
+    /// See [`Mark::log_number`].
+    log_number: Option<u32>,
+    segment: Offset,
+    position: Position,
+}
+
+/// A hold that is in force. It ends when it is dropped.
 pub struct Hold<'a> {
     shards: &'a [Mailbox<ShardCommand>],
     _controller: oneshot::Sender<()>,
     is_released: bool,
 }
 
-/// Has all partitions opened, since only an open one knows its end. Calls `tell` now and then, and
-/// gives up when that returns `false`.
+/// Opens all partitions, because only an open partition knows its end. It calls `tell_waiting`
+/// periodically, and gives up when that returns `false`.
 pub fn open_all(
     shards: &[Mailbox<ShardCommand>],
-    mut tell: impl FnMut() -> bool,
+    mut tell_waiting: impl FnMut() -> bool,
 ) -> Result<(), HoldError> {
-    let (response, responses) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     for shard in shards {
-        let response = response.clone();
+        let sender = sender.clone();
         send(shard, move |broker| {
             let broker = broker.clone();
             runtime::spawn(async move {
                 broker.openings.finish(|_| true).await;
-                let _ = response.send(());
+                let _ = sender.send(());
             });
         })?;
     }
-    drop(response);
-    let mut missing = shards.len();
-    while 0 < missing {
-        match responses.recv_timeout(TELL_EVERY) {
-            Ok(()) => missing -= 1,
-            Err(RecvTimeoutError::Timeout) if tell() => {}
-            Err(_) => return Err(HoldError::Unanswered),
+    drop(sender);
+
+    let mut busy_shards = shards.len();
+    while 0 < busy_shards {
+        match receiver.recv_timeout(TELL_EVERY) {
+            Ok(()) => busy_shards -= 1,
+            Err(RecvTimeoutError::Timeout) => {
+                if !tell_waiting() {
+                    return Err(HoldError::Unanswered);
+                }
+            }
+            Err(RecvTimeoutError::Disconnected) => return Err(HoldError::Unanswered),
         }
     }
     Ok(())
 }
 
 impl<'a> Hold<'a> {
+    /// Pauses the controller, and waits until no log renames its files any more.
     pub fn begin(shards: &'a [Mailbox<ShardCommand>]) -> Result<Hold<'a>, HoldError> {
-        let (response, answered) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         send(&shards[0], move |broker| {
             if let Some(tier) = &broker.shared.tier {
                 tier.activity.note_backup();
             }
             let broker = broker.clone();
-            runtime::spawn(async move { drop(response.send(broker.hold_controller().await)) });
+            runtime::spawn(async move {
+                let outcome = broker.hold_controller().await;
+                drop(sender.send(outcome));
+            });
         })?;
-        let held = answered.recv_timeout(WAIT_MAX).ok().and_then(Result::ok);
-        let _controller = held.ok_or(HoldError::Controller)?;
-        let hold = Hold { shards, _controller, is_released: false };
+        let Ok(Ok(controller)) = receiver.recv_timeout(WAIT_MAX) else {
+            return Err(HoldError::Controller);
+        };
+        let hold = Hold { shards, _controller: controller, is_released: false };
+
         let began = Instant::now();
-        while hold.ask_all(hold_names)?.contains(&false) {
+        loop {
+            let are_stable = hold.ask_all(hold_names)?;
+            if !are_stable.contains(&false) {
+                return Ok(hold);
+            }
             if WAIT_MAX < began.elapsed() {
                 return Err(HoldError::Swap);
             }
             sleep(RETRY_AFTER);
         }
-        Ok(hold)
     }
 
-    /// Where the partitions of each shard stood at one instant.
+    /// Marks where all partitions stood at one instant. Returns the marks of each shard.
     pub fn point(&self) -> Result<Vec<Vec<Mark>>, HoldError> {
         for _ in 0..MEETINGS_MAX {
             let rendezvous = Arc::new(Rendezvous::new(self.shards.len()));
-            let met = self.ask_all(move |broker| {
+            let by_shard = self.ask_all(move |broker| {
                 let mut marks = rendezvous.meet(|| open_marks(broker))?;
-                marks.extend(other_marks(broker, &marks));
+                marks.extend(unopened_marks(broker, &marks));
                 Some(marks)
             })?;
-            if let Some(marks) = met.into_iter().collect::<Option<Vec<_>>>() {
+            if let Some(marks) = by_shard.into_iter().collect::<Option<Vec<_>>>() {
                 return Ok(marks);
             }
             sleep(RETRY_AFTER);
@@ -133,75 +160,104 @@ impl<'a> Hold<'a> {
         Err(HoldError::Late)
     }
 
-    /// The image that the shards have; `None` for a standalone server.
+    /// The image that the shards have, or `None` on a standalone server.
     pub fn cluster_image(&self) -> Result<Option<Arc<Image>>, HoldError> {
-        Ok(self.ask_all(BrokerShard::image)?.pop().filter(|it| it.is_of_cluster()))
+        let mut images = self.ask_all(BrokerShard::image)?;
+        Ok(images.pop().filter(|image| image.is_of_cluster()))
     }
 
-    /// The bytes that only the write cache has, of as many of these as make one portion.
+    /// Copies, for each of the first few marks, the bytes that only the write cache has. It stops
+    /// after about [`UNWRITTEN_BYTES_MAX`], so the caller asks again for the remaining marks.
     pub fn unwritten(&self, shard: usize, marks: &[Mark]) -> Result<Vec<Vec<u8>>, HoldError> {
-        let end = |it: &PartitionPoint| (Offset(it.segment), Position(it.position));
-        let ends = Vec::from_iter(marks.iter().map(|(number, it)| (*number, end(it))));
-        let (response, answered) = mpsc::channel();
-        send(&self.shards[shard], move |broker| drop(response.send(unwritten(broker, &ends))))?;
-        answered
-            .recv_timeout(WAIT_MAX)
-            .map_err(|_| HoldError::Unanswered)?
-            .ok_or(HoldError::Changed)
+        let end_of = |mark: &Mark| BackupEnd {
+            log_number: mark.log_number,
+            segment: Offset(mark.point.segment),
+            position: Position(mark.point.position),
+        };
+        let ends: Vec<_> = marks.iter().map(end_of).collect();
+
+        let (sender, receiver) = mpsc::channel();
+        send(&self.shards[shard], move |broker| {
+            let copies = copy_unwritten(broker, &ends);
+            drop(sender.send(copies));
+        })?;
+        let copies = receiver.recv_timeout(WAIT_MAX).map_err(|_| HoldError::Unanswered)?;
+        copies.ok_or(HoldError::Changed)
     }
 
-    /// Fails if some log has not kept its names.
+    /// Ends the hold. It fails if any log has not kept the names of its files throughout.
     pub fn release(mut self) -> Result<(), HoldError> {
         let were_held = self.ask_all(release_names)?;
         self.is_released = true;
         if were_held.contains(&false) { Err(HoldError::Changed) } else { Ok(()) }
     }
 
-    /// Asks all shards at once; the responses are in their order.
+    /// Runs `call` on all shards at once, and returns the results in the order of the shards.
     fn ask_all<T: Send + 'static>(
         &self,
-        look: impl Fn(&BrokerShard) -> T + Clone + Send + 'static,
+        call: impl Fn(&BrokerShard) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, HoldError> {
-        let mut responses = Vec::new();
+        let mut receivers = Vec::new();
         for shard in self.shards {
-            let (response, answered) = mpsc::channel();
-            let look = look.clone();
-            send(shard, move |broker| drop(response.send(look(broker))))?;
-            responses.push(answered);
+            let (sender, receiver) = mpsc::channel();
+            let call = call.clone();
+            send(shard, move |broker| drop(sender.send(call(broker))))?;
+            receivers.push(receiver);
         }
-        let responses = responses.iter().map(|it| it.recv_timeout(WAIT_MAX));
-        responses.collect::<Result<_, _>>().map_err(|_| HoldError::Unanswered)
+
+        let mut results = Vec::new();
+        for receiver in &receivers {
+            let result = receiver.recv_timeout(WAIT_MAX).map_err(|_| HoldError::Unanswered)?;
+            results.push(result);
+        }
+        Ok(results)
     }
 }
 
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
-        for shard in self.shards.iter().filter(|_| !self.is_released) {
-            // A shard that has stopped holds nothing.
-            let _ = send(shard, |broker| _ = release_names(broker));
+        if self.is_released {
+            return;
+        }
+        for shard in self.shards {
+            // An error means that the shard has stopped, and so holds nothing.
+            let _ = send(shard, |broker| {
+                release_names(broker);
+            });
         }
     }
 }
 
+/// Sends a closure to run on a shard. The closure must return quickly.
 pub fn send(
     shard: &Mailbox<ShardCommand>,
-    look: impl FnOnce(&Rc<BrokerShard>) + Send + 'static,
+    call: impl FnOnce(&Rc<BrokerShard>) + Send + 'static,
 ) -> Result<(), HoldError> {
-    let look: Message = Box::new(look);
-    shard.send_blocking(ShardCommand::Look(look)).map_err(|_| HoldError::Unanswered)
+    let message: Message = Box::new(call);
+    shard.send_blocking(ShardCommand::Look(message)).map_err(|_| HoldError::Unanswered)
 }
 
-/// Whether no swap is under way.
+/// Forbids all logs of a shard to rename files. Returns `false` while a compaction is still
+/// swapping segments.
 fn hold_names(broker: &BrokerShard) -> bool {
-    broker.engine.core().cells().iter().filter(|cell| !cell.log_mut().hold_names()).count() == 0
+    let mut are_all_stable = true;
+    for cell in broker.engine.core().cells() {
+        are_all_stable &= cell.log_mut().hold_names();
+    }
+    are_all_stable
 }
 
-/// Whether all were held.
+/// Allows all logs of a shard to rename files again. Returns whether all were still held.
 fn release_names(broker: &BrokerShard) -> bool {
-    broker.engine.core().cells().iter().filter(|cell| !cell.log_mut().release_names()).count() == 0
+    let mut were_all_held = true;
+    for cell in broker.engine.core().cells() {
+        were_all_held &= cell.log_mut().release_names();
+    }
+    were_all_held
 }
 
-/// This is the work during the pause, so it takes nothing that grows with a log.
+/// Marks the shard's open partitions. This runs while all shards pause, so its cost must not grow
+/// with the size of a log.
 fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
     let mut marks = Vec::new();
     for cell in broker.engine.core().cells() {
@@ -223,59 +279,66 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
             segment: segment.0,
             position: position.0,
             unwritten: 0,
-            first_dirty: log.first_dirty().map(|it| it.0),
+            first_dirty: log.first_dirty().map(|offset| offset.0),
             is_compacted: log.is_or_was_compacted(),
         };
-        marks.push((point.offline.is_none().then_some(cell.number), point));
+        let log_number = point.offline.is_none().then_some(cell.number);
+        marks.push(Mark { log_number, point });
     }
     marks
 }
 
-/// The shard's partitions that could not be opened, and new ones that are not made yet.
-fn other_marks(broker: &BrokerShard, open: &[Mark]) -> Vec<Mark> {
-    // A log joins the engine a moment before the broker knows it.
-    let open = LazyCell::new(|| open.iter().map(|it| it.1.folder.as_str()).collect::<HashSet<_>>());
+/// Marks the shard's partitions that could not be opened, and new ones that are not created yet.
+fn unopened_marks(broker: &BrokerShard, open_marks: &[Mark]) -> Vec<Mark> {
+    let marked_folders = LazyCell::new(|| {
+        open_marks.iter().map(|mark| mark.point.folder.as_str()).collect::<HashSet<_>>()
+    });
     let mut marks = Vec::new();
     let image = broker.image();
     for topic in image.topics() {
-        let is_other = |number: &_| {
-            shard_of(topic.id, *number, broker.shared.shards) == broker.shard
-                && image.role(topic, *number, broker.shared.node) != Role::None
-                && broker.open_partition(topic.id, *number).is_none()
-        };
-        for number in topic.partitions().filter(is_other) {
-            let folder = format!("{}-{number}", topic.name);
-            let is_old = broker.openings.is_old((topic.id, number));
-            let offline = broker.unopened(&(topic.name.clone(), number));
-            let offline = offline.or_else(|| is_old.then(|| "it is not open".to_owned()));
-            if !open.contains(folder.as_str()) {
-                let topic_id = topic.id.0;
-                marks.push((
-                    None,
-                    PartitionPoint { folder, topic_id, offline, ..Default::default() },
-                ));
+        for number in topic.partitions() {
+            let is_unopened_here = shard_of(topic.id, number, broker.shared.shards) == broker.shard
+                && image.role(topic, number, broker.shared.node) != Role::None
+                && broker.open_partition(topic.id, number).is_none();
+            if !is_unopened_here {
+                continue;
             }
+            // A log joins the engine a moment before the broker knows it, so it may have a mark.
+            let folder = format!("{}-{number}", topic.name);
+            if marked_folders.contains(folder.as_str()) {
+                continue;
+            }
+
+            let mut offline = broker.unopened(&(topic.name.clone(), number));
+            if offline.is_none() && broker.openings.is_old((topic.id, number)) {
+                offline = Some("it is not open".to_owned());
+            }
+            let topic_id = topic.id.0;
+            let point = PartitionPoint { folder, topic_id, offline, ..Default::default() };
+            marks.push(Mark { log_number: None, point });
         }
     }
     marks
 }
 
-fn unwritten(
-    broker: &BrokerShard,
-    ends: &[(Option<u32>, (Offset, Position))],
-) -> Option<Vec<Vec<u8>>> {
-    let mut all = Vec::new();
-    let mut bytes = 0;
-    for (number, end) in ends {
-        let own = match number {
-            Some(number) => broker.engine.core().cell(*number)?.log().unwritten_before(*end)?,
+/// Does the work of [`Hold::unwritten`] on the shard. Returns `None` if a log has been closed or
+/// has gone offline.
+fn copy_unwritten(broker: &BrokerShard, ends: &[BackupEnd]) -> Option<Vec<Vec<u8>>> {
+    let mut copies = Vec::new();
+    let mut copied_bytes = 0;
+    for end in ends {
+        let copy = match end.log_number {
+            Some(number) => {
+                let cell = broker.engine.core().cell(number)?;
+                cell.log().unwritten_before((end.segment, end.position))?
+            }
             None => Vec::new(),
         };
-        bytes += own.len();
-        all.push(own);
-        if UNWRITTEN_BYTES_MAX <= bytes {
+        copied_bytes += copy.len();
+        copies.push(copy);
+        if UNWRITTEN_BYTES_MAX <= copied_bytes {
             break;
         }
     }
-    Some(all)
+    Some(copies)
 }

@@ -10,16 +10,18 @@ use crate::format::kraft_snapshot::SnapshotId;
 use crate::shard::now;
 use crate::units::{LeaderEpoch, Offset};
 
-/// The snapshot's name and bytes. It names no brokers.
+/// Returns the file name and the contents of the snapshot. The snapshot names no brokers.
 pub fn snapshot(image: &Image) -> (String, Vec<u8>) {
     let mut snapshot = State { image: image.clone(), ..State::default() }.snapshot();
     let mut records = Vec::new();
     for topic in image.topics() {
         records.push(MetadataRecord::Topic { name: topic.name.clone(), topic_id: topic.id });
-        let all = topic.partitions().zip(&topic.registrations);
-        records.extend(all.map(|(at, it)| MetadataRecord::Partition(it.record(topic.id, at))));
+        for (number, registration) in topic.partitions().zip(&topic.registrations) {
+            records.push(MetadataRecord::Partition(registration.record(topic.id, number)));
+        }
     }
-    // A replay takes topics before their configs, wherever they stand.
+
+    // The topics may come last, because a replay applies them before their configs in any case.
     snapshot.values.extend(records.iter().map(MetadataRecord::encode));
     let id = SnapshotId { end: image.log_end.max(Offset(1)), epoch: LeaderEpoch(0) };
     (id.to_string(), snapshot.encode(id.epoch, now()))

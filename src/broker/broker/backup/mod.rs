@@ -1,7 +1,9 @@
-//! The server's part of `uringlog backup`: it tells where all logs stood at one instant, and keeps
-//! the names of their files until the command has opened them. It reads and writes no file for it.
+//! The server's part of `uringlog backup`. The server tells the command where all logs stood at one
+//! instant, and keeps the names of their files until the command has opened them. The server itself
+//! reads and writes no file for a backup.
 //!
-//! The first shard accepts on an abstract Unix socket. One command at a time gets a thread.
+//! The first shard accepts connections on an abstract Unix socket. It serves one command at a time,
+//! on a thread that it starts for that session.
 
 pub mod protocol;
 
@@ -27,16 +29,17 @@ use crate::broker::state::commands::ShardCommand;
 use crate::logger;
 use crate::shard::{Mailbox, runtime};
 
-/// How soon a socket that is taken, or a connection that finds no descriptor, is tried again.
+/// The pause before listening again, if the socket's name is taken or no descriptor is left for a
+/// connection.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The socket is closed when this is dropped. Nobody waits for a session that is under way: it has
-/// no part in the directory.
+/// Keeps the socket open until it is dropped. A stop does not wait for a running session, because a
+/// session does not touch the directory.
 pub struct Listener {
     _stop: oneshot::Sender<()>,
 }
 
-/// What each session needs.
+/// The data that each session needs.
 #[derive(Clone)]
 struct Sessions {
     root: PathBuf,
@@ -47,7 +50,7 @@ struct Sessions {
 }
 
 impl Listener {
-    /// A server can do without it, so a failure is only logged.
+    /// Starts to listen. A server can run without the socket, so a failure is only logged.
     pub fn start(root: &Path, shards: &[Mailbox<ShardCommand>]) -> Option<Listener> {
         let cores = sched_getaffinity(None).ok();
         let sessions = Sessions { root: root.to_owned(), shards: shards.to_vec(), cores };
@@ -58,12 +61,16 @@ impl Listener {
                 () = sessions.run() => {}
             }
         };
-        let started = hold::send(&shards[0], move |_| runtime::spawn(run));
-        started.map(|()| Listener { _stop: stop }).inspect_err(warn).ok()
+        if let Err(error) = hold::send(&shards[0], move |_| runtime::spawn(run)) {
+            warn(&error);
+            return None;
+        }
+        Some(Listener { _stop: stop })
     }
 }
 
 impl Sessions {
+    /// Listens for ever, and begins again after each failure. Only the first failure is logged.
     async fn run(&self) {
         let Err(error) = self.listen().await;
         warn(&error);
@@ -78,21 +85,24 @@ impl Sessions {
         listener.set_nonblocking(true)?;
         let listener = tokio::net::UnixListener::from_std(listener)?;
         loop {
-            let socket = listener.accept().await?.0.into_std()?;
+            let (socket, _address) = listener.accept().await?;
+            let socket = socket.into_std()?;
             socket.set_nonblocking(false)?;
-            let (done, is_done) = oneshot::channel::<()>();
+
+            // The channel closes when the session ends.
+            let (running, session_ended) = oneshot::channel::<()>();
             let sessions = self.clone();
             thread::Builder::new().name("backup".to_owned()).spawn(move || {
                 sessions.serve(&socket);
-                drop(done);
+                drop(running);
             })?;
-            let _ = is_done.await;
+            let _ = session_ended.await;
         }
     }
 
     fn serve(&self, socket: &UnixStream) {
         if let Some(cores) = &self.cores {
-            // It works on the shard's core too.
+            // A failure is harmless, because the session also works on the shard's core.
             let _ = sched_setaffinity(None, cores);
         }
         if let Err(error) = session::run(socket, &self.root, &self.shards) {

@@ -1,10 +1,10 @@
-//! A barrier with a timeout. Each shard looks at its logs and then changes nothing until all have
-//! looked, so what they saw was all true at one instant.
+//! A barrier with a timeout. Each shard reads the state of its logs, and then changes nothing until
+//! all shards have read theirs. So all the readings were true at one instant.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long a shard waits for the others. Its clients wait as long.
+/// The longest time that a shard waits for the others. Its clients wait as long.
 const PAUSE_MAX: Duration = Duration::from_millis(15);
 
 pub struct Rendezvous {
@@ -13,8 +13,9 @@ pub struct Rendezvous {
 }
 
 struct State {
+    /// The number of shards that have not arrived yet.
     missing: usize,
-    /// Whether one has gone on before the last had looked.
+    /// Whether a shard has stopped waiting before the last one arrived.
     has_failed: bool,
 }
 
@@ -24,17 +25,22 @@ impl Rendezvous {
         Rendezvous { state, changed: Condvar::new() }
     }
 
-    /// What `look` saw; `None` for all shards if one came too late.
-    pub fn meet<T>(&self, look: impl FnOnce() -> T) -> Option<T> {
-        let seen = look();
+    /// Calls `read`, and waits for the other shards. Returns the result of `read`, or `None` on all
+    /// shards if one of them came too late.
+    pub fn meet<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let reading = read();
+
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.missing -= 1;
-        let waits = |it: &mut State| 0 < it.missing && !it.has_failed;
-        let waited = self.changed.wait_timeout_while(state, PAUSE_MAX, waits);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.has_failed |= 0 < state.missing;
+        let must_wait = |state: &mut State| 0 < state.missing && !state.has_failed;
+        let wakeup = self.changed.wait_timeout_while(state, PAUSE_MAX, must_wait);
+        let (mut state, _) = wakeup.unwrap_or_else(PoisonError::into_inner);
+
+        if 0 < state.missing {
+            state.has_failed = true;
+        }
         self.changed.notify_all();
-        (!state.has_failed).then_some(seen)
+        if state.has_failed { None } else { Some(reading) }
     }
 }
 

@@ -1,4 +1,5 @@
-//! One command's conversation with the server. However it ends, the hold ends with it.
+//! One command's session with the server. However the session ends, its hold on the files' names
+//! ends with it.
 
 use std::io::{self, BufWriter, Read, Write};
 use std::os::fd::AsFd;
@@ -15,7 +16,7 @@ use crate::internals::fs;
 use crate::internals::peer_of;
 use crate::shard::Mailbox;
 
-/// How long a command may take to open its files.
+/// The longest time that a command may take to open its files.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 
 /// The bits of a directory's mode that let its group list it and enter it.
@@ -29,68 +30,85 @@ enum SessionError {
     Socket(#[from] io::Error),
 }
 
+/// Checks that the command's user may take a backup, and serves the command.
 pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -> io::Result<()> {
     socket.set_read_timeout(Some(SILENCE_MAX))?;
     socket.set_write_timeout(Some(SILENCE_MAX))?;
+
     let peer = peer_of(socket.as_fd())?;
     let directory = fs::metadata(root)?;
-    let own = rustix::process::geteuid().as_raw();
-    let is_in_group = peer.gid == directory.gid() && directory.mode() & GROUP_READS == GROUP_READS;
+    let server_uid = rustix::process::geteuid().as_raw();
+    let is_trusted_user = [0, server_uid, directory.uid()].contains(&peer.uid);
+    let group_may_read = directory.mode() & GROUP_READS == GROUP_READS;
+    let is_trusted_group = peer.gid == directory.gid() && group_may_read;
+
     let mut out = BufWriter::new(socket);
-    let last = if [0, own, directory.uid()].contains(&peer.uid) || is_in_group {
-        match converse(socket, &mut out, shards) {
+    let last_message = if is_trusted_user || is_trusted_group {
+        match serve(socket, &mut out, shards) {
             Ok(()) => Message::Released,
             Err(SessionError::Hold(error)) => Message::Retry(error.to_string()),
             Err(SessionError::Socket(error)) => return Err(error),
         }
     } else {
         Message::Refused(format!(
-            "user {} may not back it up: run the command as user {own}, as root, or with the \
-             directory's group as primary group",
+            "user {} may not back it up: run the command as user {server_uid}, as root, or with \
+             the directory's group as primary group",
             peer.uid
         ))
     };
-    say(&mut out, &last)?;
+    write_message(&mut out, &last_message)?;
     out.flush()
 }
 
-fn converse(
+/// Describes all partitions to the command, and holds their files' names until the command has
+/// opened the files.
+fn serve(
     mut socket: &UnixStream,
     out: &mut impl Write,
     shards: &[Mailbox<ShardCommand>],
 ) -> Result<(), SessionError> {
-    hold::open_all(shards, || say(out, &Message::Waiting).and_then(|()| out.flush()).is_ok())?;
+    let tell_waiting = || write_message(out, &Message::Waiting).is_ok() && out.flush().is_ok();
+    hold::open_all(shards, tell_waiting)?;
+
     let hold = Hold::begin(shards)?;
     let began = Instant::now();
-    let check_time = || match began.elapsed() < HOLD_MAX {
-        true => Ok(()),
-        false => Err(io::Error::from(io::ErrorKind::TimedOut)),
+    let check_time = || {
+        if began.elapsed() < HOLD_MAX {
+            Ok(())
+        } else {
+            Err(io::Error::from(io::ErrorKind::TimedOut))
+        }
     };
+
     for (shard, mut marks) in hold.point()?.into_iter().enumerate() {
         while !marks.is_empty() {
-            let portion = hold.unwritten(shard, &marks)?;
-            for ((_, point), bytes) in marks.drain(..portion.len()).zip(&portion) {
-                say(out, &Message::Partition(PartitionPoint { unwritten: bytes.len(), ..point }))?;
+            // Each call covers only the first few marks.
+            let copies = hold.unwritten(shard, &marks)?;
+            for (mark, bytes) in marks.drain(..copies.len()).zip(&copies) {
+                let point = PartitionPoint { unwritten: bytes.len(), ..mark.point };
+                write_message(out, &Message::Partition(point))?;
                 out.write_all(bytes)?;
                 check_time()?;
             }
         }
     }
-    if let Some((name, bytes)) = hold.cluster_image()?.map(|it| metadata::snapshot(&it)) {
-        say(out, &Message::Metadata { name, bytes: bytes.len() })?;
+    if let Some(image) = hold.cluster_image()? {
+        let (name, bytes) = metadata::snapshot(&image);
+        write_message(out, &Message::Metadata { name, bytes: bytes.len() })?;
         out.write_all(&bytes)?;
     }
-    say(out, &Message::Complete)?;
+    write_message(out, &Message::Complete)?;
     out.flush()?;
-    let mut word = [0];
-    while word != [OPENED] {
+
+    let mut signal = [0];
+    while signal != [OPENED] {
         check_time()?;
-        socket.read_exact(&mut word)?;
+        socket.read_exact(&mut signal)?;
     }
     Ok(hold.release()?)
 }
 
-fn say(out: &mut impl Write, message: &Message) -> io::Result<()> {
+fn write_message(out: &mut impl Write, message: &Message) -> io::Result<()> {
     serde_json::to_writer(&mut *out, message)?;
     out.write_all(b"\n")
 }

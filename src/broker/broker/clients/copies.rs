@@ -1,5 +1,6 @@
-//! Records that a shard has read into memory for another shard's response. They stay there until
-//! the client takes them, so slow readers make the allowance of the next responses shrink.
+//! Limits the records that a shard has read into memory for another shard's response. Such a copy
+//! stays in memory until the client takes it, so slow readers reduce the allowance of later
+//! responses.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,23 +15,23 @@ use crate::shard::Engine;
 use crate::tiered::slice::RemoteSlice;
 use crate::units::ByteCount;
 
-/// For all responses together; one gets a quarter of what is left.
+/// The limit for all responses together. One response gets a quarter of what is left.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
 
-/// What a response gets when nothing is left: as much as a connection gathers in any case.
+/// The allowance of a response when nothing is left. A connection buffers that much in any case.
 const ALLOWANCE_MIN: u64 = 256 << 10;
 
 /// Records on their way to the shard of the connection.
 pub(crate) enum Transfer {
-    /// A range of a file, to be spliced there.
+    /// A range of a file, which the connection's shard splices.
     Lent(LentSlice),
-    /// So few that they would be copied anyway.
+    /// Records that are so small that they would be copied anyway.
     Copied(Bytes),
     /// Records from the bucket, whose cache all shards share.
     Remote(Box<RemoteSlice>),
 }
 
-/// The bytes of all such copies.
+/// Counts the bytes of all copies that are in memory.
 pub struct Copies {
     bytes: Arc<AtomicU64>,
     bytes_max: u64,
@@ -40,9 +41,10 @@ pub struct Copies {
 /// The bytes of one copy, which count until this is dropped.
 pub struct Charge {
     bytes: u64,
-    all: Arc<AtomicU64>,
+    total: Arc<AtomicU64>,
 }
 
+/// Owns a copy together with its charge.
 struct Charged {
     bytes: BytesMut,
     _charge: Charge,
@@ -58,7 +60,7 @@ impl Transfer {
         }
     }
 
-    /// The records as the connection's shard sends them.
+    /// Converts the records into the form in which the connection's shard sends them.
     pub fn receive(self, engine: &Engine) -> ResponsePart {
         match self {
             Transfer::Lent(lent) => ResponsePart::Slice(engine.borrow_slice(lent)),
@@ -69,30 +71,33 @@ impl Transfer {
 }
 
 impl Copies {
-    /// Copies within a share of the memory budget, if there is one. When such a share is used up,
-    /// shards lend their files instead.
-    pub fn new(share: Option<u64>) -> Copies {
-        let share = share.filter(|it| *it < COPIED_BYTES_MAX);
-        let (bytes_max, allowance_min) =
-            share.map_or((COPIED_BYTES_MAX, ALLOWANCE_MIN), |it| (it, 0));
-        Copies { bytes: Arc::default(), bytes_max, allowance_min }
+    /// Creates a counter that keeps the copies within a portion of the memory budget, if there is
+    /// one. When that portion is used up, shards lend their files instead.
+    pub fn new(portion: Option<u64>) -> Copies {
+        let bytes = Arc::default();
+        match portion {
+            Some(portion) if portion < COPIED_BYTES_MAX => {
+                Copies { bytes, bytes_max: portion, allowance_min: 0 }
+            }
+            _ => Copies { bytes, bytes_max: COPIED_BYTES_MAX, allowance_min: ALLOWANCE_MIN },
+        }
     }
 
-    /// What may be copied for the next response, besides a first batch of each shard.
+    /// The bytes that may be copied for the next response, besides a first batch of each shard.
     pub fn allowance(&self) -> u64 {
-        (self.bytes_max.saturating_sub(self.bytes.load(Ordering::Relaxed)) / 4)
-            .max(self.allowance_min)
+        let unused = self.bytes_max.saturating_sub(self.bytes.load(Ordering::Relaxed));
+        (unused / 4).max(self.allowance_min)
     }
 
     /// Counts a copy before it is read, since many reads may wait for the disk at once.
     pub fn charge(&self, length: ByteCount) -> Charge {
         self.bytes.fetch_add(length.0, Ordering::Relaxed);
-        Charge { bytes: length.0, all: self.bytes.clone() }
+        Charge { bytes: length.0, total: self.bytes.clone() }
     }
 }
 
 impl Charge {
-    /// The copy, counted until it is dropped.
+    /// Ties the charge to its copy, which then counts until the returned bytes are dropped.
     pub fn attach(self, bytes: BytesMut) -> Bytes {
         Bytes::from_owner(Charged { bytes, _charge: self })
     }
@@ -106,7 +111,7 @@ impl AsRef<[u8]> for Charged {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -5,16 +5,17 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::units::usize_of;
 
-/// Requests with so few partitions are not counted: the limit on connections bounds them.
+/// Requests with at most this many partitions are not counted, because the limit on connections
+/// bounds them.
 const UNCOUNTED_PARTITIONS_MAX: usize = 8;
 
 /// A shard's room for the partitions of Fetch requests.
 pub struct FetchMemory {
-    /// `None` without a memory budget.
+    /// It is `None` if there is no memory budget.
     partitions_max: Option<u32>,
     /// Reads end soon, so requests queue for this room.
     reading: Semaphore,
-    /// A wait for records may be long, so nobody queues for this room.
+    /// A wait for records may be long, so requests never queue for this room.
     waiting: Semaphore,
 }
 
@@ -24,28 +25,39 @@ pub struct Room<'a> {
 }
 
 impl FetchMemory {
-    /// Room for so many partitions that are read, and as many that are waited for.
+    /// Creates room for `partitions_max` partitions that are read, and for as many that are waited
+    /// for.
     pub fn new(partitions_max: Option<u64>) -> FetchMemory {
-        let partitions_max = partitions_max.and_then(|it| u32::try_from(it).ok());
-        let room = || Semaphore::new(usize_of(partitions_max.unwrap_or(0).into()));
-        FetchMemory { partitions_max, reading: room(), waiting: room() }
+        let partitions_max = partitions_max.and_then(|count| u32::try_from(count).ok());
+        let permits = usize_of(partitions_max.unwrap_or(0).into());
+        FetchMemory {
+            partitions_max,
+            reading: Semaphore::new(permits),
+            waiting: Semaphore::new(permits),
+        }
     }
 
-    /// Waits for room to read so many partitions.
+    /// Waits for room to read this many partitions.
     pub async fn room_to_read(&self, partitions: usize) -> Room<'_> {
-        let Some(count) = self.counted(partitions) else { return Room { _permit: None } };
+        let Some(count) = self.permits_for(partitions) else { return Room { _permit: None } };
         Room { _permit: self.reading.acquire_many(count).await.ok() }
     }
 
-    /// Room to wait for records of so many partitions, if there is any.
+    /// Takes room to wait for records of this many partitions. Returns `None` if there is none.
     pub fn room_to_wait(&self, partitions: usize) -> Option<Room<'_>> {
-        let Some(count) = self.counted(partitions) else { return Some(Room { _permit: None }) };
-        Some(Room { _permit: Some(self.waiting.try_acquire_many(count).ok()?) })
+        let Some(count) = self.permits_for(partitions) else { return Some(Room { _permit: None }) };
+        let permit = self.waiting.try_acquire_many(count).ok()?;
+        Some(Room { _permit: Some(permit) })
     }
 
-    /// A request with more partitions than there is room for takes all of the room.
-    fn counted(&self, partitions: usize) -> Option<u32> {
-        let most = self.partitions_max.filter(|_| UNCOUNTED_PARTITIONS_MAX < partitions)?;
-        Some(u32::try_from(partitions).map_or(most, |it| it.min(most)))
+    /// The permits that a request needs, or `None` if it is not counted. A request with more
+    /// partitions than there is room for takes all of the room.
+    fn permits_for(&self, partitions: usize) -> Option<u32> {
+        let partitions_max = self.partitions_max?;
+        if partitions <= UNCOUNTED_PARTITIONS_MAX {
+            return None;
+        }
+        let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+        Some(partitions.min(partitions_max))
     }
 }

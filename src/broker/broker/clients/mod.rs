@@ -1,5 +1,5 @@
-//! What is kept for clients: byte rates, fetch sessions, refused batches, records that they have
-//! not taken yet.
+//! The state that the broker keeps for clients: byte rates, fetch sessions, refused batches, and
+//! records that the clients have not taken yet.
 
 pub mod quota;
 

@@ -1,21 +1,22 @@
-//! Byte rates of clients: how much a client may send or fetch, and how long it has to wait when it
-//! has had more. Pure: time is an argument.
+//! Quotas on the byte rates of clients: how much a client may send or fetch, and how long it has to
+//! wait after exceeding that. The module is pure, so the time is an argument.
 //!
-//! Kafka's arithmetic (`ClientQuotaManager`, `Rate`, `SampledStat`): the rate is the sum over a
-//! window of samples, divided by the time that the window covers, and the wait is as long as the
-//! rate needs to fall back to the quota. All connections of a client count together.
+//! The arithmetic is that of Kafka's `ClientQuotaManager`, `Rate` and `SampledStat`. The rate is
+//! the sum over a window of samples, divided by the time that the window covers. The wait is as
+//! long as the rate needs to fall back to the quota. All connections of a client count together.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::broker::metadata::settings::Quotas;
 use crate::format::kraft_users::QuotaEntity;
+use crate::units::usize_of;
 
 /// Kafka's names of the parts of an entity.
 pub mod part {
     /// A user.
     pub const USER: &str = "user";
-    /// What a client calls itself.
+    /// The name that a client gives itself.
     pub const CLIENT_ID: &str = "client-id";
     /// An address.
     pub const IP: &str = "ip";
@@ -27,13 +28,14 @@ pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
 /// Bytes a second that consumers may fetch.
 pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
 
-/// `quota.window.size.seconds`.
+/// The time that one sample covers: Kafka's `quota.window.size.seconds`.
 const WINDOW_MS: u64 = 1_000;
 
-/// `quota.window.num`: the samples that make up a rate, the current one included.
+/// The samples that make up a rate, including the current one: Kafka's `quota.window.num`.
 const SAMPLES: u64 = 11;
 
-/// Clients that are counted at a time; beyond it the one that was silent longest is forgotten.
+/// The most clients that are counted at a time. Beyond that, the client that has been silent
+/// longest is forgotten.
 const METERS_MAX: usize = 10_000;
 
 /// A client that was silent for so long is forgotten.
@@ -46,59 +48,90 @@ pub struct Limit {
     pub key: &'static str,
     /// Bytes a second.
     pub rate: f64,
-    /// User and client id that are counted together; an empty one means all.
-    pub shared_by: Owner,
+    /// The clients that are counted together.
+    pub shared_by: Arc<Owner>,
+}
+
+/// The clients that share a rate. An empty name stands for all users, or for all client ids.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Owner {
+    /// The user's name.
+    pub user: String,
+    /// The client id.
+    pub client_id: String,
 }
 
 impl Limit {
-    /// The most that can be had at once without a wait for certain
-    /// (`ClientQuotaManager#maxValueInQuotaWindow`), in bytes.
+    /// The most bytes that a client can transfer at once without being certain to wait
+    /// (`ClientQuotaManager#maxValueInQuotaWindow`).
     pub fn at_once(&self) -> f64 {
         self.rate * seconds((SAMPLES - 1) * WINDOW_MS)
     }
+
+    fn meter_key(&self) -> MeterKey {
+        (self.key, self.shared_by.clone())
+    }
 }
 
-/// The quota that goes for a client, by Kafka's precedence; `None` when nobody set one.
+/// Finds the quota that applies to a client, by Kafka's precedence. Returns `None` if none is set.
 pub fn limit(
     quotas: &BTreeMap<QuotaEntity, Quotas>,
     user: &str,
     client_id: &str,
     key: &'static str,
 ) -> Option<Limit> {
-    let entity = |parts: &[(&str, Option<&str>)]| -> QuotaEntity {
-        let owned =
-            |(kind, name): &(&str, Option<&str>)| ((*kind).to_owned(), name.map(str::to_owned));
-        parts.iter().map(owned).collect()
-    };
-    let own_user = (part::USER, Some(user));
-    let own_client = (part::CLIENT_ID, Some(client_id));
+    let this_user = (part::USER, Some(user));
+    let this_client = (part::CLIENT_ID, Some(client_id));
     let any_user = (part::USER, None);
     let any_client = (part::CLIENT_ID, None);
-    // The entities, strongest first, and by what of user and client id those are counted that they
-    // are for.
-    let levels = [
-        (entity(&[own_user, own_client]), (user, client_id)),
-        (entity(&[own_user, any_client]), (user, client_id)),
-        (entity(&[own_user]), (user, "")),
-        (entity(&[any_user, own_client]), (user, client_id)),
-        (entity(&[any_user, any_client]), (user, client_id)),
-        (entity(&[any_user]), (user, "")),
-        (entity(&[own_client]), ("", client_id)),
-        (entity(&[any_client]), ("", client_id)),
+    let by_precedence: [&[(&str, Option<&str>)]; 8] = [
+        &[this_user, this_client],
+        &[this_user, any_client],
+        &[this_user],
+        &[any_user, this_client],
+        &[any_user, any_client],
+        &[any_user],
+        &[this_client],
+        &[any_client],
     ];
-    levels.into_iter().find_map(|(entity, (user, client_id))| {
-        let rate = *quotas.get(&entity)?.get(key)?;
-        Some(Limit { key, rate, shared_by: Arc::new((user.to_owned(), client_id.to_owned())) })
-    })
+
+    for parts in by_precedence {
+        let entity: QuotaEntity =
+            parts.iter().map(|&(kind, name)| (kind.to_owned(), name.map(str::to_owned))).collect();
+        let Some(&rate) = quotas.get(&entity).and_then(|rates| rates.get(key)) else { continue };
+
+        // An entity without a user counts all users together, and likewise for client ids.
+        let has_part = |kind| parts.iter().any(|&(part_kind, _)| part_kind == kind);
+        let user = if has_part(part::USER) { user } else { "" };
+        let client_id = if has_part(part::CLIENT_ID) { client_id } else { "" };
+        let owner = Owner { user: user.to_owned(), client_id: client_id.to_owned() };
+        return Some(Limit { key, rate, shared_by: Arc::new(owner) });
+    }
+    None
 }
 
 /// One client's samples of one kind of rate.
 #[derive(Clone, Debug)]
 struct Meter {
+    /// A ring buffer, in which `current` is the index of the newest sample.
     samples: Vec<Sample>,
     current: usize,
-    /// Until when the REST port holds its requests back, and at which rate that was reckoned.
-    held: Option<(u64, f64)>,
+    hold: Option<Hold>,
+}
+
+/// A wait during which the REST port holds a client's requests back.
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    until_ms: u64,
+    /// The quota from which the wait was computed.
+    quota: f64,
+}
+
+/// A client's measured rate.
+struct Rate {
+    bytes_per_second: f64,
+    /// The time over which the bytes were counted.
+    window_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -116,36 +149,41 @@ impl Sample {
 
 impl Meter {
     fn new(now_ms: u64) -> Meter {
-        Meter { samples: vec![Sample::at(now_ms)], current: 0, held: None }
+        Meter { samples: vec![Sample::at(now_ms)], current: 0, hold: None }
     }
 
     fn record(&mut self, value: f64, now_ms: u64) {
-        if WINDOW_MS <= now_ms.saturating_sub(self.samples[self.current].start_ms) {
-            self.current = (self.current + 1) % usize_of_samples();
+        let sample_age_ms = now_ms.saturating_sub(self.samples[self.current].start_ms);
+        if WINDOW_MS <= sample_age_ms {
+            // The ring has one more sample than a rate, because the oldest may reach into the
+            // window.
+            self.current = (self.current + 1) % usize_of(SAMPLES + 1);
             match self.samples.get_mut(self.current) {
                 Some(sample) => *sample = Sample::at(now_ms),
                 None => self.samples.push(Sample::at(now_ms)),
             }
         }
+
         let sample = &mut self.samples[self.current];
         sample.sum += value;
         sample.last_ms = now_ms;
     }
 
-    /// Bytes a second, and the time over which they are counted.
-    fn rate(&mut self, now_ms: u64) -> (f64, u64) {
+    /// Resets the samples that have expired, and computes the rate from all samples.
+    fn rate(&mut self, now_ms: u64) -> Rate {
         for sample in &mut self.samples {
             if SAMPLES * WINDOW_MS <= now_ms.saturating_sub(sample.last_ms) {
                 *sample = Sample::at(now_ms);
             }
         }
+
         let sum: f64 = self.samples.iter().map(|sample| sample.sum).sum();
-        let oldest = self.samples.iter().map(|sample| sample.start_ms).min().unwrap_or(now_ms);
-        let elapsed_ms = now_ms.saturating_sub(oldest);
-        // Too few samples count as if the others had been empty.
-        let missing = (SAMPLES - 1).saturating_sub(elapsed_ms / WINDOW_MS);
-        let window_ms = (elapsed_ms + missing * WINDOW_MS).max(1);
-        (sum / seconds(window_ms), window_ms)
+        let start_ms = self.samples.iter().map(|sample| sample.start_ms).min().unwrap_or(now_ms);
+        let elapsed_ms = now_ms.saturating_sub(start_ms);
+        // If there are too few samples, the missing ones count as empty.
+        let missing_samples = (SAMPLES - 1).saturating_sub(elapsed_ms / WINDOW_MS);
+        let window_ms = (elapsed_ms + missing_samples * WINDOW_MS).max(1);
+        Rate { bytes_per_second: sum / seconds(window_ms), window_ms }
     }
 
     fn last_ms(&self) -> u64 {
@@ -153,36 +191,33 @@ impl Meter {
     }
 }
 
-/// One more than a rate has: the oldest one may reach into the window.
-fn usize_of_samples() -> usize {
-    crate::units::usize_of(SAMPLES + 1)
-}
-
 fn seconds(ms: u64) -> f64 {
     std::time::Duration::from_millis(ms).as_secs_f64()
 }
 
-/// Whose rate it is: user and client id, as far as the quota names them.
-type Owner = Arc<(String, String)>;
+/// The kind of a rate, and the clients that share it.
+type MeterKey = (&'static str, Arc<Owner>);
 
-/// What clients have sent or fetched.
+/// Counts the bytes that clients have sent or fetched.
 #[derive(Debug, Default)]
 pub struct Meters {
-    clients: HashMap<(&'static str, Owner), Meter>,
+    clients: HashMap<MeterKey, Meter>,
 }
 
-/// The quotas that clients were found to have, by kind, user and client id, in this version of the
-/// settings: a request shouldn't look through all levels of precedence.
+/// Caches the clients' quotas for one version of the settings, so that a request need not search
+/// all levels of precedence.
 #[derive(Debug, Default)]
 pub struct Limits {
     version: u64,
+    /// The quotas by kind of rate, user and client id.
     known: HashMap<&'static str, HashMap<String, HashMap<String, Option<Limit>>>>,
+    /// The number of cached results.
     count: usize,
 }
 
 impl Limits {
-    /// The quota that goes for this user's client, in settings of this version; `None` when nobody
-    /// set one.
+    /// Finds the quota that applies to a user's client in this version of the settings. Returns
+    /// `None` if none is set.
     pub fn limit(
         &mut self,
         quotas: &BTreeMap<QuotaEntity, Quotas>,
@@ -194,76 +229,90 @@ impl Limits {
         if self.version != version || METERS_MAX <= self.count {
             *self = Limits { version, ..Limits::default() };
         }
+
         let by_user = self.known.entry(key).or_default();
         if let Some(known) = by_user.get(user).and_then(|by_client| by_client.get(client_id)) {
             return known.clone();
         }
-        let found = limit(quotas, user, client_id, key);
-        by_user.entry(user.to_owned()).or_default().insert(client_id.to_owned(), found.clone());
+
+        let quota = limit(quotas, user, client_id, key);
+        let by_client = by_user.entry(user.to_owned()).or_default();
+        by_client.insert(client_id.to_owned(), quota.clone());
         self.count += 1;
-        found
+        quota
     }
 }
 
 impl Meters {
-    /// Counts bytes of a client. Returns for how many milliseconds it has to wait; 0 when it may go
-    /// on.
+    /// Counts bytes of a client. Returns the milliseconds that the client has to wait, which are 0
+    /// if it is within its quota.
     pub fn record(&mut self, limit: &Limit, bytes: u64, now_ms: u64) -> u64 {
         let bytes = as_f64(bytes);
         let meter = self.meter(limit, now_ms);
         meter.record(bytes, now_ms);
-        let (rate, window_ms) = meter.rate(now_ms);
-        if rate <= limit.rate {
+
+        let rate = meter.rate(now_ms);
+        if rate.bytes_per_second <= limit.rate {
             return 0;
         }
-        wait_ms(rate, limit.rate, window_ms)
+        wait_ms(&rate, limit.rate)
     }
 
-    /// Notes a wait that no connection is muted for.
+    /// Notes a wait that is not enforced by muting a connection, as on the REST port.
     pub fn hold(&mut self, limit: &Limit, wait_ms: u64, now_ms: u64) {
         let until_ms = self.held_until_ms(limit).max(now_ms.saturating_add(wait_ms));
-        self.meter(limit, now_ms).held = Some((until_ms, limit.rate));
+        self.meter(limit, now_ms).hold = Some(Hold { until_ms, quota: limit.rate });
     }
 
-    /// When that wait ends; 0 if there was none, or the quota has changed since.
+    /// The end of the wait that [`Meters::hold`] has noted. It is 0 if there was none, or if the
+    /// quota has changed since.
     pub fn held_until_ms(&self, limit: &Limit) -> u64 {
-        let held = self.clients.get(&(limit.key, limit.shared_by.clone())).and_then(|it| it.held);
-        held.filter(|(_, rate)| *rate == limit.rate).map_or(0, |(until_ms, _)| until_ms)
+        let Some(meter) = self.clients.get(&limit.meter_key()) else { return 0 };
+        match meter.hold {
+            Some(hold) if hold.quota == limit.rate => hold.until_ms,
+            _ => 0,
+        }
     }
 
-    /// Takes back what was counted but not sent.
+    /// Subtracts bytes that were counted but not sent.
     pub fn take_back(&mut self, limit: &Limit, bytes: u64, now_ms: u64) {
         self.meter(limit, now_ms).record(-as_f64(bytes), now_ms);
     }
 
     fn meter(&mut self, limit: &Limit, now_ms: u64) -> &mut Meter {
-        let place = (limit.key, limit.shared_by.clone());
-        if METERS_MAX <= self.clients.len() && !self.clients.contains_key(&place) {
-            self.forget(now_ms);
+        let key = limit.meter_key();
+        if METERS_MAX <= self.clients.len() && !self.clients.contains_key(&key) {
+            self.make_room(now_ms);
         }
-        self.clients.entry(place).or_insert_with(|| Meter::new(now_ms))
+        self.clients.entry(key).or_insert_with(|| Meter::new(now_ms))
     }
 
-    fn forget(&mut self, now_ms: u64) {
+    /// Forgets the clients that have been silent for [`SILENT_MS`]. If that frees nothing, it
+    /// forgets the client that has been silent longest.
+    fn make_room(&mut self, now_ms: u64) {
         self.clients.retain(|_, meter| now_ms.saturating_sub(meter.last_ms()) < SILENT_MS);
-        if METERS_MAX <= self.clients.len() {
-            let quietest = self.clients.iter().min_by_key(|(_, meter)| meter.last_ms());
-            let quietest = quietest.map(|(place, _)| place.clone());
-            quietest.and_then(|place| self.clients.remove(&place));
+        if self.clients.len() < METERS_MAX {
+            return;
+        }
+        if let Some((key, _)) = self.clients.iter().min_by_key(|(_, meter)| meter.last_ms()) {
+            let key = key.clone();
+            self.clients.remove(&key);
         }
     }
 }
 
-/// How long nothing may be counted for the rate to fall to its limit.
-fn wait_ms(rate: f64, limit: f64, window_ms: u64) -> u64 {
-    let wait = (rate - limit) / limit * seconds(window_ms);
-    let wait = std::time::Duration::try_from_secs_f64(wait.max(0.0));
-    let ms = wait.map_or(u128::from(u64::MAX), |wait| (wait.as_micros() + 500) / 1_000);
-    u64::try_from(ms).unwrap_or(u64::MAX)
+/// The time for which a client has to be silent so that its rate falls to the quota.
+fn wait_ms(rate: &Rate, quota: f64) -> u64 {
+    let wait_seconds = (rate.bytes_per_second - quota) / quota * seconds(rate.window_ms);
+    let Ok(wait) = std::time::Duration::try_from_secs_f64(wait_seconds.max(0.0)) else {
+        return u64::MAX;
+    };
+    let rounded_ms = (wait.as_micros() + 500) / 1_000;
+    u64::try_from(rounded_ms).unwrap_or(u64::MAX)
 }
 
+/// Converts without a cast. The result is exact up to 2^53, which is far more than a frame has.
 fn as_f64(bytes: u64) -> f64 {
-    // Exact up to 2^53, far beyond a frame.
     let high = u32::try_from(bytes >> 32).unwrap_or(u32::MAX);
     let low = u32::try_from(bytes & u64::from(u32::MAX)).unwrap_or(u32::MAX);
     f64::from(high) * 4_294_967_296.0 + f64::from(low)
@@ -290,7 +339,7 @@ mod tests {
 
     fn found(entities: &[Entity<'_>], client: &str) -> Option<(f64, String)> {
         let limit = limit(&quotas(entities), ANONYMOUS, client, PRODUCER_BYTE_RATE)?;
-        Some((limit.rate, format!("{}/{}", limit.shared_by.0, limit.shared_by.1)))
+        Some((limit.rate, format!("{}/{}", limit.shared_by.user, limit.shared_by.client_id)))
     }
 
     #[test]
@@ -332,7 +381,7 @@ mod tests {
         Limit {
             key: PRODUCER_BYTE_RATE,
             rate,
-            shared_by: Arc::new((String::new(), "c".to_owned())),
+            shared_by: Arc::new(Owner { user: String::new(), client_id: "c".to_owned() }),
         }
     }
 
@@ -363,7 +412,7 @@ mod tests {
     fn clients_are_counted_apart_and_within_a_limit() {
         let mut meters = Meters::default();
         for number in 0..u64_of(METERS_MAX) + 5 {
-            let shared_by = Arc::new((String::new(), number.to_string()));
+            let shared_by = Arc::new(Owner { user: String::new(), client_id: number.to_string() });
             let limit = Limit { key: PRODUCER_BYTE_RATE, rate: 1.0, shared_by };
             assert_eq!(meters.record(&limit, 10, number), 0);
         }
@@ -377,7 +426,8 @@ mod tests {
         let before = quotas(&[(&[client], 1.0)]);
         let after = quotas(&[(&[client], 2.0)]);
         let mut rate = |quotas: &BTreeMap<_, _>, version, client: &str| {
-            limits.limit(quotas, version, PRODUCER_BYTE_RATE, ANONYMOUS, client).map(|it| it.rate)
+            let limit = limits.limit(quotas, version, PRODUCER_BYTE_RATE, ANONYMOUS, client);
+            limit.map(|limit| limit.rate)
         };
         assert_eq!(rate(&before, 1, "c"), Some(1.0));
         assert_eq!(rate(&after, 1, "c"), Some(1.0), "the version is what tells");

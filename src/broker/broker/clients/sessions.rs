@@ -1,16 +1,18 @@
-//! Fetch sessions (KIP-227): what a client fetches is remembered by its shard, so that a request
-//! names only what changes and a response only what has something new. Time and the ids of new
-//! sessions are arguments.
+//! Fetch sessions (KIP-227). A shard remembers which partitions a client fetches, so that a request
+//! names only the changes, and a response only the partitions with news. The time and the ids of
+//! new sessions are arguments.
 //!
-//! - A full request (epoch 0) makes a session, if there is room; epoch -1 ends one. Otherwise the
-//!   epoch has to be the next one.
-//! - The room is `max.incremental.fetch.session.cache.slots` sessions for each shard, and
-//!   [`PARTITIONS_MAX`] partitions of all sessions together. A new session takes the place of one
-//!   that nobody has used for [`STALE_MS`], or of a smaller one that is that old. A follower's
-//!   session also takes the place of any consumer's, and never yields to one while it is used.
-//! - No session keeps a name that is longer than a topic's can be, so their bytes are bounded, too.
-//! - A partition that gave records goes to the end, so that none starves where limits are small.
-//! - A request leaves out the partitions in `parking`, which have no news.
+//! - A full request (epoch 0) creates a session if there is room, and epoch -1 ends one. Any other
+//!   request must have the session's next epoch.
+//! - A shard has room for `max.incremental.fetch.session.cache.slots` sessions, with
+//!   [`PARTITIONS_MAX`] partitions in all. A new session evicts one that has been unused for
+//!   [`STALE_MS`], or a smaller one that was created that long ago. A follower's session also
+//!   evicts any consumer's, and is never evicted by a consumer's while it is in use.
+//! - No session keeps a name that is longer than a topic's can be, so the names' bytes are bounded
+//!   too.
+//! - A partition's *place* is a number that gives its rank in the order of reading. A partition
+//!   that returned records gets a new place at the end, so that none starves under small limits.
+//! - A request skips the *parked* partitions, which have no news. See `parking`.
 
 mod parking;
 
@@ -28,43 +30,43 @@ use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionResponse, Records};
 use crate::wire::topics::{TopicGroup, TopicGroups, TopicKey};
 
-/// Partitions that all sessions of a shard may have together: some 120 MB, and 360 MB if each
-/// has a topic of its own with the longest name.
+/// The most partitions that all sessions of a shard have together. They take about 120 MB, or 360
+/// MB if each has a topic of its own with the longest name.
 pub const PARTITIONS_MAX: usize = 400_000;
 
-/// How long a session has to be unused, or old, to make room
+/// A session that has been unused for this time, or is this old, may be evicted
 /// (`ServerConfigs#MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 pub const STALE_MS: u64 = 120_000;
 
-/// No session.
+/// The id that stands for no session.
 pub const NONE: i32 = 0;
 
-/// The epoch that makes a session.
-const INITIAL: i32 = 0;
+/// The epoch of a request that asks for a new session.
+const INITIAL_EPOCH: i32 = 0;
 
-/// The epoch that wants none.
-const FINAL: i32 = -1;
+/// The epoch of a request that ends its session, or wants none.
+const FINAL_EPOCH: i32 = -1;
 
-/// What a request has to do with a session.
+/// The relation of a request to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Context {
-    /// Nothing.
+    /// The request has no session.
     Sessionless,
-    /// Its response makes one.
+    /// The response creates a session for a consumer.
     Full,
-    /// Its response makes one for another broker.
+    /// The response creates a session for another broker.
     FullOfFollower,
-    /// It goes on with this one, whose epoch is then this.
+    /// The request continues a session.
     Incremental {
-        /// The session.
+        /// The session's id.
         id: i32,
-        /// Its epoch, as long as no further request comes.
+        /// The session's epoch until the next request comes.
         epoch: i32,
     },
 }
 
 impl Context {
-    /// Whether the response makes a session.
+    /// Whether the response creates a session.
     pub fn is_full(self) -> bool {
         matches!(self, Context::Full | Context::FullOfFollower)
     }
@@ -76,76 +78,80 @@ pub struct Sessions {
     slots_max: usize,
     partitions_max: usize,
     sessions: HashMap<i32, Session>,
-    /// Partitions of all of them.
+    /// The number of partitions in all sessions.
     partitions: usize,
 }
 
-/// What one client fetches.
+/// The partitions that one client fetches.
 #[derive(Debug)]
 pub struct Session {
-    /// Whether its topics are named by id.
+    /// Whether the topics are named by id.
     by_id: bool,
     is_of_follower: bool,
     epoch: i32,
     created_ms: u64,
     used_ms: u64,
-    /// In the order in which they are read.
+    /// The partitions in the order in which they are read.
     order: Order,
-    /// Where each topic's partitions stand in it.
+    /// The places of each topic's partitions in `order`.
     places: HashMap<TopicKey, Places>,
-    /// The places of the partitions that the current request asks for, in its order.
-    asked: Vec<u64>,
+    /// The places of the partitions that the current request reads, in the request's order.
+    requested: Vec<u64>,
 }
 
-/// Partitions by their places.
+/// A session's partitions by their places.
 #[derive(Default, Debug)]
 struct Order {
     by_place: BTreeMap<u64, Cached>,
     parking: Parking,
-    next: u64,
+    /// The place for the next partition that goes to the end.
+    next_place: u64,
 }
 
-/// Places of a topic's partitions: a name is looked up once, however many it has.
+/// The places of one topic's partitions, by their numbers. A topic's name is thus looked up once,
+/// however many partitions the topic has.
 type Places = HashMap<i32, u64>;
 
-/// A partition of a session: what was asked, and what was last told.
+/// A partition of a session: the client's last request for it, and the offsets that the client was
+/// last told.
 #[derive(Debug)]
 pub struct Cached {
     topic: TopicKey,
-    wanted: FetchPartition,
+    request: FetchPartition,
     high_watermark: i64,
     log_start: i64,
     /// The session's epoch while it served the last request that named the partition.
-    named_in: i32,
+    named_in_epoch: i32,
 }
 
-/// The subscriptions that a request should make for those of its partitions that it finds quiet.
+/// The data with which a request subscribes to those of its partitions that have no news.
 pub struct Subscribing {
     /// The session's feed.
     pub feed: Arc<Feed>,
-    /// A key for each partition of the request. A partition that the client has just named gets
-    /// none, because it is likely to have records again before the request ends.
+    /// The subscription's key for each partition of the request. A partition that the client has
+    /// just named gets none, because it is likely to have records again before the request ends.
     pub keys: Vec<Option<u64>>,
 }
 
 impl Sessions {
-    /// No sessions yet; at most so many.
+    /// Creates an empty cache for at most `slots_max` sessions.
     pub fn new(slots_max: usize) -> Sessions {
         Sessions::within(slots_max, PARTITIONS_MAX)
     }
 
-    /// No sessions yet; at most so many, with at most so many partitions together.
+    /// Creates an empty cache for at most `slots_max` sessions, with at most `partitions_max`
+    /// partitions in all.
     pub fn within(slots_max: usize, partitions_max: usize) -> Sessions {
         Sessions { slots_max, partitions_max, sessions: HashMap::new(), partitions: 0 }
     }
 
-    /// How many sessions there are.
+    /// The number of sessions.
     pub fn count(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Finds out what a request has to do with a session. One that goes on with a session gets its
-    /// partitions from [`Sessions::ask`].
+    /// Finds the relation of a request to a session, and applies the request's changes to that
+    /// session. A request that continues a session gets its partitions from [`Sessions::ask`].
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -158,11 +164,12 @@ impl Sessions {
         let id = request.session_id;
         let epoch = request.session_epoch;
         let can_keep = request.topics.iter().all(|group| is_keepable(&group.key));
-        if [INITIAL, FINAL].contains(&epoch) {
+        if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             self.remove(id);
-            let is_wanted = epoch == INITIAL && can_keep;
-            return Ok(if is_wanted { Context::Full } else { Context::Sessionless });
+            let creates_session = epoch == INITIAL_EPOCH && can_keep;
+            return Ok(if creates_session { Context::Full } else { Context::Sessionless });
         }
+
         if !can_keep {
             // The client starts anew, and is served without a session.
             self.remove(id);
@@ -174,27 +181,29 @@ impl Sessions {
         if session.by_id != by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        let before = session.order.len();
+
+        let old_count = session.order.len();
         session.used_ms = now_ms;
-        session.epoch = next(epoch);
+        session.epoch = next_epoch(epoch);
         session.update(request);
-        let after = session.order.len();
+        let new_count = session.order.len();
         let context = Context::Incremental { id, epoch: session.epoch };
-        self.partitions = self.partitions - before + after;
-        if after == 0 {
+        self.partitions = self.partitions - old_count + new_count;
+
+        if new_count == 0 {
             self.remove(id);
             return Ok(Context::Sessionless);
         }
         if self.partitions_max < self.partitions {
-            // The client starts anew, and finds out whether there is room for all of it.
+            // The client starts anew, and then finds out whether all its partitions fit.
             self.remove(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(context)
     }
 
-    /// Has a request that goes on with a session ask for the partitions that may have news. Without
-    /// terms these are all.
+    /// Fills a request that continues a session with the partitions that may have news. Without
+    /// `terms`, these are all partitions of the session.
     ///
     /// # Errors
     /// As [`Sessions::last_told`].
@@ -206,24 +215,24 @@ impl Sessions {
     ) -> Result<(), ErrorCode> {
         if let Some(session) = self.current_mut(context)? {
             session.order.parking.wake_for(terms);
-            session.ask(request);
+            session.fill_request(request);
         }
         Ok(())
     }
 
-    /// Returns `None` unless the request goes on with a session that may park partitions.
+    /// Returns `None` unless the request continues a session that may park partitions.
     pub fn subscribing(&self, context: Context) -> Option<Subscribing> {
-        let session = self.current(context).ok()??;
+        let Ok(Some(session)) = self.current(context) else { return None };
         let feed = session.order.parking.feed()?.clone();
-        let key = |place: &u64| {
-            let is_named = session.order.by_place[place].named_in == session.epoch;
-            (!is_named).then_some(*place)
+        let key_of = |&place: &u64| {
+            let is_just_named = session.order.by_place[&place].named_in_epoch == session.epoch;
+            if is_just_named { None } else { Some(place) }
         };
-        Some(Subscribing { feed, keys: session.asked.iter().map(key).collect() })
+        Some(Subscribing { feed, keys: session.requested.iter().map(key_of).collect() })
     }
 
-    /// Parks the partition at this index of the request, unless the client has yet to hear of the
-    /// response. The subscription has to be older than the response.
+    /// Parks the partition at this index of the request, unless its response has news for the
+    /// client. The subscription must have been made before the response was computed.
     pub fn park(
         &mut self,
         context: Context,
@@ -232,29 +241,30 @@ impl Sessions {
         subscription: Subscription,
     ) {
         let Ok(Some(session)) = self.current_mut(context) else { return };
-        let place = session.asked[index];
+        let place = session.requested[index];
         if !session.order.by_place[&place].must_tell(response) {
             session.order.parking.park(place, subscription);
         }
     }
 
     /// The high watermarks that the client was last told, or -1, in the order of a request that has
-    /// just begun. There are none unless it goes on with a session.
+    /// just begun. There are none unless the request continues a session.
     pub fn told_high_watermarks(&self, context: Context) -> impl Iterator<Item = i64> {
-        self.last_told(context).into_iter().flatten().map(|it| it.high_watermark)
+        self.last_told(context).into_iter().flatten().map(|cached| cached.high_watermark)
     }
 
-    /// What the client was last told of each partition, in the request's order, which holds as long
-    /// as the epoch does. There is nothing unless the request goes on with a session.
+    /// The cached state of each partition, in the request's order. That order holds until the
+    /// session's epoch changes. There are no partitions unless the request continues a session.
     ///
     /// # Errors
-    /// INVALID_FETCH_SESSION_EPOCH when a further request came meanwhile,
-    /// FETCH_SESSION_ID_NOT_FOUND when the session had to make room.
+    /// INVALID_FETCH_SESSION_EPOCH if another request has come meanwhile, and
+    /// FETCH_SESSION_ID_NOT_FOUND if the session has been evicted.
     pub fn last_told(&self, context: Context) -> Result<impl Iterator<Item = &Cached>, ErrorCode> {
-        Ok(self.current(context)?.into_iter().flat_map(Session::asked))
+        let session = self.current(context)?;
+        Ok(session.into_iter().flat_map(Session::requested_partitions))
     }
 
-    /// The session that a request goes on with, if it does.
+    /// The session that a request continues, if there is one.
     fn current(&self, context: Context) -> Result<Option<&Session>, ErrorCode> {
         let Context::Incremental { id, epoch } = context else { return Ok(None) };
         let session = self.sessions.get(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -270,9 +280,11 @@ impl Sessions {
         Ok(self.sessions.get_mut(&id))
     }
 
-    /// The response is on its way: what it tells is known to the client from here on. A full
-    /// request's response makes its session now. Returns the session's id, or [`NONE`]. The topics
-    /// of `request` are those of `responses`, which may leave out what the client knows already.
+    /// Notes that a response is being sent, so that the client knows its contents from now on. For
+    /// a full request this creates the session. Returns the session's id, or [`NONE`].
+    ///
+    /// The topics of `request` must match `responses`, which may leave out the partitions without
+    /// news.
     pub fn commit(
         &mut self,
         context: Context,
@@ -286,86 +298,96 @@ impl Sessions {
             Context::Sessionless => NONE,
             Context::Full | Context::FullOfFollower => {
                 let is_of_follower = context == Context::FullOfFollower;
-                if !self.has_room(responses.len(), is_of_follower, now_ms)
-                    || self.sessions.contains_key(&new_id)
-                {
+                let has_room = self.make_room(responses.len(), is_of_follower, now_ms);
+                if !has_room || self.sessions.contains_key(&new_id) {
                     return NONE;
                 }
                 let mut session = Session { is_of_follower, ..Session::new(by_id, now_ms) };
-                let mut asked = request.partitions.iter().zip(responses);
-                for group in request.topics.iter().filter(|group| 0 < group.partitions) {
-                    let (topic, places, order) = session.of_topic(&group.key);
-                    for (wanted, response) in asked.by_ref().take(group.partitions) {
-                        order.add(&topic, places, *wanted, INITIAL);
-                        order.told(places, response);
-                    }
-                }
+                session.add_full_request(request, responses);
                 self.partitions += session.order.len();
                 self.sessions.insert(new_id, session);
                 new_id
             }
             Context::Incremental { id, .. } => {
                 if let Some(session) = self.sessions.get_mut(&id) {
-                    session.told(request, responses);
+                    session.note_responses(request, responses);
                 }
                 id
             }
         }
     }
 
-    /// Takes a session out: it is over, or goes with its connection to another shard.
+    /// Takes a session out, because it has ended or moves to another shard with its connection.
     pub fn remove(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.partitions -= session.order.len();
         Some(session)
     }
 
-    /// Takes a session in that comes with its connection. Without room its client starts anew.
+    /// Adds a session that has moved here with its connection. If there is no room, the session is
+    /// dropped and its client starts anew.
     pub fn adopt(&mut self, id: i32, session: Session, now_ms: u64) {
-        if self.has_room(session.order.len(), session.is_of_follower, now_ms)
-            && !self.sessions.contains_key(&id)
-        {
+        let has_room = self.make_room(session.order.len(), session.is_of_follower, now_ms);
+        if has_room && !self.sessions.contains_key(&id) {
             self.partitions += session.order.len();
             self.sessions.insert(id, session);
         }
     }
 
-    /// Whether a session of so many partitions fits, once another has made room for it.
-    fn has_room(&mut self, count: usize, is_of_follower: bool, now_ms: u64) -> bool {
+    /// Evicts sessions until a new one with `count` partitions fits. Returns whether it does.
+    fn make_room(&mut self, count: usize, is_of_follower: bool, now_ms: u64) -> bool {
         if count == 0 || self.partitions_max < count || self.slots_max == 0 {
             return false;
         }
-        while self.slots_max <= self.sessions.len() || self.partitions_max < self.partitions + count
-        {
-            match self.dispensable(count, is_of_follower, now_ms) {
-                Some(id) => drop(self.remove(id)),
-                None => return false,
-            }
+        while !self.has_room_for(count) {
+            let Some(id) = self.choose_victim(count, is_of_follower, now_ms) else { return false };
+            self.remove(id);
         }
         true
     }
 
-    /// The session that makes room for one of so many partitions.
-    fn dispensable(&self, count: usize, is_of_follower: bool, now_ms: u64) -> Option<i32> {
-        let is_past = |since_ms: u64| STALE_MS < now_ms.saturating_sub(since_ms);
-        let stale = self.sessions.iter().min_by_key(|(_, session)| session.used_ms);
-        if let Some((id, _)) = stale.filter(|(_, session)| is_past(session.used_ms)) {
-            return Some(*id);
+    fn has_room_for(&self, count: usize) -> bool {
+        self.sessions.len() < self.slots_max && self.partitions + count <= self.partitions_max
+    }
+
+    /// Chooses the session to evict for a new one with `count` partitions, if any may be evicted.
+    fn choose_victim(&self, count: usize, is_of_follower: bool, now_ms: u64) -> Option<i32> {
+        let is_long_ago = |time_ms: u64| STALE_MS < now_ms.saturating_sub(time_ms);
+
+        let (&id, least_recent) =
+            self.sessions.iter().min_by_key(|(_, session)| session.used_ms)?;
+        if is_long_ago(least_recent.used_ms) {
+            return Some(id);
         }
-        let may_go =
-            |it: &Session| is_past(it.created_ms) || (is_of_follower && !it.is_of_follower);
-        let worth = |it: &Session| (it.is_of_follower, it.order.len());
-        let candidates = self.sessions.iter().filter(|(_, session)| may_go(session));
-        let least = candidates.min_by_key(|(id, session)| (worth(session), **id));
-        least.filter(|(_, session)| worth(session) <= (is_of_follower, count)).map(|(id, _)| *id)
+
+        let is_evictable = |session: &Session| {
+            is_long_ago(session.created_ms) || (is_of_follower && !session.is_of_follower)
+        };
+        let (worth, id) = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| is_evictable(session))
+            .map(|(&id, session)| (session.worth(), id))
+            .min()?;
+        let new_worth = Worth { is_of_follower, partitions: count };
+        (worth <= new_worth).then_some(id)
     }
 }
 
-/// The epoch after this one; it never becomes that of a full request again.
-fn next(epoch: i32) -> i32 {
+/// Orders sessions for eviction. A follower's session is worth more than any consumer's, and then a
+/// larger one more than a smaller one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Worth {
+    is_of_follower: bool,
+    partitions: usize,
+}
+
+/// The epoch after this one. It wraps around to 1, because 0 marks a full request.
+fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
+/// Whether a session may keep this key. A name must not be longer than a topic's can be.
 fn is_keepable(key: &TopicKey) -> bool {
     match key {
         TopicKey::Name(name) => name.len() <= TOPIC_NAME_BYTES_MAX,
@@ -373,8 +395,8 @@ fn is_keepable(key: &TopicKey) -> bool {
     }
 }
 
-/// A key that keeps no frame in memory.
-fn own(key: &TopicKey) -> TopicKey {
+/// Copies a key, so that it does not keep its request's frame in memory.
+fn detach(key: &TopicKey) -> TopicKey {
     match key {
         TopicKey::Name(name) => TopicKey::Name(StrBytes::from_string(name.to_string())),
         TopicKey::Id(id) => TopicKey::Id(*id),
@@ -386,31 +408,53 @@ impl Session {
         Session {
             by_id,
             is_of_follower: false,
-            epoch: next(INITIAL),
+            epoch: next_epoch(INITIAL_EPOCH),
             created_ms: now_ms,
             used_ms: now_ms,
             order: Order::default(),
             places: HashMap::new(),
-            asked: Vec::new(),
+            requested: Vec::new(),
         }
     }
 
-    /// What is there of a topic, new or not, and its key, which all of its partitions share.
-    fn of_topic(&mut self, key: &TopicKey) -> (TopicKey, &mut Places, &mut Order) {
-        let kept = self.places.get_key_value(key).map(|(kept, _)| kept.clone());
-        let key = kept.unwrap_or_else(|| own(key));
-        (key.clone(), self.places.entry(key).or_default(), &mut self.order)
+    fn worth(&self) -> Worth {
+        Worth { is_of_follower: self.is_of_follower, partitions: self.order.len() }
     }
 
-    fn update(&mut self, request: &FetchRequest) {
-        let epoch = self.epoch;
-        let mut asked = request.partitions.iter();
+    /// Finds or adds a topic. Returns the session's copy of its key, which all its partitions
+    /// share, together with its places and the order.
+    fn topic_entry(&mut self, key: &TopicKey) -> (TopicKey, &mut Places, &mut Order) {
+        let shared_key = match self.places.get_key_value(key) {
+            Some((existing_key, _)) => existing_key.clone(),
+            None => detach(key),
+        };
+        let places = self.places.entry(shared_key.clone()).or_default();
+        (shared_key, places, &mut self.order)
+    }
+
+    /// Adds the partitions of the request that creates the session, with their responses.
+    fn add_full_request(&mut self, request: &FetchRequest, responses: &[PartitionResponse]) {
+        let mut partitions = request.partitions.iter().zip(responses);
         for group in request.topics.iter().filter(|group| 0 < group.partitions) {
-            let (topic, places, order) = self.of_topic(&group.key);
-            for wanted in asked.by_ref().take(group.partitions) {
-                order.add(&topic, places, *wanted, epoch);
+            let (topic, places, order) = self.topic_entry(&group.key);
+            for (partition, response) in partitions.by_ref().take(group.partitions) {
+                order.add(&topic, places, *partition, INITIAL_EPOCH);
+                order.note_response(places, response);
             }
         }
+    }
+
+    /// Adds or updates the partitions that a request names, and removes those that it forgets.
+    fn update(&mut self, request: &FetchRequest) {
+        let epoch = self.epoch;
+        let mut partitions = request.partitions.iter();
+        for group in request.topics.iter().filter(|group| 0 < group.partitions) {
+            let (topic, places, order) = self.topic_entry(&group.key);
+            for partition in partitions.by_ref().take(group.partitions) {
+                order.add(&topic, places, *partition, epoch);
+            }
+        }
+
         for forgotten in &request.forgotten {
             let Some(places) = self.places.get_mut(&forgotten.key) else { continue };
             for index in &forgotten.partitions {
@@ -425,48 +469,51 @@ impl Session {
         }
     }
 
-    /// The partitions that the current request asks for, in its order.
-    fn asked(&self) -> impl Iterator<Item = &Cached> {
-        self.asked.iter().map(|place| &self.order.by_place[place])
+    /// The partitions that the current request reads, in the request's order.
+    fn requested_partitions(&self) -> impl Iterator<Item = &Cached> {
+        self.requested.iter().map(|place| &self.order.by_place[place])
     }
 
-    /// Has the request ask for the partitions that are awake.
-    fn ask(&mut self, request: &mut FetchRequest) {
-        self.asked.clear();
-        self.asked.extend(self.order.parking.awake());
+    /// Replaces the request's partitions with those of the session that are not parked.
+    fn fill_request(&mut self, request: &mut FetchRequest) {
+        self.requested.clear();
+        self.requested.extend(self.order.parking.awake());
+
         let mut topics = TopicGroups::new();
-        let mut partitions = SmallVec::with_capacity(self.asked.len());
-        for cached in self.asked() {
+        let mut partitions = SmallVec::with_capacity(self.requested.len());
+        for cached in self.requested_partitions() {
             match topics.last_mut() {
-                Some(group) if is_same(&group.key, &cached.topic) => group.partitions += 1,
+                Some(group) if is_same_topic(&group.key, &cached.topic) => group.partitions += 1,
                 _ => topics.push(TopicGroup { key: cached.topic.clone(), partitions: 1 }),
             }
-            partitions.push(cached.wanted);
+            partitions.push(cached.request);
         }
         request.topics = topics;
         request.partitions = partitions;
     }
 
-    /// Remembers what the client is told.
-    fn told(&mut self, request: &FetchRequest, responses: &[PartitionResponse]) {
+    /// Remembers the offsets that a response tells the client.
+    fn note_responses(&mut self, request: &FetchRequest, responses: &[PartitionResponse]) {
         let mut responses = responses.iter();
         for group in &request.topics {
-            let of_group = responses.by_ref().take(group.partitions);
-            match self.places.get_mut(&group.key) {
-                Some(places) => of_group.for_each(|response| self.order.told(places, response)),
-                None => of_group.for_each(drop),
+            let mut places = self.places.get_mut(&group.key);
+            for response in responses.by_ref().take(group.partitions) {
+                if let Some(places) = &mut places {
+                    self.order.note_response(places, response);
+                }
             }
         }
     }
 }
 
-/// Whether two keys of one session name one topic. Its partitions share the bytes of a name.
-fn is_same(one: &TopicKey, other: &TopicKey) -> bool {
-    match (one, other) {
-        (TopicKey::Name(one), TopicKey::Name(other)) => {
-            one.len() == other.len() && std::ptr::eq(one.as_ptr(), other.as_ptr())
+/// Whether two keys of one session name the same topic. A topic's partitions share the bytes of its
+/// name, so comparing the addresses is enough.
+fn is_same_topic(first: &TopicKey, second: &TopicKey) -> bool {
+    match (first, second) {
+        (TopicKey::Name(first), TopicKey::Name(second)) => {
+            first.len() == second.len() && std::ptr::eq(first.as_ptr(), second.as_ptr())
         }
-        _ => one == other,
+        _ => first == second,
     }
 }
 
@@ -475,46 +522,57 @@ impl Order {
         self.by_place.len()
     }
 
-    fn add(&mut self, topic: &TopicKey, places: &mut Places, wanted: FetchPartition, epoch: i32) {
-        if let Some(place) = places.get(&wanted.index) {
+    /// Adds a partition at the end, or updates it if the session has it. It is awake afterwards.
+    fn add(&mut self, topic: &TopicKey, places: &mut Places, request: FetchPartition, epoch: i32) {
+        if let Some(place) = places.get(&request.index) {
             let cached = self.by_place.get_mut(place).expect("every place has its partition");
-            cached.wanted = wanted;
-            cached.named_in = epoch;
+            cached.request = request;
+            cached.named_in_epoch = epoch;
             self.parking.wake(*place);
             return;
         }
-        places.insert(wanted.index, self.next);
-        // Nothing was told yet.
-        let topic = topic.clone();
-        let cached = Cached { topic, wanted, high_watermark: -1, log_start: -1, named_in: epoch };
-        self.by_place.insert(self.next, cached);
-        self.parking.wake(self.next);
-        self.next += 1;
+
+        // The offsets are -1 because the client has been told nothing yet.
+        let cached = Cached {
+            topic: topic.clone(),
+            request,
+            high_watermark: -1,
+            log_start: -1,
+            named_in_epoch: epoch,
+        };
+        self.push_back(places, request.index, cached);
     }
 
-    /// Remembers what the client is told of a partition.
-    fn told(&mut self, places: &mut Places, response: &PartitionResponse) {
+    /// Gives a partition the place at the end, and makes it awake.
+    fn push_back(&mut self, places: &mut Places, index: i32, cached: Cached) {
+        let place = self.next_place;
+        self.next_place += 1;
+        places.insert(index, place);
+        self.by_place.insert(place, cached);
+        self.parking.wake(place);
+    }
+
+    /// Remembers the offsets that the client is told for a partition. A partition with records
+    /// moves to the end.
+    fn note_response(&mut self, places: &mut Places, response: &PartitionResponse) {
         let Some(place) = places.get(&response.index).copied() else { return };
         let cached = self.by_place.get_mut(&place).expect("every place has its partition");
-        // After an error everything is told again.
-        let is_error = !response.error.is_none();
-        cached.high_watermark = if is_error { -1 } else { response.high_watermark };
+        // After an error, the -1 makes the next response name the partition again.
+        cached.high_watermark = if response.error.is_none() { response.high_watermark } else { -1 };
         cached.log_start = response.log_start;
-        // The request may have parked it, and found news afterwards.
+
+        // The request may have parked the partition, and found news afterwards.
         self.parking.wake(place);
         if response.records != Records::Empty {
             let cached = self.by_place.remove(&place).expect("just looked at");
             self.parking.remove(place);
-            self.parking.wake(self.next);
-            self.by_place.insert(self.next, cached);
-            places.insert(response.index, self.next);
-            self.next += 1;
+            self.push_back(places, response.index, cached);
         }
     }
 }
 
 impl Cached {
-    /// Whether the client has to hear of this.
+    /// Whether this response has news for the client, and so has to be sent.
     pub fn must_tell(&self, response: &PartitionResponse) -> bool {
         response.records != Records::Empty
             || self.high_watermark != response.high_watermark
@@ -592,7 +650,7 @@ mod tests {
         let mut told = sessions.last_told(context)?;
         Ok(responses
             .iter()
-            .map(|response| told.next().is_none_or(|it| it.must_tell(response)))
+            .map(|response| told.next().is_none_or(|cached| cached.must_tell(response)))
             .collect())
     }
 
@@ -616,8 +674,11 @@ mod tests {
         now_ms: u64,
     ) -> Result<(i32, Vec<i32>), ErrorCode> {
         let context = begin(sessions, &mut request, false, now_ms)?;
-        let responses: Vec<PartitionResponse> =
-            request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
+        let responses: Vec<PartitionResponse> = request
+            .partitions
+            .iter()
+            .map(|partition| told(partition.index, high_watermark, bytes))
+            .collect();
         let chosen = select(sessions, context, &responses)?;
         let id = sessions.commit(context, &request, &responses, new_id, false, now_ms);
         let named = responses.iter().enumerate().filter(|(at, _)| chosen[*at]);
@@ -713,8 +774,10 @@ mod tests {
         begin(&mut sessions, &mut after, false, 0).expect("the next epoch");
         let groups = after.topics.iter();
         let keys = groups.flat_map(|group| std::iter::repeat_n(&group.key, group.partitions));
-        let order: Vec<_> =
-            keys.zip(&after.partitions).map(|(key, it)| (key.clone(), it.index)).collect();
+        let order: Vec<_> = keys
+            .zip(&after.partitions)
+            .map(|(key, partition)| (key.clone(), partition.index))
+            .collect();
         assert_eq!(order, [(key("t"), 1), (key("u"), 0), (key("t"), 0)]);
     }
 
@@ -756,7 +819,7 @@ mod tests {
             begin(&mut sessions, &mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
         assert!(sessions.told_high_watermarks(context).eq([5]));
         let outcome = exchange(&mut sessions, large(), 7, IDLE, STALE_MS + 1);
-        assert_eq!(outcome.map(|it| it.0), Ok(NONE));
+        assert_eq!(outcome.map(|(id, _)| id), Ok(NONE));
     }
 
     #[test]
@@ -783,7 +846,7 @@ mod tests {
 
     #[test]
     fn epochs_go_round_without_becoming_a_full_requests() {
-        assert_eq!(next(1), 2);
-        assert_eq!(next(i32::MAX), 1);
+        assert_eq!(next_epoch(1), 2);
+        assert_eq!(next_epoch(i32::MAX), 1);
     }
 }

@@ -1,6 +1,8 @@
-//! The partitions of a session that its requests leave out. A partition is *parked* when it has
+//! Tracks the partitions of a session that its requests skip. A partition is *parked* when it has
 //! nothing for its reader, and the session holds a subscription to its next change. All other
 //! partitions are *awake*, and every request visits them.
+//!
+//! A partition is identified by its *place*, which is its rank in the session's order of reading.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,16 +13,16 @@ use rustc_hash::FxHashMap;
 use crate::shard::{Feed, ReaderEnd, Subscription};
 use crate::units::BrokerId;
 
-/// A key that is no partition's place.
+/// A key for the feed that is not the place of any partition.
 const NO_PLACE: u64 = u64::MAX;
 
-/// Everything but its log and its fetch position that decides a partition's response. A request
-/// under other terms than the last one wakes all partitions.
+/// The inputs that decide a partition's response, apart from its log and its fetch position. A
+/// request whose terms differ from those of the last request wakes all partitions.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// The user who asks. Any connection may go on with a session.
+    /// The user who sends the request. Any connection may continue a session.
     pub principal: Arc<str>,
-    /// The address that the user asks from.
+    /// The address that the request comes from.
     pub host: IpAddr,
     /// The version of the ACLs.
     pub acls_version: u64,
@@ -30,11 +32,11 @@ pub struct Terms {
     pub end: ReaderEnd,
     /// Whether a replica that does not lead may serve the request.
     pub may_follow: bool,
-    /// `None` for a consumer.
+    /// It is `None` for a consumer.
     pub follower: Option<FollowerTerms>,
 }
 
-/// The further terms of a follower, whose fetches also count for the ISR.
+/// The additional terms of a follower, whose fetches also count for the ISR.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerTerms {
     /// The follower's epoch as a broker.
@@ -45,14 +47,14 @@ pub struct FollowerTerms {
     pub period: u64,
 }
 
-/// Knows of each place of a session whether its partition is parked or awake.
+/// Records for each partition of a session whether it is parked or awake.
 #[derive(Debug, Default)]
 pub struct Parking {
     awake: BTreeSet<u64>,
     parked: FxHashMap<u64, Subscription>,
-    /// Gets the places of parked partitions that have changed.
+    /// Receives the places of parked partitions that have changed.
     feed: Arc<Feed>,
-    /// `None` while nothing may be parked.
+    /// The terms of the last request. While they are `None`, nothing may be parked.
     terms: Option<Terms>,
 }
 
@@ -99,7 +101,7 @@ impl Parking {
 }
 
 impl Drop for Parking {
-    /// Wakes a request that waits, because no subscription will.
+    /// Wakes a request that still waits, because the subscriptions that would wake it are gone.
     fn drop(&mut self) {
         self.feed.push(NO_PLACE);
     }

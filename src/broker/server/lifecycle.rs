@@ -296,7 +296,7 @@ impl Server {
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
         // in before it is read would stay in. A node of a cluster lets them in when it is unfenced.
-        if shared.listeners.have_locks() || member.is_some() {
+        if shared.listeners.have_tls_or_sasl() || member.is_some() {
             limits.hold();
         }
         let acceptor =

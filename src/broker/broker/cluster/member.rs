@@ -296,7 +296,9 @@ fn admit(
     if let Some(lacking) = candidate.founding()?.and_then(|it| it.lacking_in(&observed.image)) {
         return Err(ClusterFault::NotSeeded(lacking));
     }
-    listeners.check_stored(config, observed.image.settings()).map_err(ClusterFault::Unprotected)
+    listeners
+        .check_stored(config, observed.image.settings())
+        .map_err(|error| ClusterFault::Unprotected(error.to_string()))
 }
 
 async fn unless<T>(

@@ -113,7 +113,7 @@ impl Controller {
                 shared.listeners.check_stored(&shared.config, image.settings())
             })
             .await
-            .map_err(ControllerError::Unprotected)?;
+            .map_err(|error| ControllerError::Unprotected(error.to_string()))?;
         controller.raise_features().await?;
         if controller.spawn_blocking(|shared, _| store::has_marker(shared.log_dir().path())).await {
             controller.take_over_store().await?;

@@ -1,4 +1,4 @@
-//! Certificates that are replaced in their files take effect by themselves.
+//! Reloads certificates when their files are replaced, and warns before they expire.
 
 use std::sync::Arc;
 use std::thread;
@@ -9,77 +9,90 @@ use crate::logger;
 use crate::security::tls::{ClientTls, ServerTls, SettingError};
 use crate::security::unix_seconds;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DAY_SECONDS: i64 = 86_400;
 const WARNING_DAYS: i64 = 30;
 
-/// Reloads a listener's stores, and returns when its certificate expires; `None` once it is unused.
-type Look = Box<dyn Fn(&str) -> Option<i64> + Send>;
+/// Reloads the stores of the named listener. Returns the Unix time at which its certificate
+/// expires, or `None` once the stores are no longer used.
+type Reload = Box<dyn Fn(&str) -> Option<i64> + Send>;
 
-/// The TLS of the HTTP port, if it has any.
+/// Loads the TLS of the HTTP port, if that port has any.
 ///
 /// # Errors
 /// The first setting that can't be obeyed.
 pub fn of_http(config: &ServerConfig) -> Result<Option<Arc<ServerTls>>, ConfigFault> {
     let settings = config.of_listener(HTTP_LISTENER);
-    let tls = config.has_https().then(|| ServerTls::load(settings.tls(true)).map(Arc::new));
-    tls.transpose().map_err(|it| settings.fault(it))
+    if !config.has_https() {
+        return Ok(None);
+    }
+    let has_login = true;
+    let tls = ServerTls::load(settings.tls(has_login)).map_err(|error| settings.fault(error))?;
+    Ok(Some(Arc::new(tls)))
 }
 
-/// Looks after the files as long as anybody holds `tls`.
+/// Starts a thread that reloads changed files, for as long as `tls` has an owner.
 ///
 /// # Errors
-/// There is no thread.
+/// The thread can't be started.
 pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
-    warnings(listener, tls).for_each(|it| logger::warn!("{it}"));
+    for warning in warnings(listener, tls) {
+        logger::warn!("{warning}");
+    }
     let tls = Arc::downgrade(tls);
-    let look = move |listener: &str| {
+    let reload = move |listener: &str| {
         let tls = tls.upgrade()?;
-        tell(listener, tls.reload(None));
+        log_reload(listener, tls.reload(None));
         Some(tls.expires())
     };
-    spawn(listener.to_owned(), Box::new(look))
+    spawn_watcher(listener.to_owned(), Box::new(reload))
 }
 
 /// Like [`watch`], for the stores with which this broker connects to other nodes.
 pub(super) fn watch_client(listener: String, tls: &Arc<ClientTls>) -> Result<(), SettingError> {
     let tls = Arc::downgrade(tls);
-    let look = move |listener: &str| {
+    let reload = move |listener: &str| {
         let tls = tls.upgrade()?;
-        tell(listener, tls.reload(None));
+        log_reload(listener, tls.reload(None));
         Some(tls.expires().unwrap_or(i64::MAX))
     };
-    spawn(listener, Box::new(look))
+    spawn_watcher(listener, Box::new(reload))
 }
 
-fn spawn(listener: String, look: Look) -> Result<(), SettingError> {
-    let thread = thread::Builder::new().name("certificates".to_owned());
-    let started = thread.spawn(move || look_after(&listener, &look)).map(drop);
-    started.map_err(|it| SettingError::new("ssl.keystore.location", format!("no thread: {it}")))
-}
-
-/// About its cipher suites and trusted certificates that don't count.
-pub fn warnings(listener: &str, tls: &ServerTls) -> impl Iterator<Item = String> {
-    tls.warnings().into_iter().map(move |it| format!("listener {listener}: {it}"))
-}
-
-fn look_after(listener: &str, look: &Look) {
-    let mut warned = None;
-    while let Some(expires) = look(listener) {
-        let days = (expires - unix_seconds()).div_euclid(DAY_SECONDS);
-        match days {
-            _ if warned.replace(days) == Some(days) => {}
-            ..0 => logger::error!("listener {listener}: its certificate has expired"),
-            0..WARNING_DAYS => {
-                logger::warn!(days, "listener {listener}: its certificate expires soon");
-            }
-            _ => {}
+fn spawn_watcher(listener: String, reload: Reload) -> Result<(), SettingError> {
+    let builder = thread::Builder::new().name("certificates".to_owned());
+    match builder.spawn(move || run_watcher(&listener, &reload)) {
+        Ok(_) => Ok(()),
+        Err(error) => {
+            Err(SettingError::new("ssl.keystore.location", format!("no thread: {error}")))
         }
-        thread::sleep(LOOK_EVERY);
     }
 }
 
-pub(super) fn tell(listener: &str, outcome: Option<Result<(), SettingError>>) {
+/// The warnings about a listener's cipher suites and trusted certificates that are ignored.
+pub fn warnings(listener: &str, tls: &ServerTls) -> impl Iterator<Item = String> {
+    tls.warnings().into_iter().map(move |warning| format!("listener {listener}: {warning}"))
+}
+
+/// Reloads periodically. It warns of a near expiry whenever the number of days left changes.
+fn run_watcher(listener: &str, reload: &Reload) {
+    let mut last_days = None;
+    while let Some(expires) = reload(listener) {
+        let days = (expires - unix_seconds()).div_euclid(DAY_SECONDS);
+        if last_days != Some(days) {
+            last_days = Some(days);
+            if days < 0 {
+                logger::error!("listener {listener}: its certificate has expired");
+            } else if days < WARNING_DAYS {
+                logger::warn!(days, "listener {listener}: its certificate expires soon");
+            }
+        }
+        thread::sleep(CHECK_INTERVAL);
+    }
+}
+
+/// Logs the outcome of a reload. `None` means that nothing had changed.
+pub(super) fn log_reload(listener: &str, outcome: Option<Result<(), SettingError>>) {
     match outcome {
         Some(Ok(())) => logger::info!("listener {listener} has loaded new certificates"),
         Some(Err(error)) => logger::warn!("listener {listener} keeps its certificates: {error}"),

@@ -1,4 +1,5 @@
-//! The way into a broker that wants SCRAM and has no user yet.
+//! Creates the first SCRAM user from the settings, so that a client can log in to a broker that has
+//! no user yet.
 
 use std::path::Path;
 
@@ -15,31 +16,41 @@ const USER: &str = "uringlog.first.user";
 const PASSWORD: &str = "uringlog.first.password";
 const FILE: &str = "uringlog.first.password.file";
 
-/// None without a password: it need not be there at later starts.
+/// The first user's credentials for all SCRAM mechanisms. There are none if no password is set,
+/// because later starts do not need the password.
 pub(super) fn credentials(
     config: &ServerConfig,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ScramRecord>, ConfigFault> {
-    let value = |name| config.value(name).filter(|it| !it.is_empty());
-    let (name, password) = match (value(PASSWORD), value(FILE)) {
+    let value_of = |name| config.value(name).filter(|value| !value.is_empty());
+    let (password_setting, password) = match (value_of(PASSWORD), value_of(FILE)) {
         (None, None) => return Ok(Vec::new()),
-        (Some(password), None) => (PASSWORD, Ok(password.to_owned())),
+        (Some(password), None) => (PASSWORD, password.to_owned()),
         (None, Some(path)) => {
-            (FILE, config::read_password(Path::new(path), |it| warnings.push(it)))
+            let password = config::read_password(Path::new(path), |warning| warnings.push(warning))
+                .map_err(|why| config.fault(FILE, &why))?;
+            (FILE, password)
         }
-        (Some(_), Some(_)) => (FILE, Err(format!("{PASSWORD} is set too; keep one"))),
+        (Some(_), Some(_)) => {
+            return Err(config.fault(FILE, &format!("{PASSWORD} is set too; keep one")));
+        }
     };
-    let password = password.map_err(|why| config.fault(name, &why))?;
-    let user = value(USER).ok_or_else(|| config.fault(name, &format!("{USER} is not set")))?;
+
+    let Some(user) = value_of(USER) else {
+        return Err(config.fault(password_setting, &format!("{USER} is not set")));
+    };
     if scram::USER_BYTES_MAX < user.len() {
-        return Err(
-            config.fault(USER, &format!("it has more than {} bytes", scram::USER_BYTES_MAX))
-        );
+        let why = format!("it has more than {} bytes", scram::USER_BYTES_MAX);
+        return Err(config.fault(USER, &why));
     }
-    Ok(Scram::ALL.map(|it| it.credential(user, &password, scram::random_word().into())).into())
+
+    let credential =
+        |mechanism: Scram| mechanism.credential(user, &password, scram::random_word().into());
+    Ok(Scram::ALL.map(credential).into())
 }
 
-/// Unlike the first user these are added only to a new log, so one who is deleted stays so.
+/// The credentials of the configured SCRAM users. Unlike the first user, they are added only to a
+/// new metadata log, so a user who is deleted stays deleted.
 pub(super) fn initial_users(config: &ServerConfig) -> Vec<ScramRecord> {
     let credential = |ScramUser { mechanism, name, password }: &ScramUser| {
         mechanism.credential(name, password, scram::random_word().into())
@@ -47,17 +58,25 @@ pub(super) fn initial_users(config: &ServerConfig) -> Vec<ScramRecord> {
     config.scram_users.iter().map(credential).collect()
 }
 
-/// Adds it to what a start writes to the metadata log. A user who exists is left alone.
+/// Adds the first user to the records that a start writes to the metadata log. A user who already
+/// exists is left unchanged. `before` has the settings without those records.
 pub fn add(records: &mut Vec<MetadataRecord>, listeners: &Listeners, before: &Settings) {
     let mut settings = before.clone();
-    records.iter().for_each(|record| settings.apply(record));
-    let known = settings.credentials();
-    let first = &listeners.first_user;
-    let mut enabled = listeners.all.iter().flat_map(|it| &it.mechanisms);
-    let has_scram = enabled.any(|it| matches!(it.verifier, Verifier::Credentials(_)));
-    if has_scram && known.is_empty() && first.is_empty() {
+    for record in records.iter() {
+        settings.apply(record);
+    }
+    let existing = settings.credentials();
+
+    let mut mechanisms = listeners.all.iter().flat_map(|listener| &listener.mechanisms);
+    let has_scram = mechanisms.any(|enabled| matches!(enabled.verifier, Verifier::Credentials(_)));
+    if has_scram && existing.is_empty() && listeners.first_user.is_empty() {
         logger::warn!("SCRAM has no user yet; start with {USER}=NAME and URINGLOG_FIRST_PASSWORD");
     }
-    let is_new = |it: &&ScramRecord| known.keys().all(|(user, _)| *user != it.user);
-    records.extend(first.iter().filter(is_new).cloned().map(MetadataRecord::UserScramCredential));
+
+    for credential in &listeners.first_user {
+        let user_exists = existing.keys().any(|(user, _)| *user == credential.user);
+        if !user_exists {
+            records.push(MetadataRecord::UserScramCredential(credential.clone()));
+        }
+    }
 }

@@ -19,80 +19,98 @@ const JAAS: &str = "sasl.jaas.config";
 
 /// A mechanism that a listener offers.
 pub struct Enabled {
-    /// Which.
+    /// The mechanism.
     pub mechanism: Mechanism,
-    /// What it checks against.
+    /// The source of the mechanism's users.
     pub verifier: Verifier,
-    /// Logins that succeeded, repeated ones too.
+    /// The logins that succeeded, including re-authentications.
     pub successes: Counter,
-    /// Logins that were refused.
+    /// The logins that were refused.
     pub failures: Counter,
 }
 
-/// Where the users of a mechanism come from.
+/// The source of a mechanism's users.
 pub enum Verifier {
-    /// The settings.
+    /// PLAIN has its users in the settings.
     Passwords(Passwords),
-    /// The metadata log.
+    /// SCRAM has its users in the metadata log.
     Credentials(Scram),
-    /// A provider.
+    /// OAUTHBEARER trusts the tokens of a provider.
     Tokens(Arc<Jwks>),
 }
 
-/// The users of PLAIN. Hashes are compared, so that the time doesn't tell a length either.
+/// The users of PLAIN, with hashes of their passwords. Comparing hashes keeps the duration of a
+/// check from revealing a password's length.
 pub struct Passwords(HashMap<String, Digest>);
 
 impl Passwords {
     /// Whether the user exists and has this password.
     pub fn has(&self, user: &str, password: &str) -> bool {
         let given = digest(&SHA256, password.as_bytes());
-        self.0.get(user).is_some_and(|known| known.as_ref().ct_eq(given.as_ref()).into())
+        let Some(expected) = self.0.get(user) else { return false };
+        expected.as_ref().ct_eq(given.as_ref()).into()
     }
 }
 
+/// Loads the mechanisms that a listener's settings enable.
 pub(super) fn load(settings: ListenerSettings<'_>) -> Result<Vec<Enabled>, ConfigFault> {
     let fault = |why: &str| {
         settings.fault(SettingError::new(ENABLED, format!("{why}; choose of {}", Mechanism::NAMES)))
     };
-    let mut all = Vec::<Enabled>::new();
-    for name in settings.text(ENABLED).ok_or_else(|| fault("it is not set"))?.split(',') {
+    let names = settings.text(ENABLED).ok_or_else(|| fault("it is not set"))?;
+
+    let mut mechanisms = Vec::<Enabled>::new();
+    for name in names.split(',') {
         let mechanism =
             Mechanism::named(name).ok_or_else(|| fault(&format!("there is no {name:?}")))?;
         let settings = settings.of_mechanism(mechanism);
-        let verifier = verifier(settings, mechanism).map_err(|it| settings.fault(it))?;
-        let (successes, failures) = Default::default();
-        all.retain(|it| it.mechanism != mechanism);
-        all.push(Enabled { mechanism, verifier, successes, failures });
+        let verifier = load_verifier(settings, mechanism).map_err(|error| settings.fault(error))?;
+
+        // If a mechanism is named twice, the later entry counts.
+        mechanisms.retain(|earlier| earlier.mechanism != mechanism);
+        mechanisms.push(Enabled {
+            mechanism,
+            verifier,
+            successes: Counter::default(),
+            failures: Counter::default(),
+        });
     }
-    Ok(all)
+    Ok(mechanisms)
 }
 
-fn verifier(
+fn load_verifier(
     settings: ListenerSettings<'_>,
     mechanism: Mechanism,
 ) -> Result<Verifier, SettingError> {
-    let jaas = settings.own(JAAS).filter(|it| !it.is_empty()).map(str::parse::<Jaas>);
+    let jaas = settings.own(JAAS).filter(|text| !text.is_empty()).map(str::parse::<Jaas>);
     let jaas = jaas.transpose().map_err(|why| SettingError::new(JAAS, why))?;
     let class = mechanism.login_module();
-    if jaas.as_ref().is_some_and(|it| it.class != class) {
+    if jaas.as_ref().is_some_and(|jaas| jaas.class != class) {
         return Err(SettingError::new(JAAS, format!("Java plugins can't be loaded; use {class}")));
     }
     let jaas = jaas.unwrap_or_default();
+
     Ok(match mechanism {
         Mechanism::Scram(scram) => Verifier::Credentials(scram),
         Mechanism::OAuthBearer => Verifier::Tokens(Arc::new(Jwks::load(settings, &jaas)?)),
-        Mechanism::Plain => {
-            let users = HashMap::from_iter(jaas.options.iter().filter_map(|(name, password)| {
-                Some((name.strip_prefix("user_")?.to_owned(), digest(&SHA256, password.as_bytes())))
-            }));
-            if users.is_empty() {
-                let why = format!(
-                    "PLAIN has no users; write listener.name.LISTENER.plain.{JAAS}={class} \
-                     required user_NAME=\"PASSWORD\";"
-                );
-                return Err(SettingError::new(JAAS, why));
-            }
-            Verifier::Passwords(Passwords(users))
-        }
+        Mechanism::Plain => Verifier::Passwords(load_passwords(&jaas, class)?),
     })
+}
+
+/// Reads the users of PLAIN from the options `user_NAME` of the login module `class`.
+fn load_passwords(jaas: &Jaas, class: &str) -> Result<Passwords, SettingError> {
+    let mut users = HashMap::new();
+    for (option, password) in &jaas.options {
+        if let Some(user) = option.strip_prefix("user_") {
+            users.insert(user.to_owned(), digest(&SHA256, password.as_bytes()));
+        }
+    }
+    if users.is_empty() {
+        let why = format!(
+            "PLAIN has no users; write listener.name.LISTENER.plain.{JAAS}={class} \
+             required user_NAME=\"PASSWORD\";"
+        );
+        return Err(SettingError::new(JAAS, why));
+    }
+    Ok(Passwords(users))
 }

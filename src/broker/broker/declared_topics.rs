@@ -19,23 +19,27 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The interval between checks whether a created topic has reached this broker's metadata.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(20);
 
-/// The declarations that break a limit or collide with each other, whatever the directory holds.
+/// Finds the declarations that break a limit or collide with each other. The result does not depend
+/// on the contents of the data directory.
 pub fn faults(config: &ServerConfig) -> Vec<ConfigFault> {
     let mut faults = Vec::new();
-    let mut names = BTreeMap::new();
+    let mut by_normalized_name = BTreeMap::new();
     let mut total = 0;
     let limit = u64::from(config.partitions_max);
     for topic in &config.declared_topics {
-        if let Some(other) = names.insert(topic.name.as_str().replace('.', "_"), &topic.name) {
+        let normalized_name = topic.name.as_str().replace('.', "_");
+        if let Some(other) = by_normalized_name.insert(normalized_name, &topic.name) {
             faults.push(topic.fault(format!("it collides with {other}, as . and _ count as one")));
         }
+
         let partitions = topic.partitions.unwrap_or(config.partitions_default);
-        let has_fitted = total <= limit;
+        let was_within_limit = total <= limit;
         total += u64::from(partitions);
+        let crosses_limit = was_within_limit && limit < total;
         if TOPIC_PARTITIONS_MAX < partitions {
             let why = format!("{partitions} partitions: use 1 to {TOPIC_PARTITIONS_MAX}");
             faults.push(topic.fault(why));
-        } else if config.cluster.is_none() && has_fitted && limit < total {
+        } else if config.cluster.is_none() && crosses_limit {
             faults.push(topic.fault(format!(
                 "the declared topics have at least {total} partitions, and the limit is {limit} \
                  (uringlog.partitions.max)"
@@ -51,10 +55,11 @@ pub fn faults(config: &ServerConfig) -> Vec<ConfigFault> {
 /// The first topic that can't be created.
 pub async fn create(broker: &BrokerShard) -> Result<(), ConfigFault> {
     broker.served().await;
+
     let declared = &broker.shared.config.declared_topics;
     let image = broker.image();
     let is_missing = |topic: &&DeclaredTopic| image.topic(topic.name.as_str()).is_none();
-    let missing = Vec::from_iter(declared.iter().filter(is_missing));
+    let missing: Vec<_> = declared.iter().filter(is_missing).collect();
     if broker.shared.cluster.is_some() {
         for topic in missing {
             create_in_cluster(broker, topic).await?;
@@ -62,6 +67,7 @@ pub async fn create(broker: &BrokerShard) -> Result<(), ConfigFault> {
     } else if !missing.is_empty() {
         create_standalone(broker, &missing).await?;
     }
+
     let image = broker.image();
     for topic in declared {
         if let Some(existing) = image.topic(topic.name.as_str()) {
@@ -85,24 +91,28 @@ async fn create_standalone(
         tiering.map_err(|error| not_created(topic, &error.to_string()))?;
         topics.push(new_topics::automatic(topic.name.clone(), &config));
     }
-    for (topic, outcome) in missing.iter().zip(broker.create_topics(topics).await) {
-        match outcome {
-            // A client may have been faster.
-            Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
-                return Err(not_created(topic, &refusal.message));
-            }
-            Ok(_) | Err(_) => {}
+
+    let outcomes = broker.create_topics(topics).await;
+    for (topic, outcome) in missing.iter().zip(outcomes) {
+        // A client may have created the topic meanwhile, which is no fault.
+        if let Err(refusal) = outcome
+            && refusal.code != ErrorCode::TopicAlreadyExists
+        {
+            return Err(not_created(topic, &refusal.message));
         }
     }
     Ok(())
 }
 
-/// A new topic takes over records without a topic id, and its retention could delete them at once.
+/// Fails if a folder of the topic holds records without a topic id. A new topic would adopt those
+/// records, and its retention could delete them at once.
 fn refuse_adoption(broker: &BrokerShard, topic: &DeclaredTopic) -> Result<(), ConfigFault> {
     let log_dir = broker.shared.log_dir();
-    for key in log_dir.startup_state().names.iter().filter(|key| key.0 == topic.name) {
+    let keys = log_dir.startup_state().names.iter().filter(|(name, _)| *name == topic.name);
+    for key in keys {
         let folder = folder_in(log_dir.path(), key);
-        if look_into(&folder).is_ok_and(|found| found.has_records && found.topic_id.is_none()) {
+        let Ok(contents) = look_into(&folder) else { continue };
+        if contents.has_records && contents.topic_id.is_none() {
             let why = format!("{folder:?} holds records of no topic, which retention could delete");
             return Err(not_created(topic, &why));
         }
@@ -110,8 +120,8 @@ fn refuse_adoption(broker: &BrokerShard, topic: &DeclaredTopic) -> Result<(), Co
     Ok(())
 }
 
-/// Waits for the controller and for enough brokers, because the nodes of a new cluster start in
-/// any order.
+/// Creates a topic through the cluster's controller. It waits for the controller and for enough
+/// brokers, because the nodes of a new cluster start in any order.
 async fn create_in_cluster(broker: &BrokerShard, topic: &DeclaredTopic) -> Result<(), ConfigFault> {
     let mut last_cause = None;
     while let Err(refusal) = automatic_topics::create_declared(broker, topic).await {
@@ -124,11 +134,13 @@ async fn create_in_cluster(broker: &BrokerShard, topic: &DeclaredTopic) -> Resul
         if !is_temporary {
             return Err(not_created(topic, &refusal.to_string()));
         }
-        if last_cause.replace(refusal.code) != Some(refusal.code) {
+        if last_cause != Some(refusal.code) {
+            last_cause = Some(refusal.code);
             logger::warn!("not ready until declared topic {} is created: {refusal}", topic.name);
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+
     while broker.image().topic(topic.name.as_str()).is_none() {
         tokio::time::sleep(ARRIVAL_PAUSE).await;
     }
@@ -138,13 +150,19 @@ async fn create_in_cluster(broker: &BrokerShard, topic: &DeclaredTopic) -> Resul
 fn warn_of_differences(declared: &DeclaredTopic, existing: &Topic, config: &ServerConfig) {
     let mut phrases = Vec::new();
     let partitions = existing.partition_count();
-    if let Some(wanted) = declared.partitions.filter(|wanted| *wanted != partitions) {
-        phrases.push(format!("the number of partitions is {partitions}, not {wanted}"));
+    if let Some(expected) = declared.partitions
+        && expected != partitions
+    {
+        phrases.push(format!("the number of partitions is {partitions}, not {expected}"));
     }
+
     let replicas = existing.registrations.first().map_or(1, |first| first.replicas().len());
-    if let Some(wanted) = declared.replicas.filter(|wanted| usize::from(*wanted) != replicas) {
-        phrases.push(format!("the replication factor is {replicas}, not {wanted}"));
+    if let Some(expected) = declared.replicas
+        && usize::from(expected) != replicas
+    {
+        phrases.push(format!("the replication factor is {replicas}, not {expected}"));
     }
+
     phrases.extend(declared.differing_configs(config, &existing.overrides));
     if !phrases.is_empty() {
         logger::warn!(

@@ -57,7 +57,7 @@ mod login;
 
 pub mod service;
 
-// The paths that earlier releases have.
+// These re-exports keep the paths of earlier releases working.
 #[doc(hidden)]
 pub use background::threads as chores;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
-//! The memory that the process has used, as the kernel counts it.
+//! Measures the memory that the process uses, as the kernel counts it.
 //!
-//! Each kind of state has its own share of the budget, but the shares of several kinds may not fit
-//! together. So no state grows while the process is nearly full, whatever has filled it.
+//! Each kind of state has its own portion of the budget, but the portions of several kinds may not
+//! fit together. So no state may grow while the process is nearly full, whatever has filled it.
 
 use std::cell::Cell;
 use std::fs;
@@ -11,16 +11,18 @@ use crate::config::MemoryBudget;
 use crate::internals::heap;
 use crate::units::u64_of;
 
-/// How long a thread trusts a measurement. State grows by a few megabytes at most in that time.
-const TRUSTED: Duration = Duration::from_millis(20);
+/// The time for which a thread reuses a measurement. State grows by a few megabytes at most in that
+/// time.
+const REUSE_FOR: Duration = Duration::from_millis(20);
 
-/// How long a thread trusts the measurement of a full process, which includes trimming the heap.
-const TRUSTED_WHEN_FULL: Duration = Duration::from_millis(500);
+/// The time for which a thread reuses the measurement of a full process. It is longer, because such
+/// a measurement includes trimming the heap.
+const REUSE_FOR_WHEN_FULL: Duration = Duration::from_millis(500);
 
 /// The resident memory of the process.
 #[derive(Clone, Copy, Debug)]
 pub struct Resident {
-    /// All of it.
+    /// All resident memory.
     pub bytes: u64,
     /// The part that no file backs, which the kernel can't reclaim.
     pub anonymous_bytes: u64,
@@ -29,21 +31,23 @@ pub struct Resident {
 #[derive(Clone, Copy)]
 struct Measurement {
     is_full: bool,
-    trusted_until: Instant,
+    valid_until: Instant,
 }
 
 thread_local! {
-    static LAST: Cell<Option<Measurement>> = const { Cell::new(None) };
+    static LAST_MEASUREMENT: Cell<Option<Measurement>> = const { Cell::new(None) };
 }
 
 impl Resident {
-    /// `None` without `/proc`.
+    /// Reads the current figures. Returns `None` if `/proc` is not available.
     pub fn read() -> Option<Resident> {
         let text = fs::read_to_string("/proc/self/statm").ok()?;
         let page_bytes = u64_of(rustix::param::page_size());
-        let mut sizes = text.split(' ').map(|pages| Some(pages.parse::<u64>().ok()? * page_bytes));
-        let bytes = sizes.nth(1)??;
-        let file_bytes = sizes.next()??;
+
+        // The file lists numbers of pages: virtual, resident, and resident with a backing file.
+        let mut fields = text.split(' ').skip(1);
+        let bytes = fields.next()?.parse::<u64>().ok()? * page_bytes;
+        let file_bytes = fields.next()?.parse::<u64>().ok()? * page_bytes;
         Some(Resident { bytes, anonymous_bytes: bytes.saturating_sub(file_bytes) })
     }
 }
@@ -52,9 +56,12 @@ impl Resident {
 pub fn is_full(budget: &MemoryBudget) -> bool {
     let Some(limit) = budget.growth_ends_at_bytes() else { return false };
     let now = Instant::now();
-    if let Some(last) = LAST.get().filter(|last| now < last.trusted_until) {
+    if let Some(last) = LAST_MEASUREMENT.get()
+        && now < last.valid_until
+    {
         return last.is_full;
     }
+
     let is_at_limit = || Resident::read().is_some_and(|used| limit <= used.anonymous_bytes);
     let mut is_full = is_at_limit();
     if is_full {
@@ -62,7 +69,8 @@ pub fn is_full(budget: &MemoryBudget) -> bool {
         heap::trim_heap();
         is_full = is_at_limit();
     }
-    let trusted_until = now + if is_full { TRUSTED_WHEN_FULL } else { TRUSTED };
-    LAST.set(Some(Measurement { is_full, trusted_until }));
+
+    let reuse_for = if is_full { REUSE_FOR_WHEN_FULL } else { REUSE_FOR };
+    LAST_MEASUREMENT.set(Some(Measurement { is_full, valid_until: now + reuse_for }));
     is_full
 }

@@ -1,7 +1,8 @@
-//! From a frame to the API that answers it.
+//! Decodes a request frame, and passes it to the API that serves it.
 //!
-//! A request that can't be understood ends its connection with a named reason, as in Kafka: there
-//! is no telling where the next one would begin. ApiVersions alone is answered in any version.
+//! A request that can't be understood closes its connection with a stated reason, as in Kafka,
+//! because the start of the next request is then unknown. Only ApiVersions gets a response in any
+//! version.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -28,6 +29,13 @@ use crate::wire::text::InvalidIds;
 use crate::wire::versions::{self, api as key};
 use crate::wire::{share_fetch, share_state};
 
+/// A connection's fetch session, while the connection moves to another shard.
+struct MovingSession {
+    id: i32,
+    /// `None` if the old shard had no session with that id.
+    session: Option<Session>,
+}
+
 impl Service for BrokerShard {
     fn is_pipelined(&self, frame: &[u8]) -> bool {
         matches!(frame::peek(frame), Some((key::PRODUCE, _)))
@@ -45,7 +53,8 @@ impl Service for BrokerShard {
             let connection = connection.clone();
             return Reply::Later(Box::pin(api::forwarded::respond(broker, connection, frame)));
         }
-        let bytes = u64_of(frame.len());
+
+        let frame_bytes = u64_of(frame.len());
         let (header, body) = match frame::split(frame) {
             Ok(split) => split,
             Err(error) => return close(None, &error),
@@ -56,9 +65,10 @@ impl Service for BrokerShard {
         if let Err(error) = check_elements(self, &header, &body) {
             return close(Some(&header), &error);
         }
+
         match header.api_key {
             key::PRODUCE => {
-                let throttle_ms = api::throttle::produced(self, &header, bytes, connection);
+                let throttle_ms = api::throttle::produced(self, &header, frame_bytes, connection);
                 api::produce::respond(self, header, throttle_ms, connection, body)
             }
             key::FETCH => match decode_fetch(self, &header, body) {
@@ -78,7 +88,7 @@ impl Service for BrokerShard {
                 Reply::Later(Box::pin(respond_to_large(broker, header, connection, body)))
             }
             _ => match control::decode_counted(&header, body, self.invalid_ids()) {
-                Ok((request, _)) => {
+                Ok((request, _element_count)) => {
                     let broker = self.clone();
                     let connection = connection.clone();
                     Reply::Later(Box::pin(respond(broker, header, connection, request)))
@@ -90,13 +100,13 @@ impl Service for BrokerShard {
 
     fn pack(&self, connection: &ConnectionInfo) -> Box<dyn Any + Send> {
         let id = connection.session().get();
-        Box::new((id, self.sessions.borrow_mut().remove(id)))
+        let session = self.sessions.borrow_mut().remove(id);
+        Box::new(MovingSession { id, session })
     }
 
     fn unpack(&self, connection: &ConnectionInfo, service_state: Box<dyn Any + Send>) {
-        let packed =
-            service_state.downcast::<(i32, Option<Session>)>().expect("a shard has packed it");
-        if let (id, Some(session)) = *packed {
+        let moving = service_state.downcast::<MovingSession>().expect("a shard has packed it");
+        if let MovingSession { id, session: Some(session) } = *moving {
             connection.session().set(id);
             self.sessions.borrow_mut().adopt(id, session, self.uptime_ms());
         }
@@ -111,7 +121,8 @@ impl Service for BrokerShard {
     }
 }
 
-/// Decoded elements take many times their bytes, so a memory budget limits their number.
+/// Limits the number of array elements in a request under a memory budget, because a decoded
+/// element takes many times its encoded size.
 fn check_elements(
     broker: &BrokerShard,
     header: &RequestHeader,
@@ -122,7 +133,8 @@ fn check_elements(
     if is_short || guard::request_fields(header.api_key).is_none() {
         return Ok(());
     }
-    check_count(broker, guard::check_request(header.api_key, header.version, body)?)
+    let element_count = guard::check_request(header.api_key, header.version, body)?;
+    check_count(broker, element_count)
 }
 
 fn decode_fetch(
@@ -131,7 +143,8 @@ fn decode_fetch(
     body: BytesMut,
 ) -> Result<FetchRequest, WireError> {
     let request = FetchRequest::decode(body, header.version)?;
-    check_count(broker, u64_of(request.partitions.len())).map(|()| request)
+    check_count(broker, u64_of(request.partitions.len()))?;
+    Ok(request)
 }
 
 fn share_fetch(
@@ -152,6 +165,7 @@ fn share_fetch(
     }
 }
 
+/// Fails if the memory budget does not allow a request with `count` array elements.
 fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {
     match broker.shared.config.memory.portion(MemoryUse::RequestElements) {
         Some(limit) if limit < count => Err(WireError::TooMany {
@@ -163,13 +177,13 @@ fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {
     }
 }
 
-/// Whether a request is of an API that other brokers need, or that names the leaders. These go on
-/// while the broker hands its leaderships over.
+/// Whether a request is served while the broker hands its leaderships over. That holds for the APIs
+/// that other brokers need, and for those that name the leaders.
 fn is_served_in_pause(frame: &[u8]) -> bool {
     /// The first version of AddPartitionsToTxn that brokers send, and clients don't.
-    const OF_BROKERS_FROM: i16 = 4;
+    const FIRST_BROKER_VERSION: i16 = 4;
     match frame::peek(frame) {
-        Some((key::ADD_PARTITIONS_TO_TXN, version)) => OF_BROKERS_FROM <= version,
+        Some((key::ADD_PARTITIONS_TO_TXN, version)) => FIRST_BROKER_VERSION <= version,
         Some((api, _)) if share_state::has(api) => true,
         Some((api, _)) => matches!(
             api,
@@ -184,81 +198,90 @@ fn is_served_in_pause(frame: &[u8]) -> bool {
     }
 }
 
-/// The connection is not read until the pause is over. If the leaderships have not moved by the
-/// time that it closes, the request has no effect and no response.
+/// Serves a request when the pause of a controlled shutdown is over, and reads no further request
+/// until then. If the connection closes before the leaderships have moved, the request has no
+/// effect and no response.
 fn after_pause(broker: Rc<BrokerShard>, connection: ConnectionInfo, frame: BytesMut) -> Reply {
     Reply::Blocking(Box::pin(async move {
-        match broker.stopping.resumed().await {
-            true => broker.call(frame, &connection),
-            false => Reply::Ready(Response::Nothing),
-        }
+        let is_open = broker.stopping.resumed().await;
+        if is_open { broker.call(frame, &connection) } else { Reply::Ready(Response::Nothing) }
     }))
 }
 
-/// Ends the connection of a client that can't be answered.
+/// Closes the connection of a client whose request can't be served.
 fn close(header: Option<&RequestHeader>, error: &WireError) -> Reply {
-    Reply::Ready(closing(header, error))
+    Reply::Ready(close_response(header, error))
 }
 
-fn closing(header: Option<&RequestHeader>, error: &WireError) -> Response {
-    let request = header.map_or_else(String::new, |it| {
-        format!("request of API {} version {}: ", it.api_key, it.version)
-    });
-    Response::Close(format!("{request}{error}"))
+fn close_response(header: Option<&RequestHeader>, error: &WireError) -> Response {
+    let reason = match header {
+        Some(RequestHeader { api_key, version, .. }) => {
+            format!("request of API {api_key} version {version}: {error}")
+        }
+        None => error.to_string(),
+    };
+    Response::Close(reason)
 }
 
 fn unsupported(header: &RequestHeader, error: &WireError) -> Reply {
     if header.api_key == key::API_VERSIONS {
-        return Reply::Ready(sent(control::api_versions_unsupported(header.correlation_id)));
+        let frame = control::api_versions_unsupported(header.correlation_id);
+        return Reply::Ready(send_or_close(frame));
     }
     close(None, error)
 }
 
-fn sent(frame: Result<Bytes, WireError>) -> Response {
+/// Sends an encoded response, or closes the connection if the encoding has failed.
+fn send_or_close(frame: Result<Bytes, WireError>) -> Response {
     match frame {
         Ok(frame) => Response::bytes(frame),
         Err(error) => Response::Close(error.to_string()),
     }
 }
 
-/// Large requests come one after the other: one is decoded at a time, and one is served that has
-/// more array elements than others may have. What is decoded and not answered is bounded by that;
-/// the frames themselves are by the shard's budget.
+/// Serves a large request. A shard decodes one such request at a time. If the request has more
+/// array elements than a small one may have, the next one also waits until it has been served.
+///
+/// This bounds the memory of decoded requests. The shard's budget bounds that of the frames.
 async fn respond_to_large(
     broker: Rc<BrokerShard>,
     header: RequestHeader,
     connection: ConnectionInfo,
     body: BytesMut,
 ) -> Response {
-    let turn = broker.large_requests.acquire().await.expect("the semaphore is never closed");
-    let (header, decoded) = decode_aside(header, body, broker.invalid_ids()).await;
-    let (request, elements) = match decoded {
+    let permit = broker.large_requests.acquire().await.expect("the semaphore is never closed");
+    let (header, decoded) = decode_on_thread(header, body, broker.invalid_ids()).await;
+    let (request, element_count) = match decoded {
         Ok(decoded) => decoded,
-        Err(error) => return closing(Some(&header), &error),
+        Err(error) => return close_response(Some(&header), &error),
     };
-    let kept = (elements > REQUEST_ELEMENTS_MAX).then_some(turn);
-    let response = respond(broker.clone(), header, connection, request).await;
-    drop(kept);
-    response
+
+    if element_count <= REQUEST_ELEMENTS_MAX {
+        drop(permit);
+    }
+    respond(broker.clone(), header, connection, request).await
 }
 
+/// A request's header, and its decoded body with the number of array elements.
 type Decoded = (RequestHeader, Result<(Request, u64), WireError>);
 
-/// Decodes on a thread of its own, so that the shard serves others meanwhile.
-async fn decode_aside(header: RequestHeader, body: BytesMut, ids: InvalidIds) -> Decoded {
-    let (give, given) = mpsc::channel::<(RequestHeader, BytesMut)>();
-    let (tell, told) = oneshot::channel();
+/// Decodes on a new thread, so that the shard serves other requests meanwhile.
+async fn decode_on_thread(header: RequestHeader, body: BytesMut, ids: InvalidIds) -> Decoded {
+    // The request goes through a channel, so that it is still here if no thread can be started.
+    let (request_sender, request_receiver) = mpsc::channel::<(RequestHeader, BytesMut)>();
+    let (result_sender, result_receiver) = oneshot::channel();
     let work = move || {
-        let Ok((header, body)) = given.recv() else { return };
+        let Ok((header, body)) = request_receiver.recv() else { return };
         let decoded = control::decode_counted(&header, body, ids);
-        // Nobody listens when the server has stopped.
-        let _ = tell.send((header, decoded));
+        // The receiver is gone if the server has stopped.
+        let _ = result_sender.send((header, decoded));
     };
+
     let thread = std::thread::Builder::new().name("decode".to_owned()).spawn(work);
     match thread {
         Ok(_) => {
-            give.send((header, body)).expect("the thread waits for it");
-            told.await.expect("the thread answers")
+            request_sender.send((header, body)).expect("the thread waits for it");
+            result_receiver.await.expect("the thread answers")
         }
         Err(error) => {
             logger::warn!(%error, "no thread for a large request: its shard decodes it");
@@ -278,9 +301,10 @@ async fn respond(
     let broker = &broker;
     let caller = Caller::new(broker, &connection, header.api_key);
     if let Some(refusal) = api::admission::refusal(broker, caller, &header, &request).await {
-        return sent(refusal);
+        return send_or_close(refusal);
     }
-    sent(match request {
+
+    let frame = match request {
         Request::ApiVersions(request) => {
             control::encode(&header, api::api_versions::respond(broker, &request, version))
         }
@@ -320,15 +344,19 @@ async fn respond(
             api::share_group_state::respond(broker, &header, request).await
         }
         Request::Admin(request) => api::admin::respond(broker, caller, &header, request).await,
-        Request::Transactions(request) => transactions(broker, caller, &header, request).await,
+        Request::Transactions(request) => {
+            respond_to_transaction(broker, caller, &header, request).await
+        }
         Request::ShareGroups(request) => {
             Box::pin(api::share_groups::respond(broker, caller, &header, request)).await
         }
         request => respond_to_group(broker, caller, &header, request).await,
-    })
+    };
+    send_or_close(frame)
 }
 
-async fn transactions(
+/// Serves the APIs of transactions.
+async fn respond_to_transaction(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     header: &RequestHeader,
@@ -368,7 +396,7 @@ async fn transactions(
     }
 }
 
-/// The APIs of groups.
+/// Serves the APIs of consumer groups.
 async fn respond_to_group(
     broker: &BrokerShard,
     caller: Caller<'_>,

@@ -1,5 +1,6 @@
-//! How a shard follows the image: new partitions are made before clients see a topic, up to
-//! `MADE_FIRST_MAX`, and retired after they no longer do.
+//! Makes a shard follow the metadata image. Up to `MADE_FIRST_MAX` new partitions are made before
+//! clients see their topic. Partitions are *retired* (closed, and renamed for deletion) after
+//! clients no longer see them.
 
 use std::cell::LazyCell;
 use std::collections::{HashSet, VecDeque};
@@ -28,14 +29,16 @@ use crate::shard::{EngineError, Inbox, runtime};
 use crate::tasks;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
-/// New partitions of one change that its response waits for. Each takes five syncs; the others are
-/// made behind the response, as Kafka makes all, and whoever asks for one has it made next.
+/// The number of new partitions that the response to one change waits for. Each takes five syncs.
+/// The others are made after the response, as Kafka makes all of them, and a partition that a
+/// client asks for is made next.
 const MADE_FIRST_MAX: usize = 256;
 
-/// Partitions that are reported for the checkpoint files before clients get a turn.
+/// The number of partitions that are reported for the checkpoint files before clients get a turn.
 const REPORTS_AT_ONCE: usize = 64;
 
-/// Carries out the orders of a shard until its senders are gone; `stop` ends its network side.
+/// Carries out a shard's commands until their senders are gone. `stop` ends the shard's network
+/// side.
 pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: Rc<Notify>) {
     let mut deferred = VecDeque::new();
     loop {
@@ -50,8 +53,8 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
             ShardCommand::Publish { image, phase, response } => {
                 broker.engine.core().background.keep_all_until.set(image.keep_all_until);
                 let applied =
-                    apply_and_tell(&broker, image, phase, &mut inbox, &mut deferred).await;
-                // Whoever asked may have given up waiting; what was done stays done.
+                    apply_and_serve_queries(&broker, image, phase, &mut inbox, &mut deferred).await;
+                // The sender may have given up waiting. The image stays applied all the same.
                 drop(response.send(applied));
             }
             ShardCommand::Journal { file, response } => {
@@ -61,21 +64,22 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
             }
             ShardCommand::Serve => broker.serve(),
             ShardCommand::Stop => {
-                // Nobody is to wait for followers that can't fetch any more.
+                // No request must wait for followers that cannot fetch any more.
                 roles::update_all(&broker);
                 stop.notify_one();
             }
             ShardCommand::Report { response } => {
-                drop(response.send(broker.reports_in_slices().await))
+                let reports = broker.reports_in_slices().await;
+                drop(response.send(reports));
             }
-            ShardCommand::Stats { .. } | ShardCommand::Look(_) => broker.tell(command),
+            ShardCommand::Stats { .. } | ShardCommand::Look(_) => broker.respond_to_query(command),
         }
     }
 }
 
-/// Applies an image. That takes long for a topic of many partitions, and whoever asks meanwhile how
-/// the shard is must hear; the other orders wait.
-async fn apply_and_tell(
+/// Applies one phase of an image. That takes long for a topic of many partitions, so queries about
+/// the shard's state are answered meanwhile. Other commands are put into `deferred`.
+async fn apply_and_serve_queries(
     broker: &Rc<BrokerShard>,
     image: Arc<Image>,
     phase: Phase,
@@ -87,12 +91,14 @@ async fn apply_and_tell(
             let before = broker.image();
             broker.openings.follow(&image);
             broker.follow_settings(&before, &image);
-            broker.tell_listeners(&before, &image).await;
+            broker.update_listeners(&before, &image).await;
+        }
+        if image.is_of_cluster() {
+            return broker.apply_as_member(image, phase).await;
         }
         match phase {
-            _ if image.is_of_cluster() => broker.apply_as_member(image, phase).await,
             Phase::Prepare => broker.prepare(image).await,
-            Phase::Show => broker.follow(image).await,
+            Phase::Show => broker.show_and_retire(image).await,
         }
     });
     loop {
@@ -102,7 +108,7 @@ async fn apply_and_tell(
             Some(command) = inbox.receive() => match command {
                 ShardCommand::Report { .. }
                 | ShardCommand::Stats { .. }
-                | ShardCommand::Look(_) => broker.tell(command),
+                | ShardCommand::Look(_) => broker.respond_to_query(command),
                 ShardCommand::Journal { .. }
                 | ShardCommand::Publish { .. }
                 | ShardCommand::Serve
@@ -124,21 +130,23 @@ pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
 }
 
 impl BrokerShard {
-    /// Leaves nothing unwritten until the control thread holds the reserve and raises the limit.
+    /// If a disk reserve is configured, allows no unwritten bytes until the control thread holds
+    /// the reserve and raises the limit.
     fn depend_on_reserve(&self) {
         if self.shared.log_dir().reserve.is_wanted() {
             self.engine.limit_unwritten(ByteCount(0));
         }
     }
 
-    /// Says how the shard is, if that is what the order asks.
-    fn tell(self: &Rc<Self>, command: ShardCommand) {
-        // Whoever asked may have given up waiting.
+    /// Answers a query about the shard's state, and ignores other commands.
+    fn respond_to_query(self: &Rc<Self>, command: ShardCommand) {
+        // The sender may have given up waiting.
         match command {
             ShardCommand::Report { response } => drop(response.send(self.reports())),
-            ShardCommand::Look(look) => look(self),
+            ShardCommand::Look(callback) => callback(self),
             ShardCommand::Stats { response } => {
-                drop(response.send(self.engine.stats().with_channel(&self.peers.channel)))
+                let stats = self.engine.stats().with_channel(&self.peers.channel);
+                drop(response.send(stats));
             }
             ShardCommand::Journal { .. }
             | ShardCommand::Publish { .. }
@@ -147,7 +155,7 @@ impl BrokerShard {
         }
     }
 
-    /// In a cluster the shard has only this node's replicas.
+    /// Applies one phase of a cluster's image. There the shard has only this node's replicas.
     async fn apply_as_member(&self, image: Arc<Image>, phase: Phase) -> Applied {
         let before = self.image();
         match phase {
@@ -169,8 +177,8 @@ impl BrokerShard {
         self.show(image);
     }
 
-    /// A request limit that the memory budget has lowered closes the connections that bring the
-    /// largest batches of a topic, so the operator hears of it when that topic is new or changes.
+    /// Warns of new or changed topics whose largest batches exceed the request limit, if the memory
+    /// budget has lowered that limit. Such a batch would close its connection.
     fn warn_of_unreachable_batch_limits(&self, image: &Image) {
         const LIMIT: &str = "socket.request.max.bytes";
         let config = &self.shared.config;
@@ -180,17 +188,17 @@ impl BrokerShard {
         }
         let has_new_defaults = !Arc::ptr_eq(before.settings(), image.settings());
         let candidates = if has_new_defaults {
-            Vec::from_iter(image.topics())
+            image.topics().collect()
         } else {
             image.changes_since(&before).changed
         };
-        let is_changed = |topic: &&Arc<Topic>| {
+        let has_new_configs = |topic: &&Arc<Topic>| {
             has_new_defaults
-                || before.topic_by_id(topic.id).is_none_or(|it| it.overrides != topic.overrides)
+                || before.topic_by_id(topic.id).is_none_or(|old| old.overrides != topic.overrides)
         };
-        let is_above =
-            |it: &&Arc<Topic>| config.request_bytes_max < self.config_of(it).batch_bytes_max;
-        let mut topics = candidates.into_iter().filter(is_changed).filter(is_above);
+        let exceeds_limit =
+            |topic: &&Arc<Topic>| config.request_bytes_max < self.config_of(topic).batch_bytes_max;
+        let mut topics = candidates.into_iter().filter(has_new_configs).filter(exceeds_limit);
         if let Some(first) = topics.next() {
             logger::warn!(
                 "max.message.bytes of topic {} and of {} more is above the largest request of {} \
@@ -203,99 +211,113 @@ impl BrokerShard {
         }
     }
 
-    /// Makes the partitions that are new in the image. Those of the first image are only noted.
+    /// Makes the partitions that are new in the image. Those of the first image are only noted, and
+    /// opened later.
     async fn prepare(&self, image: Arc<Image>) -> Applied {
         let before = self.image();
-        let mut first = HashSet::new();
-        let mut others = HashSet::new();
-        // Of all shards, so that they agree.
+        let mut made_first = HashSet::new();
+        let mut made_later = HashSet::new();
+        // The new partitions of all shards are counted, so that the shards agree on which are
+        // first.
         let mut new_count = 0;
         let changes = image.changes_since(&before);
         for topic in changes.changed {
-            let known = before.topic_by_id(topic.id);
+            let old_topic = before.topic_by_id(topic.id);
             let config = LazyCell::new(|| self.config_of(topic));
-            for partition in topic.partitions() {
-                new_count += usize::from(known.and_then(|it| it.leader_epoch(partition)).is_none());
-                if !self.owns(topic.id, partition) {
+            for number in topic.partitions() {
+                let is_new = old_topic.and_then(|old| old.leader_epoch(number)).is_none();
+                if is_new {
+                    new_count += 1;
+                }
+                if !self.owns(topic.id, number) {
                     continue;
                 }
-                match self.open_partition(topic.id, partition) {
-                    Some(open) => {
-                        if open.config() != *config {
-                            open.reconfigure(config.clone());
-                        }
-                        self.follow_tiering(&open, topic);
-                        // The scrubber or a reader has found a loss.
-                        if let Some(epoch) = topic.leader_epoch(partition)
-                            && open.leader_epoch() < epoch
-                        {
-                            open.become_leader(epoch);
-                        }
+
+                if let Some(partition) = self.open_partition(topic.id, number) {
+                    if partition.config() != *config {
+                        partition.reconfigure(config.clone());
                     }
-                    None if !self.is_pending(topic.id, partition) => {
-                        self.expect(topic, partition);
-                        let is_first =
-                            new_count <= MADE_FIRST_MAX || self.is_urgent(topic, partition);
-                        if is_first { &mut first } else { &mut others }
-                            .insert((topic.id, partition));
+                    self.follow_tiering(&partition, topic);
+                    // The epoch rises when the scrubber or a reader has found a loss.
+                    if let Some(epoch) = topic.leader_epoch(number)
+                        && partition.leader_epoch() < epoch
+                    {
+                        partition.become_leader(epoch);
                     }
-                    None => {}
+                } else if !self.is_pending(topic.id, number) {
+                    self.expect(topic, number);
+                    if new_count <= MADE_FIRST_MAX || self.is_urgent(topic, number) {
+                        made_first.insert((topic.id, number));
+                    } else {
+                        made_later.insert((topic.id, number));
+                    }
                 }
             }
         }
+
         if self.is_serving() {
-            // Only opening tells whether a directory is the deleted topic's, and all coordinators
-            // have to hear of a deletion.
-            let deletes = !changes.deleted.is_empty();
-            let is_concerned = |id| image.topic_by_id(id).is_none_or(|it| it.name.is_internal());
-            self.openings.finish(|id| deletes && is_concerned(id.0)).await;
-            self.openings.make(first, others).await;
+            // A deletion waits for the pending partitions of deleted and of internal topics. Only
+            // opening tells whether a directory is the deleted topic's, and all coordinators have
+            // to hear of a deletion.
+            let has_deletions = !changes.deleted.is_empty();
+            let is_deleted_or_internal =
+                |topic_id| image.topic_by_id(topic_id).is_none_or(|topic| topic.name.is_internal());
+            self.openings
+                .finish(|(topic_id, _)| has_deletions && is_deleted_or_internal(topic_id))
+                .await;
+            self.openings.make(made_first, made_later).await;
         }
         self.openings.applied.take()
     }
 
-    /// Whether a new partition is waited for wherever it stands. Records that lie in its place keep
-    /// the controller from taking the topic back, if it hears of them.
+    /// Whether a new partition is waited for even beyond [`MADE_FIRST_MAX`]. That includes one
+    /// whose folder exists already: the controller has to hear of the records there, so that it
+    /// does not take the topic back.
     fn is_urgent(&self, topic: &Topic, partition: PartitionId) -> bool {
         let log_dir = self.shared.log_dir_of(&topic.name, partition);
-        let place = || log_dir.path().join(format!("{}-{partition}", topic.name));
-        !self.is_serving() || topic.name.is_internal() || fs::symlink_metadata(place()).is_ok()
+        let folder = || log_dir.path().join(format!("{}-{partition}", topic.name));
+        !self.is_serving() || topic.name.is_internal() || fs::symlink_metadata(folder()).is_ok()
     }
 
     /// Shows the image, and retires the partitions that it lacks.
-    async fn follow(&self, image: Arc<Image>) -> Applied {
+    async fn show_and_retire(&self, image: Arc<Image>) -> Applied {
         let before = self.image();
         let mut applied = Applied::default();
-        let gone = Vec::from_iter(image.changes_since(&before).deleted.into_iter().cloned());
+        let deleted_topics: Vec<_> =
+            image.changes_since(&before).deleted.into_iter().cloned().collect();
         self.show_with_listeners(image);
         self.update_coordinators();
-        self.coordinators.topics_deleted(&gone);
-        for topic in gone {
+        self.coordinators.topics_deleted(&deleted_topics);
+        for topic in deleted_topics {
             self.retire(&topic, &mut applied).await;
         }
         applied
     }
 
-    /// Settings of the broker that changed: every open partition follows.
+    /// Applies the broker's settings to every open partition, if they have changed.
     fn follow_settings(&self, before: &Image, image: &Image) {
-        let id = self.shared.node;
+        let node = self.shared.node;
         let old = before.settings();
         let new = image.settings();
-        let is_first = image.is_of_cluster() && !before.is_of_cluster();
-        if is_first || (!Arc::ptr_eq(old, new) && old.of_brokers(id) != new.of_brokers(id)) {
+        let is_first_of_cluster = image.is_of_cluster() && !before.is_of_cluster();
+        let have_changed =
+            || !Arc::ptr_eq(old, new) && old.of_brokers(node) != new.of_brokers(node);
+        if is_first_of_cluster || have_changed() {
             self.apply_settings(image);
         }
     }
 
     fn apply_settings(&self, image: &Image) {
-        let (all, own) = image.settings().of_brokers(self.shared.node);
-        self.set_config(match &self.shared.cluster {
+        let (cluster_wide, per_broker) = image.settings().of_brokers(self.shared.node);
+        let config = match &self.shared.cluster {
             Some(cluster) => {
                 let inherited = cluster.inherited.borrow().clone();
-                self.shared.config.inheriting(&inherited).changed(&all, &own)
+                self.shared.config.inheriting(&inherited).changed(&cluster_wide, &per_broker)
             }
-            None => self.shared.config.changed(&all, &own),
-        });
+            None => self.shared.config.changed(&cluster_wide, &per_broker),
+        };
+        self.set_config(config);
+
         for topic in image.topics() {
             for partition in topic.partitions() {
                 if let Some(open) = self.open_partition(topic.id, partition) {
@@ -305,39 +327,44 @@ impl BrokerShard {
         }
     }
 
-    /// The listeners belong to all shards; the first has them follow.
-    async fn tell_listeners(&self, before: &Image, image: &Image) {
-        let shared = self.shared.clone();
+    /// Passes changed settings and quotas to the listeners. All shards share them, so only shard 0
+    /// does this.
+    async fn update_listeners(&self, before: &Image, image: &Image) {
         let old = before.settings();
         let new = image.settings().clone();
-        let is_alike = || {
-            old.quotas() == new.quotas()
-                && old.of_brokers(shared.node) == new.of_brokers(shared.node)
-        };
-        if self.shard == 0 && !Arc::ptr_eq(old, &new) && !is_alike() {
-            let config = self.config();
-            let follow = move || shared.listeners.follow(&config, &new);
-            tasks::spawn_blocking(follow).await.expect("it doesn't panic");
+        if self.shard != 0 || Arc::ptr_eq(old, &new) {
+            return;
         }
+        let node = self.shared.node;
+        if old.quotas() == new.quotas() && old.of_brokers(node) == new.of_brokers(node) {
+            return;
+        }
+
+        let shared = self.shared.clone();
+        let config = self.config();
+        let follow = move || shared.listeners.follow(&config, &new);
+        tasks::spawn_blocking(follow).await.expect("it doesn't panic");
     }
 
     fn owns(&self, topic: TopicId, partition: PartitionId) -> bool {
         shard_of(topic, partition, self.shared.shards) == self.shard
     }
 
-    /// Takes the topic's partitions out and gives their directories the `-delete` name. A directory
-    /// that can't be renamed now is named at the next start.
+    /// Removes the topic's partitions from the shard and gives their directories the `-delete`
+    /// name. A directory that cannot be renamed now is reported at the next start.
     async fn retire(&self, topic: &Topic, applied: &mut Applied) {
-        let mut left = self.openings.forget_retries(topic.id);
+        let mut to_discard = self.openings.forget_retries(topic.id);
         for (partition, open) in self.take(topic.id) {
             match folders::retire(self, &(topic.name.clone(), partition), &open).await {
                 Ok(()) => {}
-                Err(EngineError::Disk { error: DiskError::NoSpace, .. }) => left.push(partition),
+                Err(EngineError::Disk { error: DiskError::NoSpace, .. }) => {
+                    to_discard.push(partition)
+                }
                 Err(error) => applied.failed.push((topic.id, partition, error.to_string())),
             }
             runtime::yield_to_reactor().await;
         }
-        for partition in left {
+        for partition in to_discard {
             let key = (topic.name.clone(), partition);
             if let Err(error) = folders::discard(self, key, topic.id).await {
                 applied.failed.push((topic.id, partition, error.to_string()));
@@ -345,7 +372,7 @@ impl BrokerShard {
         }
     }
 
-    /// What the checkpoint files need of this shard's partitions.
+    /// The offsets of this shard's partitions, for the checkpoint files.
     fn reports(&self) -> Vec<PartitionReport> {
         let image = self.image();
         let mut reports = Vec::new();
@@ -380,12 +407,15 @@ impl BrokerShard {
     ) -> Option<PartitionReport> {
         let key = (topic.name.clone(), number);
         let Some(partition) = self.open_partition(topic.id, number) else {
-            let keeps_lines = self.keeps_lines(image, (topic.id, number));
-            return keeps_lines.then(|| self.report_of_start(key, topic));
+            if !self.keeps_checkpoints(image, (topic.id, number)) {
+                return None;
+            }
+            return Some(self.report_unopened(key, topic));
         };
         let cursors = partition.cursors();
-        // The line lets the next opening notice that the first segments or a catalog are gone.
-        let has_line = partition.is_replica()
+        // A checkpointed log start lets the next opening notice that the first segments or a
+        // catalog are gone.
+        let has_log_start = partition.is_replica()
             || partition.needs_log_start_checkpoint()
             || tiered::switch(&topic.overrides).is_some();
         let folder = Folder::Open(partition.cell().log().offset_copy());
@@ -393,23 +423,25 @@ impl BrokerShard {
             key,
             recovery_point: cursors.recovery_point,
             first_dirty: partition.first_dirty(),
-            log_start: has_line.then_some(cursors.log_start),
+            log_start: has_log_start.then_some(cursors.log_start),
             high_watermark: cursors.high_watermark,
             folder,
         })
     }
 
-    /// Whether the checkpoints are about the folder of a partition that is not open.
-    fn keeps_lines(&self, image: &Image, id: Id) -> bool {
-        match image.is_of_cluster() {
-            true => self.replicas.closed.borrow().get(&id).is_some_and(|it| *it != Past::New),
-            false => self.owns(id.0, id.1) && self.openings.is_old(id),
+    /// Whether the checkpoints from the start still apply to a partition that is not open.
+    fn keeps_checkpoints(&self, image: &Image, id: Id) -> bool {
+        if image.is_of_cluster() {
+            return self.replicas.closed.borrow().get(&id).is_some_and(|past| *past != Past::New);
         }
+        let (topic_id, number) = id;
+        self.owns(topic_id, number) && self.openings.is_old(id)
     }
 
-    /// A partition that was never opened stands where it stood.
-    fn report_of_start(&self, key: PartitionKey, topic: &Topic) -> PartitionReport {
-        let checkpoints = &self.shared.log_dir_of(&key.0, key.1).startup_state().checkpoints;
+    /// Reports a partition that was never opened, with the offsets that it had at the start.
+    fn report_unopened(&self, key: PartitionKey, topic: &Topic) -> PartitionReport {
+        let (name, number) = &key;
+        let checkpoints = &self.shared.log_dir_of(name, *number).startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let lines = checkpoints.lines(&key);
         let log_start = lines.log_start;
@@ -423,34 +455,39 @@ impl BrokerShard {
     }
 }
 
-/// Clean stop, once no client is connected: closes every partition and says where they stand.
-/// Those that could not be opened count as not closed: they wait for their recovery still.
+/// Closes every partition at a clean stop, once no client is connected, and reports their offsets.
+/// Partitions that could not be opened count as not closed, because they still need their recovery.
 pub async fn close(broker: &BrokerShard) -> Closed {
-    let pending = broker.openings.drain().await;
-    let open = broker.engine.partitions();
-    let failed = broker.engine.close().await;
-    let closing = open.iter().filter_map(|it| it.cell().log_mut().closing_checkpoint());
-    syncs::write_checkpoints(broker, closing.collect()).await;
-    let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
-    let mut closed =
-        Closed { reports: broker.reports(), failed: failed.collect(), ..Closed::default() };
+    let pending_count = broker.openings.drain().await;
+    let partitions = broker.engine.partitions();
+    let failures = broker.engine.close().await;
+    let checkpoints =
+        partitions.iter().filter_map(|partition| partition.cell().log_mut().closing_checkpoint());
+    syncs::write_checkpoints(broker, checkpoints.collect()).await;
+
+    let mut closed = Closed { reports: broker.reports(), ..Closed::default() };
+    for (path, error) in failures {
+        closed.failed.push(format!("{}: {error}", path.display()));
+    }
+
     let log_dir = broker.shared.log_dir();
-    let mut untouched = pending;
+    let mut untouched_count = pending_count;
     for topic in broker.image().topics() {
         for number in topic.partitions().filter(|number| broker.owns(topic.id, *number)) {
             let key = (topic.name.clone(), number);
             let Some(reason) = broker.unopened(&key) else { continue };
             // A tiered folder is as Kafka has left it, and must not keep Kafka from starting.
-            match log_loader::remote_records(log_dir, &key, &topic.overrides) {
-                Ok(Some(_)) => untouched += 1,
-                _ if tiered_losses::is_log_lost(log_dir, &key, topic) => {}
-                Ok(None) | Err(_) => closed.failed.push(format!("{}-{number}: {reason}", key.0)),
+            let remote_records = log_loader::remote_records(log_dir, &key, &topic.overrides);
+            if let Ok(Some(_)) = remote_records {
+                untouched_count += 1;
+            } else if !tiered_losses::is_log_lost(log_dir, &key, topic) {
+                closed.failed.push(format!("{}-{number}: {reason}", topic.name));
             }
         }
     }
-    // After a start that has failed nothing is pending, and there is no startup state.
-    if 0 < untouched && !log_dir.startup_state().was_clean {
-        closed.unrecovered = untouched;
+    // The count is tested first. After a failed start it is zero, and there is no startup state.
+    if 0 < untouched_count && !log_dir.startup_state().was_clean {
+        closed.unrecovered = untouched_count;
     }
     closed
 }

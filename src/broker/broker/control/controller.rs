@@ -1,9 +1,10 @@
-//! The controller: the one place where topics come and go. It lives on shard 0, takes one order
-//! after the other, and answers when every shard has followed.
+//! The controller of a standalone server, which is the only place where topics are created and
+//! deleted. It runs on shard 0, carries out one command at a time, and responds when every shard
+//! has applied the change.
 //!
-//! A change is written to the metadata log first and waited for; then the new image goes to all
-//! shards, each of which opens, makes or retires its own partitions. A topic that some shard can't
-//! make is taken back by a further record.
+//! A change is first made durable in the metadata log. Then the new image goes to all shards, each
+//! of which opens, makes or retires its own partitions. A topic that some shard cannot make is
+//! taken back by a further record.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::authorization::audit::{self, Author};
 use crate::broker::background::checkpoint_files;
-use crate::broker::control::leftovers;
+use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
 use crate::broker::control::takeover::{self, TakeoverError};
 use crate::broker::files::store;
@@ -37,31 +38,36 @@ use crate::shard::{Inbox, Mailbox, runtime};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use crate::wire::error::ErrorCode;
 
-/// Producer ids that are reserved at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
+/// The number of producer ids that are reserved at a time (Kafka's
+/// `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// More blocks than a cluster reserves in its life.
+/// The least number of blocks of producer ids that are skipped. It is more than a cluster reserves
+/// in its life.
 const SKIPPED_BLOCKS_MIN: i64 = 100_000_000;
 
-/// Topics of one request that are admitted before clients get a turn.
+/// The number of topics of one request that are admitted before clients get a turn.
 const TOPICS_PER_TURN: usize = 32;
 
-/// Orders that are put aside to reach those for producer ids behind them.
+/// The maximum number of commands that are deferred in order to reach later requests for producer
+/// ids.
 const DEFERRED_MAX: usize = 256;
 
-/// Epoch records that go into one batch.
+/// The number of leader epoch records in one batch.
 const EPOCHS_PER_BATCH: usize = 1000;
 
-/// With so many deleted names remembered, the checkpoint files are written whatever is made.
+/// When this many deleted topics are remembered, any creation of a topic first rewrites the
+/// checkpoint files.
 const STALE_NAMES_MAX: usize = 10_000;
 
-/// With so many ids of deleted topics remembered, they are forgotten without a snapshot.
+/// When this many ids of deleted topics are remembered, they are forgotten without waiting for a
+/// snapshot.
 const DELETED_IDS_MAX: usize = 1000;
 
 /// Why the controller can't start.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    /// The metadata log can't be had.
+    /// The metadata log cannot be opened, read or written.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     /// The takeover of a store can't be finished.
@@ -81,10 +87,10 @@ pub struct Controller {
     log: MetadataLog,
     shards: Vec<Mailbox<ShardCommand>>,
     inbox: Inbox<ControllerCommand>,
-    /// Orders that came while an image was published.
+    /// Commands that arrived while the controller waited for the shards.
     deferred: VecDeque<ControllerCommand>,
-    /// Deleted topics that the checkpoint files may still name.
-    stale: HashSet<String>,
+    /// The names of deleted topics that the checkpoint files may still contain.
+    stale_names: HashSet<String>,
 }
 
 impl Controller {
@@ -104,34 +110,41 @@ impl Controller {
         shared.progress.expect();
         shared.progress.done(opened);
         let checkpoints = &shared.log_dir().startup_state().checkpoints;
-        let named = checkpoints.topics().into_iter().map(|it| it.to_string());
-        let stale = named.filter(|it| log.image().topic(it).is_none()).collect();
+        let checkpointed_names = checkpoints.topics().into_iter().map(|name| name.to_string());
+        let stale_names =
+            checkpointed_names.filter(|name| log.image().topic(name).is_none()).collect();
         let mut controller =
-            Controller { broker, log, shards, inbox, deferred: VecDeque::new(), stale };
+            Controller { broker, log, shards, inbox, deferred: VecDeque::new(), stale_names };
         controller
             .spawn_blocking(|shared, image| {
                 shared.listeners.check_stored(&shared.config, image.settings())
             })
             .await
             .map_err(ControllerError::Unprotected)?;
+
+        // Write the records that this start adds to the metadata log.
         controller.raise_features().await?;
-        if controller.spawn_blocking(|shared, _| store::has_marker(shared.log_dir().path())).await {
+        let is_store =
+            controller.spawn_blocking(|shared, _| store::has_marker(shared.log_dir().path())).await;
+        if is_store {
             controller.take_over_store().await?;
         }
         if controller.log.has_losses() {
             controller.skip_producer_ids().await?;
         }
+
+        // Compare the data directory with the metadata.
         controller
             .spawn_blocking(|shared, image| {
-                let root = &shared.log_dir().root;
-                let found = shared.log_dir().startup_state();
-                if !found.was_clean {
-                    found.checkpoints.distrust_recreated(root);
+                let startup_state = shared.log_dir().startup_state();
+                if !startup_state.was_clean {
+                    startup_state.checkpoints.distrust_recreated(&shared.log_dir().root);
                 }
                 leftovers::reconcile(shared, image);
-                found.forget_other_points(image);
+                startup_state.forget_other_points(image);
             })
             .await;
+
         controller.publish().await.ok_or(ControllerError::ShardStopped)?;
         for shard in &controller.shards {
             shard.send(ShardCommand::Serve).await.map_err(|_| ControllerError::ShardStopped)?;
@@ -139,68 +152,78 @@ impl Controller {
         Ok(controller)
     }
 
-    /// Carries out orders until the senders are gone.
+    /// Carries out commands until their senders are gone.
     pub async fn run(mut self) {
         let mut unanswered = Vec::new();
-        while let Some(order) = self.next_order().await {
-            match order {
-                // Shards are about to close, and could not follow. Clients try again when their
-                // connections close, which they would not after a refusal.
+        while let Some(command) = self.next_command().await {
+            match command {
+                // The shards are about to close, and could not apply a change. The command is kept
+                // without a response: clients try again when their connections close, but not after
+                // a refusal.
                 ControllerCommand::CreateTopics { .. }
                 | ControllerCommand::DeleteTopics { .. }
                 | ControllerCommand::Change { .. }
                     if self.broker.shared.is_stopping.load(Ordering::Relaxed) =>
                 {
-                    unanswered.push(order);
+                    unanswered.push(command);
                 }
                 ControllerCommand::Drain { response } => drop(response),
-                // Whoever asked may have given up waiting; what was done stays done.
+                // The sender may have given up waiting. The change stays in effect.
                 ControllerCommand::CreateTopics { topics, response } => {
-                    drop(response.send(self.create_topics(topics).await));
+                    let outcomes = self.create_topics(topics).await;
+                    drop(response.send(outcomes));
                 }
                 ControllerCommand::DeleteTopics { topics, author, response } => {
-                    drop(response.send(self.delete_topics(&topics, &author).await));
+                    let outcomes = self.delete_topics(&topics, &author).await;
+                    drop(response.send(outcomes));
                 }
                 ControllerCommand::Change { changes, is_trial, response } => {
-                    drop(response.send(self.change(changes, is_trial).await));
+                    let outcomes = self.change(changes, is_trial).await;
+                    drop(response.send(outcomes));
                 }
                 ControllerCommand::Checkpoint { response } => {
-                    drop(response.send(self.checkpoint().await));
+                    let outcome = self.checkpoint().await;
+                    drop(response.send(outcome));
                 }
                 ControllerCommand::Hold { response } => {
+                    // The metadata does not change until the sender drops `hold`.
                     let (hold, released) = oneshot::channel();
                     drop(response.send(hold));
                     let _ = self.await_shards(released).await;
                 }
                 ControllerCommand::ProducerIds { response } => {
-                    drop(response.send(self.producer_ids().await));
+                    let block = self.producer_ids().await;
+                    drop(response.send(block));
                 }
             }
         }
     }
 
-    async fn next_order(&mut self) -> Option<ControllerCommand> {
+    /// Waits for the next command, and looks after the metadata log's snapshots meanwhile.
+    async fn next_command(&mut self) -> Option<ControllerCommand> {
         loop {
-            self.forget_history().await;
-            if let Some(order) = self.deferred.pop_front() {
-                return Some(order);
+            self.snapshot_if_due().await;
+            if let Some(command) = self.deferred.pop_front() {
+                return Some(command);
             }
             tokio::select! {
                 biased;
                 () = self.log.await_snapshots() => {}
-                order = self.inbox.receive() => return order,
+                command = self.inbox.receive() => return command,
             }
         }
     }
 
-    /// Begins a snapshot if one is due. It won't have the ids of deleted topics.
-    async fn forget_history(&mut self) {
+    /// Begins a snapshot if one is due. A snapshot lacks the ids of deleted topics, so what remains
+    /// of those topics is cleaned up first.
+    async fn snapshot_if_due(&mut self) {
         let is_due = self.log.is_snapshot_due();
         let deleted = self.log.image().deleted_count();
         if (is_due && 0 < deleted) || DELETED_IDS_MAX <= deleted {
             self.spawn_blocking(|shared, image| {
                 leftovers::delete_empty(shared, image);
-                // A point may have been on its way to the file when its topic was deleted.
+                // A partition's durable point may have been on its way to the file when its topic
+                // was deleted.
                 shared.log_dir().startup_state().forget_other_points(image);
             })
             .await;
@@ -211,23 +234,27 @@ impl Controller {
         }
     }
 
-    /// The first records of a new log say which level its records have, what clients may use, and
-    /// who may log in.
+    /// Writes the feature levels that the metadata log lacks. A new log also gets its first users.
     async fn raise_features(&mut self) -> Result<(), MetadataError> {
-        let is_missing = |name: &str| self.log.image().feature(name).is_none();
-        let is_old = self.log.image().feature(METADATA_VERSION).is_some_and(|it| it < SHARES_SINCE);
-        let known = FEATURES.into_iter().filter(|(name, _)| !(is_old && *name == SHARE_VERSION));
-        let missing = known.filter(|(name, _)| is_missing(name));
-        let record =
-            |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
+        let image = self.log.image();
+        let metadata_version = image.feature(METADATA_VERSION);
+        let predates_shares = metadata_version.is_some_and(|level| level < SHARES_SINCE);
+        let mut records = Vec::new();
+        for (name, level) in FEATURES {
+            let is_supported = !(predates_shares && name == SHARE_VERSION);
+            if is_supported && image.feature(name).is_none() {
+                records.push(MetadataRecord::FeatureLevel { name: name.to_owned(), level });
+            }
+        }
+
         let shared = &self.broker.shared;
-        let mut records = Vec::from_iter(missing.map(record));
-        if is_missing(METADATA_VERSION) {
+        let is_new_log = metadata_version.is_none();
+        if is_new_log {
             let users = shared.listeners.initial_users.iter().cloned();
             records.extend(users.map(MetadataRecord::UserScramCredential));
             records.extend(formatted_users(shared.log_dir().path())?);
         }
-        first_user::add(&mut records, &shared.listeners, self.log.image().settings());
+        first_user::add(&mut records, &shared.listeners, image.settings());
         if records.is_empty() {
             return Ok(());
         }
@@ -239,177 +266,181 @@ impl Controller {
         let logs = self.spawn_blocking(|shared, _| takeover::logs(shared.log_dir().path())).await?;
         let image = self.log.image();
         let missing = logs.iter().filter(|log| image.topic(log.topic.name.as_str()).is_none());
-        let groups = Vec::from_iter(missing.map(|log| self.records_of(&log.topic, log.id)));
+        let groups: Vec<_> = missing.map(|log| self.records_of(&log.topic, log.id)).collect();
         self.log.write(&groups).await?;
         self.spawn_blocking(move |shared, _| takeover::finish(shared.log_dir().path(), &logs))
             .await?;
         Ok(())
     }
 
-    /// Recovery bumped epochs; clients must hear of them, or they would be fenced for ever.
+    /// Records the leader epochs that recovery has bumped. Clients must hear of them, or they would
+    /// be fenced for ever.
     async fn raise_epochs(&mut self, applied: &Applied) -> Result<(), MetadataError> {
         if applied.epochs.is_empty() {
             return Ok(());
         }
-        let records: Vec<MetadataRecord> = applied
-            .epochs
-            .iter()
-            .map(|(topic, partition, epoch)| {
-                self.broker.shared.partition_record((*topic, *partition), *epoch)
-            })
-            .collect();
+        let mut records = Vec::new();
+        for &(topic, partition, epoch) in &applied.epochs {
+            records.push(self.broker.shared.partition_record((topic, partition), epoch));
+        }
         let groups: Vec<Vec<MetadataRecord>> =
             records.chunks(EPOCHS_PER_BATCH).map(<[MetadataRecord]>::to_vec).collect();
         self.log.write(&groups).await?;
-        // A shard that has stopped shows in the next order to it.
+        // If a shard has stopped, the next command to that shard fails too.
         self.publish().await;
         Ok(())
     }
 
-    async fn create_topics(&mut self, wanted: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
-        if let Err(refusal) = self.forget_recreated(&wanted).await {
-            return vec![Err(refusal); wanted.len()];
+    async fn create_topics(&mut self, topics: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
+        if let Err(refusal) = self.checkpoint_if_recreated(&topics).await {
+            return vec![Err(refusal); topics.len()];
         }
-        let mut made = HashSet::new();
-        let mut outcomes = Vec::with_capacity(wanted.len());
+
+        let mut new_ids = HashSet::new();
+        let mut outcomes = Vec::with_capacity(topics.len());
         let mut groups = Vec::new();
-        let mut adopts = false;
-        // Each topic is checked against those before it, too.
+        let mut adopts_records = false;
+        // Each topic is checked against the earlier topics of the request, too.
         let mut image = self.log.image().clone();
-        for new in &wanted {
-            let shared = &self.broker.shared;
-            let outcome = new_topics::admit(new, &image, &shared.config).and_then(|()| {
-                refuse_on_full_disk(shared, new)?;
-                let made = leftovers::make_room(shared, &image, &new.name, new.partitions);
-                made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
-            });
-            adopts |= matches!(outcome, Ok(true));
-            let outcome = outcome.map(|_| TopicId::random());
-            if let Ok(id) = &outcome {
-                let records = self.records_of(new, *id);
-                for record in &records {
-                    image.apply(record).expect("an admitted topic follows the image");
+        for topic in &topics {
+            match admit_topic(&self.broker.shared, &image, topic) {
+                Ok(arrival) => {
+                    adopts_records |= arrival == Arrival::Adopt;
+                    let id = TopicId::random();
+                    let records = self.records_of(topic, id);
+                    for record in &records {
+                        image.apply(record).expect("an admitted topic follows the image");
+                    }
+                    groups.push(records);
+                    new_ids.insert(id);
+                    outcomes.push(Ok(id));
                 }
-                groups.push(records);
-                made.insert(*id);
+                Err(refusal) => outcomes.push(Err(refusal)),
             }
-            outcomes.push(outcome);
             if outcomes.len().is_multiple_of(TOPICS_PER_TURN) {
                 runtime::yield_to_reactor().await;
             }
         }
-        // Before the topic exists: a crash may keep its logs from forgetting their producers.
-        if adopts && let Err(error) = self.skip_producer_ids().await {
-            return vec![Err(storage_refusal(&error)); wanted.len()];
+
+        // The ids are skipped before the topic exists, because a crash may keep its adopted logs
+        // from forgetting their producers.
+        if adopts_records && let Err(error) = self.skip_producer_ids().await {
+            return vec![Err(storage_refusal(&error)); topics.len()];
         }
-        let failure = self.carry_out(&groups, &made).await;
+        let committed = self.commit_topics(&groups, &new_ids).await;
+
         let image = self.broker.image();
         let resolve = |outcome: Result<TopicId, Refusal>| {
             let id = outcome?;
-            match (&failure, image.topic_by_id(id)) {
-                (None, Some(topic)) => {
-                    logger::info!(
-                        partitions = topic.partition_count(),
-                        "created topic {}",
-                        topic.name
-                    );
-                    Ok(topic.clone())
-                }
-                (Some(refusal), _) => Err(refusal.clone()),
-                (None, None) => Err(Refusal::new(
+            committed.clone()?;
+            let Some(topic) = image.topic_by_id(id) else {
+                return Err(Refusal::new(
                     ErrorCode::KafkaStorageError,
                     "a partition of the topic could not be made; the broker's log says why",
-                )),
-            }
+                ));
+            };
+            logger::info!(partitions = topic.partition_count(), "created topic {}", topic.name);
+            Ok(topic.clone())
         };
         outcomes.into_iter().map(resolve).collect()
     }
 
-    /// Writes and publishes new topics, and takes back those that some shard could not make.
-    /// Returns why nothing at all was made.
-    async fn carry_out(
+    /// Writes and publishes new topics, and takes back those that some shard could not make. An
+    /// error applies to all of the topics.
+    async fn commit_topics(
         &mut self,
         groups: &[Vec<MetadataRecord>],
-        made: &HashSet<TopicId>,
-    ) -> Option<Refusal> {
+        new_ids: &HashSet<TopicId>,
+    ) -> Result<(), Refusal> {
         if groups.is_empty() {
-            return None;
+            return Ok(());
         }
-        if let Err(error) = self.log.write(groups).await {
-            return Some(storage_refusal(&error));
-        }
-        let Some(applied) = self.publish().await else { return Some(stopping()) };
-        if let Err(error) = self.raise_epochs(&applied).await {
-            return Some(storage_refusal(&error));
-        }
+        self.log.write(groups).await.map_err(|error| storage_refusal(&error))?;
+        let applied = self.publish().await.ok_or_else(stopping)?;
+        self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
         self.checkpoint_adopted(&applied).await;
-        let mut lost = HashSet::new();
+
+        let mut failed_ids = HashSet::new();
         for (topic, partition, reason) in &applied.failed {
             let name = self.name_of(*topic);
-            // Taking the topic back would delete the records that it has taken over.
             if applied.adopting.contains(topic) {
+                // Taking the topic back would delete the records that it has adopted.
                 logger::error!("partition {name}-{partition} is offline: {reason}");
-            } else if made.contains(topic) && lost.insert(*topic) {
+            } else if new_ids.contains(topic) && !failed_ids.contains(topic) {
+                failed_ids.insert(*topic);
                 logger::error!("topic {name} is not made: partition {partition}: {reason}");
             }
         }
-        if lost.is_empty() {
-            return None;
+        if failed_ids.is_empty() {
+            return Ok(());
         }
-        let remove = |id: &TopicId| vec![MetadataRecord::RemoveTopic { topic_id: *id }];
-        let groups: Vec<_> = lost.iter().map(remove).collect();
-        if let Err(error) = self.log.write(&groups).await {
+
+        let removal = |id: &TopicId| vec![MetadataRecord::RemoveTopic { topic_id: *id }];
+        let removals: Vec<_> = failed_ids.iter().map(removal).collect();
+        if let Err(error) = self.log.write(&removals).await {
             let Refusal { code, message } = storage_refusal(&error);
-            let left = "the topic exists, but is partly or wholly offline until it can be made";
-            return Some(Refusal::new(code, format!("{message}; {left}")));
+            let state = "the topic exists, but is partly or wholly offline until it can be made";
+            return Err(Refusal::new(code, format!("{message}; {state}")));
         }
-        self.publish().await.is_none().then(stopping)
+        self.publish().await.ok_or_else(stopping)?;
+        Ok(())
     }
 
     async fn delete_topics(
         &mut self,
-        wanted: &[TopicId],
+        ids: &[TopicId],
         author: &Author,
     ) -> Vec<Result<(), Refusal>> {
-        let mut gone = HashSet::new();
-        let unknown =
-            || Refusal::new(ErrorCode::UnknownTopicId, "the topic has been deleted already");
-        let is_there =
-            |id: &&TopicId| self.log.image().topic_by_id(**id).is_some() && gone.insert(**id);
-        let groups: Vec<Vec<MetadataRecord>> = wanted
-            .iter()
-            .filter(is_there)
-            .map(|id| vec![MetadataRecord::RemoveTopic { topic_id: *id }])
-            .collect();
-        let names: Vec<_> = gone.iter().map(|id| self.name_of(*id).to_string()).collect();
-        if let Err(error) = self.log.write(&groups).await {
-            return vec![Err(storage_refusal(&error)); wanted.len()];
-        }
-        names.iter().for_each(|name| author.log("deleted topic", name));
-        self.stale.extend(names);
-        if !groups.is_empty() {
-            match self.publish().await {
-                None => return vec![Err(stopping()); wanted.len()],
-                Some(applied) => {
-                    for (topic, partition, reason) in applied.failed {
-                        logger::warn!("deleted partition {topic:?}-{partition}: {reason}");
-                    }
-                }
+        let mut deleted = HashSet::new();
+        let mut groups = Vec::new();
+        for &topic_id in ids {
+            let exists = self.log.image().topic_by_id(topic_id).is_some();
+            // A request may name a topic twice.
+            if exists && deleted.insert(topic_id) {
+                groups.push(vec![MetadataRecord::RemoveTopic { topic_id }]);
             }
         }
-        let deleted = gone.clone();
+        let names: Vec<_> = deleted.iter().map(|id| self.name_of(*id)).collect();
+        if let Err(error) = self.log.write(&groups).await {
+            return vec![Err(storage_refusal(&error)); ids.len()];
+        }
+        for name in &names {
+            author.log("deleted topic", name);
+        }
+        self.stale_names.extend(names);
+
+        if !groups.is_empty() {
+            let Some(applied) = self.publish().await else {
+                return vec![Err(stopping()); ids.len()];
+            };
+            for (topic, partition, reason) in applied.failed {
+                logger::warn!("deleted partition {topic:?}-{partition}: {reason}");
+            }
+        }
+        let to_forget = deleted.clone();
         self.spawn_blocking(move |shared, _| {
             let points = &shared.log_dir().startup_state().points;
-            deleted.into_iter().for_each(|topic| points.forget_topic(topic));
+            for topic in to_forget {
+                points.forget_topic(topic);
+            }
         })
         .await;
-        wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
+
+        let outcome_of = |id| {
+            if deleted.contains(id) {
+                return Ok(());
+            }
+            Err(Refusal::new(ErrorCode::UnknownTopicId, "the topic has been deleted already"))
+        };
+        ids.iter().map(outcome_of).collect()
     }
 
+    /// Carries out changes other than the creation and deletion of topics. With `is_trial` they are
+    /// only validated.
     async fn change(&mut self, changes: Vec<Decide>, is_trial: bool) -> Vec<Result<(), Refusal>> {
-        // Each change is decided on what those before it have made of the image.
+        // Each change is decided on the image that the changes before it have produced.
         let mut image = self.log.image().clone();
-        let decide = |decide: Decide| {
+        let records_of_change = |decide: Decide| {
             let records = decide(&image)?;
             memory::check_records(&image, &records, &self.broker.shared.config.memory)?;
             for record in &records {
@@ -417,35 +448,37 @@ impl Controller {
             }
             Ok(records)
         };
-        let decided: Vec<Result<Vec<MetadataRecord>, Refusal>> =
-            changes.into_iter().map(decide).collect();
-        let groups: Vec<_> =
-            decided.iter().flatten().filter(|it| !it.is_empty()).cloned().collect();
-        let made = if is_trial || groups.is_empty() {
+        let decisions: Vec<Result<Vec<MetadataRecord>, Refusal>> =
+            changes.into_iter().map(records_of_change).collect();
+
+        let accepted = decisions.iter().flatten();
+        let groups: Vec<_> = accepted.filter(|records| !records.is_empty()).cloned().collect();
+        let committed = if is_trial || groups.is_empty() {
             Ok(HashSet::new())
         } else {
-            self.make(&groups).await
+            self.commit_changes(&groups).await
         };
-        let outcome = |decided: Result<Vec<MetadataRecord>, Refusal>| {
-            let records = decided?;
-            let lost = made.as_ref().map_err(Clone::clone)?;
-            let is_lost = |record: &MetadataRecord| match record {
-                MetadataRecord::Partition(it) => lost.contains(&(it.topic_id, it.partition)),
-                _ => false,
-            };
-            match records.iter().any(is_lost) {
-                true => Err(Refusal::new(
-                    ErrorCode::KafkaStorageError,
-                    "a partition could not be made and is offline; the broker's log says why",
-                )),
-                false => Ok(()),
+
+        let outcome_of = |decision: Result<Vec<MetadataRecord>, Refusal>| {
+            let records = decision?;
+            let failed_partitions = committed.as_ref().map_err(Clone::clone)?;
+            for record in &records {
+                if let MetadataRecord::Partition(record) = record
+                    && failed_partitions.contains(&(record.topic_id, record.partition))
+                {
+                    return Err(Refusal::new(
+                        ErrorCode::KafkaStorageError,
+                        "a partition could not be made and is offline; the broker's log says why",
+                    ));
+                }
             }
+            Ok(())
         };
-        decided.into_iter().map(outcome).collect()
+        decisions.into_iter().map(outcome_of).collect()
     }
 
-    /// Writes and publishes; returns the partitions that some shard could not make.
-    async fn make(
+    /// Writes and publishes changes. Returns the partitions that some shard could not make.
+    async fn commit_changes(
         &mut self,
         groups: &[Vec<MetadataRecord>],
     ) -> Result<HashSet<(TopicId, PartitionId)>, Refusal> {
@@ -456,12 +489,13 @@ impl Controller {
             self.skip_producer_ids().await.map_err(|error| storage_refusal(&error))?;
         }
         self.checkpoint_adopted(&applied).await;
-        let lost = applied.failed.into_iter().map(|(topic, partition, reason)| {
+        let mut failed_partitions = HashSet::new();
+        for (topic, partition, reason) in applied.failed {
             let name = self.name_of(topic);
             logger::error!("partition {name}-{partition} is offline: {reason}");
-            (topic, partition)
-        });
-        Ok(lost.collect())
+            failed_partitions.insert((topic, partition));
+        }
+        Ok(failed_partitions)
     }
 
     async fn producer_ids(&mut self) -> Result<ProducerIdBlock, Refusal> {
@@ -470,65 +504,72 @@ impl Controller {
         Ok(block)
     }
 
-    /// Logs may know ids that the metadata log does not: it has lost records, or they are another
-    /// cluster's. Given again, such ids would have new batches taken for duplicates. How far it
-    /// skips is random, because that cluster may have skipped too.
+    /// Skips a large range of producer ids. Partition logs may contain ids that the metadata log
+    /// does not know, because it has lost records or because the logs come from another cluster. If
+    /// such an id were given out again, new batches would be taken for duplicates. The distance is
+    /// random, because that other cluster may have skipped too.
     async fn skip_producer_ids(&mut self) -> Result<(), MetadataError> {
         let blocks = SKIPPED_BLOCKS_MIN + nonce().cast_signed().rem_euclid(SKIPPED_BLOCKS_MIN);
         let next = self.log.image().next_producer_id();
         self.reserve_producer_ids(next.saturating_add(blocks * PRODUCER_ID_BLOCK)).await?;
-        let at_hand = self.broker.shared.producer_ids.lock();
-        *at_hand.expect("nobody panics with it") = ProducerIdBlock::default();
+        let mut current_block =
+            self.broker.shared.producer_ids.lock().expect("nobody panics with it");
+        *current_block = ProducerIdBlock::default();
         Ok(())
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {
         let broker = self.broker.shared.node;
         let next = ProducerId(end);
-        self.log.write(&[vec![MetadataRecord::ProducerIds { broker, broker_epoch: 0, next }]]).await
+        let record = MetadataRecord::ProducerIds { broker, broker_epoch: 0, next };
+        self.log.write(&[vec![record]]).await
     }
 
-    /// Has all shards follow the image.
+    /// Has all shards apply the current image. Returns `None` if a shard has stopped.
     async fn publish(&mut self) -> Option<Applied> {
-        let spreading = spread(Arc::new(self.log.next_version()), self.shards.clone());
-        self.await_shards(spreading).await
+        let image = Arc::new(self.log.next_version());
+        let sending = send_to_shards(image, self.shards.clone());
+        self.await_shards(sending).await
     }
 
-    /// One of them may hang, and producers of the others still need their ids.
+    /// Waits for `work`, and gives out producer ids meanwhile: one shard may hang, and the
+    /// producers of the others still need their ids. All other commands are deferred.
     async fn await_shards<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
-            let listens = self.deferred.len() < DEFERRED_MAX;
-            let order = tokio::select! {
+            let may_defer = self.deferred.len() < DEFERRED_MAX;
+            let command = tokio::select! {
                 biased;
                 done = &mut work => return done,
-                Some(order) = self.inbox.receive(), if listens => order,
+                Some(command) = self.inbox.receive(), if may_defer => command,
             };
-            match order {
+            match command {
                 ControllerCommand::ProducerIds { response } => {
-                    drop(response.send(self.producer_ids().await))
+                    let block = self.producer_ids().await;
+                    drop(response.send(block));
                 }
-                change => self.deferred.push_back(change),
+                other => self.deferred.push_back(other),
             }
         }
     }
 
-    fn records_of(&self, new: &NewTopic, id: TopicId) -> Vec<MetadataRecord> {
-        let name = new.name.clone();
-        let mut records = vec![MetadataRecord::Topic { name: name.clone(), topic_id: id }];
-        let partitions = (0..new.partitions).map(PartitionId);
-        records.extend(
-            partitions.map(|it| self.broker.shared.partition_record((id, it), LeaderEpoch(0))),
-        );
-        records.extend(new.overrides.iter().map(|(key, value)| MetadataRecord::Config {
-            resource: ConfigResource::Topic(name.clone()),
-            name: key.clone(),
-            value: Some(value.clone()),
-        }));
+    /// The records that create a topic with its partitions and configs.
+    fn records_of(&self, topic: &NewTopic, id: TopicId) -> Vec<MetadataRecord> {
+        let mut records = vec![MetadataRecord::Topic { name: topic.name.clone(), topic_id: id }];
+        for number in (0..topic.partitions).map(PartitionId) {
+            records.push(self.broker.shared.partition_record((id, number), LeaderEpoch(0)));
+        }
+        for (key, value) in &topic.overrides {
+            records.push(MetadataRecord::Config {
+                resource: ConfigResource::Topic(topic.name.clone()),
+                name: key.clone(),
+                value: Some(value.clone()),
+            });
+        }
         records
     }
 
-    /// Work on files, which shard 0 must not wait for.
+    /// Runs file work on another thread, so that shard 0 does not block.
     async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared, &Image) -> T + Send + 'static,
@@ -538,20 +579,23 @@ impl Controller {
         self.broker.engine.spawn_blocking(move || work(&shared, &image)).await
     }
 
-    /// Checkpoints go by name: after a crash a new topic would begin where its namesake did.
-    async fn forget_recreated(&mut self, wanted: &[NewTopic]) -> Result<(), Refusal> {
-        if self.stale.len() < STALE_NAMES_MAX
-            && !wanted.iter().any(|new| self.stale.contains(new.name.as_str()))
-        {
-            return Ok(());
+    /// Rewrites the checkpoint files if they may still contain a deleted topic with one of these
+    /// names. Their entries go by name, so after a crash the new topic would get the old one's
+    /// offsets.
+    async fn checkpoint_if_recreated(&mut self, topics: &[NewTopic]) -> Result<(), Refusal> {
+        let is_recreated =
+            topics.iter().any(|topic| self.stale_names.contains(topic.name.as_str()));
+        if is_recreated || STALE_NAMES_MAX <= self.stale_names.len() {
+            self.checkpoint().await?;
         }
-        self.checkpoint().await
+        Ok(())
     }
 
-    /// Keeps a recovery from finding the producers that adopted logs have forgotten.
+    /// Writes the checkpoints after logs were adopted, so that a recovery does not find the
+    /// producers that those logs have forgotten.
     async fn checkpoint_adopted(&mut self, applied: &Applied) {
         if !applied.adopting.is_empty() {
-            // The partitions serve either way; the next periodic checkpoint tells of a failure.
+            // The partitions serve either way, and the next periodic checkpoint reports a failure.
             let _ = self.checkpoint().await;
         }
     }
@@ -562,11 +606,9 @@ impl Controller {
         let shared = broker.shared.clone();
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
         let writing = broker.engine.spawn_blocking(write);
-        let written = self.await_shards(writing).await;
-        written
-            .ok_or_else(stopping)?
-            .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))?;
-        self.stale.clear();
+        let written = self.await_shards(writing).await.ok_or_else(stopping)?;
+        written.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
+        self.stale_names.clear();
         Ok(())
     }
 
@@ -578,35 +620,44 @@ impl Controller {
     }
 }
 
-/// Sends the image to all shards and gathers how they followed; `None` when one has stopped.
-async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option<Applied> {
-    let mut all = Applied::default();
+/// Sends both phases of the image to all shards, and merges their results. Returns `None` if a
+/// shard has stopped.
+async fn send_to_shards(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option<Applied> {
+    let mut merged = Applied::default();
     for phase in [Phase::Prepare, Phase::Show] {
         let mut responses = Vec::with_capacity(shards.len());
         for shard in &shards {
-            let (response, answered) = oneshot::channel();
-            shard
-                .send(ShardCommand::Publish { image: image.clone(), phase, response })
-                .await
-                .ok()?;
-            responses.push(answered);
+            let (response, receiver) = oneshot::channel();
+            let command = ShardCommand::Publish { image: image.clone(), phase, response };
+            shard.send(command).await.ok()?;
+            responses.push(receiver);
         }
-        for answered in responses {
-            let applied = answered.await.ok()?;
-            all.epochs.extend(applied.epochs);
-            all.failed.extend(applied.failed);
-            all.adopting.extend(applied.adopting);
+        for receiver in responses {
+            let applied = receiver.await.ok()?;
+            merged.epochs.extend(applied.epochs);
+            merged.failed.extend(applied.failed);
+            merged.adopting.extend(applied.adopting);
         }
     }
-    Some(all)
+    Some(merged)
 }
 
-/// Clients that ask for a topic again and again must not use up the reserve, by records that make
-/// it and take it back.
-fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
-    let is_refused = match new.name.is_internal() {
-        true => shared.log_dir().reserve.is_spent(Need::Serving),
-        false => !shared.log_dir().reserve.take_back(),
+/// Checks a new topic, and frees the names of its folders.
+fn admit_topic(shared: &Shared, image: &Image, topic: &NewTopic) -> Result<Arrival, Refusal> {
+    new_topics::admit(topic, image, &shared.config)?;
+    refuse_on_full_disk(shared, topic)?;
+    leftovers::make_room(shared, image, &topic.name, topic.partitions)
+        .map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
+}
+
+/// Refuses a topic before anything is written. Otherwise clients that ask for it again and again
+/// would use up the disk reserve with the records that create the topic and take it back.
+fn refuse_on_full_disk(shared: &Shared, topic: &NewTopic) -> Result<(), Refusal> {
+    let reserve = &shared.log_dir().reserve;
+    let is_refused = if topic.name.is_internal() {
+        reserve.is_spent(Need::Serving)
+    } else {
+        !reserve.take_back()
     };
     if is_refused {
         let message = "no space left on the device; free some, or give up records: delete a topic \
@@ -616,7 +667,7 @@ fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The block of producer ids that begins here.
+/// The block of producer ids that begins at `next`.
 fn block_at(next: i64) -> Result<ProducerIdBlock, Refusal> {
     match next.checked_add(PRODUCER_ID_BLOCK) {
         Some(end) => Ok(ProducerIdBlock { next, end }),
@@ -627,6 +678,7 @@ fn block_at(next: i64) -> Result<ProducerIdBlock, Refusal> {
     }
 }
 
+/// Logs a failure of the metadata log, and turns it into a refusal for the client.
 fn storage_refusal(error: &MetadataError) -> Refusal {
     logger::error!("{error}");
     Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
@@ -643,9 +695,9 @@ mod tests {
     #[test]
     fn producer_ids_end_with_a_refusal() {
         let last = i64::MAX - PRODUCER_ID_BLOCK;
-        assert_eq!(block_at(0).map(|it| (it.next, it.end)), Ok((0, PRODUCER_ID_BLOCK)));
-        assert_eq!(block_at(last).map(|it| (it.next, it.end)), Ok((last, i64::MAX)));
-        let refusal = block_at(last + 1).map(|it| it.end).expect_err("there are no more");
+        assert_eq!(block_at(0).map(|block| (block.next, block.end)), Ok((0, PRODUCER_ID_BLOCK)));
+        assert_eq!(block_at(last).map(|block| (block.next, block.end)), Ok((last, i64::MAX)));
+        let refusal = block_at(last + 1).map(|block| block.end).expect_err("there are no more");
         assert_eq!(refusal.code, ErrorCode::UnknownServerError);
     }
 }

@@ -1,4 +1,4 @@
-//! Looks at partitions' folders and retires them, in both modes.
+//! Inspects and retires partitions' folders, in a standalone server and in a cluster.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,30 +13,34 @@ use crate::internals::EngineInternals;
 use crate::shard::{EngineError, Partition};
 use crate::units::TopicId;
 
-/// Looks into a folder; `None` only if there is no such folder. Blocks.
-pub(super) fn look(folder: &Path) -> Result<Option<PartitionFolder>, DirectoryError> {
+/// Inspects a folder. Returns `None` only if there is no such folder. This blocks.
+pub(super) fn inspect(folder: &Path) -> Result<Option<PartitionFolder>, DirectoryError> {
     match look_into(folder) {
+        Ok(content) => Ok(Some(content)),
         Err(error) if error.is_not_found() => Ok(None),
-        // A folder that can't be looked into now may be full of somebody's records.
-        found => found.map(Some),
+        // A folder that cannot be read now may be full of somebody's records.
+        Err(error) => Err(error),
     }
 }
 
 /// Names the first folder and counts the others, for a log line.
 pub(super) fn summary(folders: &[PathBuf]) -> Option<String> {
-    let (first, more) = folders.split_first()?;
-    let more = if more.is_empty() { String::new() } else { format!(", and {} more", more.len()) };
-    Some(format!("{}{more}", first.display()))
+    let (first, others) = folders.split_first()?;
+    match others.len() {
+        0 => Some(first.display().to_string()),
+        count => Some(format!("{}, and {count} more", first.display())),
+    }
 }
 
 /// Closes an open partition and gives its folder the `-delete` name.
 pub(super) async fn retire(
     broker: &BrokerShard,
     key: &PartitionKey,
-    open: &Partition,
+    partition: &Partition,
 ) -> Result<(), EngineError> {
-    let directory = broker.shared.log_dir_of(&key.0, key.1).path().into();
-    open.retire(Place { directory, name: deleted_name(key).into() }).await
+    let (name, number) = key;
+    let directory = broker.shared.log_dir_of(name, *number).path().into();
+    partition.retire(Place { directory, name: deleted_name(key).into() }).await
 }
 
 /// Renames or removes the folder of a partition that is not open, then refills the reserve.
@@ -47,7 +51,8 @@ pub(super) async fn discard(
 ) -> io::Result<()> {
     let shared = broker.shared.clone();
     let discard = move || {
-        let log_dir = shared.log_dir_of(&key.0, key.1);
+        let (name, number) = &key;
+        let log_dir = shared.log_dir_of(name, *number);
         let discarded = deletion::discard(log_dir.path(), &key, topic);
         log_dir.reserve.take_back();
         discarded

@@ -1,16 +1,19 @@
-//! What lies in the places of partitions, and what the metadata knows no more, or never did.
+//! Deals with folders that have a partition's name, but belong to a topic that the metadata no
+//! longer knows, or never knew. This is for a standalone server.
 //!
 //! No records are deleted here. A deletion that a crash cut short looks just like a deleted topic
-//! that somebody has restored from a backup: both are named and left alone, whatever it costs in
-//! space. When a topic needs the place, the directory gets Kafka's `-stray` name.
+//! that somebody has restored from a backup, so both are logged and left alone, whatever that costs
+//! in space. When a topic needs the folder's name, the folder gets Kafka's `-stray` name.
 
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::broker::control::folders;
 use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::files::directory::{
-    PartitionFolder, PartitionKey, folder_in, is_of_topic, look_into, name_aside, warn_left_alone,
+    DirectoryError, PartitionFolder, PartitionKey, folder_in, is_of_topic, look_into, name_aside,
+    warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -25,32 +28,64 @@ use crate::units::{PartitionId, TopicId};
 /// The configs with which a topic keeps the records that it takes over, whatever the defaults are.
 const KEEPING_CONFIGS: &str = "retention.ms=-1, retention.bytes=-1 and cleanup.policy=delete";
 
-/// What to do with a partition that should be on this shard.
+/// The way in which a partition comes onto its shard, given the content of its folder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
-    /// Nothing of it is there, or only what a kill in the middle of its creation left.
+    /// The log is created. The folder is missing, or has only what a kill in the middle of its
+    /// creation has left.
     Create,
-    /// Open what is there.
+    /// The log in the folder is opened.
     Open,
-    /// Records without a topic id are there, and become the topic's. What checkpoints and the clean
-    /// marker say is not about them.
+    /// The folder has records without a topic id, which become the topic's. The checkpoints and the
+    /// clean marker do not apply to them.
     Adopt,
 }
 
-/// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
+/// The reason why a partition cannot use the folder of its name.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FolderError {
+    #[error(transparent)]
+    Unreadable(#[from] DirectoryError),
+    #[error("its records are in {actual:?}: rename that to {expected:?}")]
+    Renamed { actual: PathBuf, expected: PathBuf },
+    #[error(
+        "{0:?} is empty of segments: mount its disk, or remove it to begin anew without its records"
+    )]
+    Empty(PathBuf),
+    #[error("{folder:?} is the same directory as {other:?}")]
+    SameDirectory { folder: PathBuf, other: PathBuf },
+    #[error("{folder:?} belongs to another topic; move it away ({error})")]
+    NotMovedAside { folder: PathBuf, error: io::Error },
+}
+
+impl From<FolderError> for LoadFailure {
+    fn from(error: FolderError) -> LoadFailure {
+        LoadFailure::Failed(error.to_string())
+    }
+}
+
+/// Logs the folders that belong to no topic, and deletes the empty folders of deleted topics. This
+/// runs at the start.
 pub fn reconcile(shared: &Shared, image: &Image) {
     let mut foreign = Vec::new();
-    let mut unread = Vec::new();
+    let mut unreadable = Vec::new();
     for key in shared.log_dir().startup_state().names.iter().filter(|key| !is_in_use(image, key)) {
-        match look_into(&place(shared, key)) {
-            Ok(it) if is_over(it, image) && put_aside(shared, image, key, it).is_ok() => {}
-            Ok(_) => {
-                foreign.push(format!("{}: no topic of this broker", place(shared, key).display()))
+        let path = folder_path(shared, key);
+        let folder = match look_into(&path) {
+            Ok(folder) => folder,
+            Err(error) => {
+                unreadable.push(error.to_string());
+                continue;
             }
-            Err(error) => unread.push(error.to_string()),
+        };
+        let is_deleted =
+            is_disposable(folder, image) && put_aside(shared, image, key, folder).is_ok();
+        if !is_deleted {
+            foreign.push(format!("{}: no topic of this broker", path.display()));
         }
     }
-    warn_left_alone(&unread);
+
+    warn_left_alone(&unreadable);
     warn_left_alone(&foreign);
     if !foreign.is_empty() {
         logger::warn!(
@@ -62,150 +97,185 @@ pub fn reconcile(shared: &Shared, image: &Image) {
     }
 }
 
-/// Before the ids of deleted topics are forgotten: deletes their empty directories, which
-/// partitions leave that were never opened. One that stays counts as another topic's from then on.
+/// Deletes the empty folders of deleted topics, which remain of partitions that were never opened.
+/// Call this before the ids of those topics are forgotten: from then on such a folder counts as
+/// another topic's.
 pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
-    let entries = fs::read_dir(shared.log_dir().path()).into_iter().flatten().flatten();
-    let named = entries.filter_map(|it| PartitionDirectory::parse(it.file_name().to_str()?).ok());
-    let live = named.filter(|it| it.state == DirectoryState::Live);
-    for key in live.map(|it| (it.topic, it.partition)).filter(|key| !is_in_use(image, key)) {
-        if let Ok(Some(found)) = folders::look(&place(shared, &key))
-            && is_over(found, image)
-            && let Err(reason) = put_aside(shared, image, &key, found)
+    let Ok(entries) = fs::read_dir(shared.log_dir().path()) else { return };
+    for entry in entries.flatten() {
+        let file_name = entry.file_name();
+        let Some(name) = file_name.to_str() else { continue };
+        let Ok(parsed) = PartitionDirectory::parse(name) else { continue };
+        let key = (parsed.topic, parsed.partition);
+        if parsed.state != DirectoryState::Live || is_in_use(image, &key) {
+            continue;
+        }
+        if let Ok(Some(folder)) = folders::inspect(&folder_path(shared, &key))
+            && is_disposable(folder, image)
+            && let Err(error) = put_aside(shared, image, &key, folder)
         {
-            logger::warn!("{reason}");
+            logger::warn!("{error}");
         }
     }
 }
 
-/// Frees the places of a topic that is about to be made, so that it is refused before anything is
-/// written where that can't be done: a client may ask many times a second. Returns whether it
-/// will adopt records.
+/// Frees the folder names of a topic that is about to be made. If that fails, the topic is refused
+/// before anything is written, which matters because a client may ask many times a second.
+///
+/// Returns [`Arrival::Adopt`] if any partition will adopt records, and otherwise
+/// [`Arrival::Create`].
 pub(crate) fn make_room(
     shared: &Shared,
     image: &Image,
     name: &TopicName,
     partitions: u32,
-) -> Result<bool, String> {
+) -> Result<Arrival, FolderError> {
     let mut strays = Vec::new();
-    let mut adopts = false;
-    let made = (0..partitions).try_for_each(|number| {
-        let key = (name.clone(), PartitionId(number));
-        match folders::look(&place(shared, &key)).map_err(|it| it.to_string())? {
-            Some(PartitionFolder { topic_id: None, has_records }) => adopts |= has_records,
-            Some(other) => strays.extend(put_aside(shared, image, &key, other)?),
-            None => {}
+    let mut free_names = || {
+        let mut arrival = Arrival::Create;
+        for number in 0..partitions {
+            let key = (name.clone(), PartitionId(number));
+            let Some(folder) = folders::inspect(&folder_path(shared, &key))? else { continue };
+            if folder.topic_id.is_some() {
+                let stray = put_aside(shared, image, &key, folder)?;
+                strays.extend(stray);
+            } else if folder.has_records {
+                arrival = Arrival::Adopt;
+            }
         }
-        Ok(())
-    });
-    tell_strays(&strays);
-    made.map(|()| adopts)
+        Ok(arrival)
+    };
+    let outcome = free_names();
+    // The folders that were moved are logged after a failure too.
+    log_strays(&strays);
+    outcome
 }
 
-/// Decides by what lies in the partition's place; `Err` says why the partition stays offline.
+/// Decides by the content of the partition's folder. `is_old` says that the metadata had the
+/// partition at the start. An error is the reason why the partition stays offline.
 pub(crate) fn arrival(
     shared: &Shared,
     image: &Image,
     key: &PartitionKey,
     topic: TopicId,
-    is_start: bool,
+    is_old: bool,
 ) -> Result<Arrival, LoadFailure> {
-    // Spares the listing, which recovery makes anyway.
-    let own = PartitionFolder { topic_id: Some(topic), has_records: true };
-    let is_own = is_of_topic(&place(shared, key), topic);
-    let found = if is_own { Some(own) } else { folders::look(&place(shared, key))? };
-    match found {
+    let path = folder_path(shared, key);
+    // Reading only the topic id spares a listing of the folder, which recovery makes anyway.
+    let folder = if is_of_topic(&path, topic) {
+        Some(PartitionFolder { topic_id: Some(topic), has_records: true })
+    } else {
+        folders::inspect(&path)?
+    };
+    match folder {
         Some(PartitionFolder { topic_id: Some(id), .. }) if id == topic => {
-            Ok(refuse_second_name(shared, key, topic).map(|()| Arrival::Open)?)
-        }
-        Some(other @ PartitionFolder { topic_id: Some(_), .. }) => {
-            tell_strays(put_aside(shared, image, key, other)?.as_slice());
-            Ok(Arrival::Create)
-        }
-        // Opening names what is wrong with the file; the checkpoints hold once it is mended.
-        Some(PartitionFolder { topic_id: None, has_records: true })
-            if is_start && fs::exists(place(shared, key).join(partition_metadata::FILE_NAME)) =>
-        {
+            refuse_second_name(shared, key, topic)?;
             Ok(Arrival::Open)
         }
-        Some(PartitionFolder { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
-        _ if is_start => Ok(refuse_mislaid(shared, key, topic).map(|()| Arrival::Create)?),
-        _ => Ok(Arrival::Create),
+        Some(foreign @ PartitionFolder { topic_id: Some(_), .. }) => {
+            let stray = put_aside(shared, image, key, foreign)?;
+            log_strays(stray.as_slice());
+            Ok(Arrival::Create)
+        }
+        Some(PartitionFolder { topic_id: None, has_records: true }) => {
+            // If the file with the topic id exists, it is damaged. Opening then reports what is
+            // wrong with it, and the checkpoints still apply once it is mended.
+            let has_damaged_id = is_old && fs::exists(path.join(partition_metadata::FILE_NAME));
+            Ok(if has_damaged_id { Arrival::Open } else { Arrival::Adopt })
+        }
+        Some(PartitionFolder { topic_id: None, has_records: false }) | None => {
+            if is_old {
+                refuse_mislaid(shared, key, topic)?;
+            }
+            Ok(Arrival::Create)
+        }
     }
 }
 
 /// A partition whose directory was renamed, or whose disk is not mounted, must not begin anew.
-fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
-    let own = place(shared, key);
-    let is_it = |(other, found): &(&PartitionKey, &PartitionFolder)| {
-        other.1 == key.1 && found.topic_id == Some(topic)
-    };
-    if let Some((other, _)) =
-        shared.log_dir().startup_state().found(shared.log_dir().path()).iter().find(is_it)
-    {
-        let other = place(shared, other);
-        return Err(format!("its records are in {other:?}: rename that to {own:?}"));
+fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), FolderError> {
+    let (name, number) = key;
+    let path = folder_path(shared, key);
+    let log_dir = shared.log_dir();
+    let startup_state = log_dir.startup_state();
+    for (other_key, folder) in startup_state.found(log_dir.path()) {
+        let (_, other_number) = other_key;
+        if other_number == number && folder.topic_id == Some(topic) {
+            let actual = folder_path(shared, other_key);
+            return Err(FolderError::Renamed { actual, expected: path });
+        }
     }
-    let is_empty = list_directory(&own).is_ok_and(|listed| is_bare(&listed));
-    if !is_empty || shared.log_dir().startup_state().checkpoints.recovery_point(key).is_none() {
+
+    let is_empty = list_directory(&path).is_ok_and(|listing| is_bare(&listing));
+    if !is_empty || startup_state.checkpoints.recovery_point(key).is_none() {
         return Ok(());
     }
     // The checkpoint may be that of a deleted topic of the same name.
-    let prefix = format!("{}-{}.", key.0, key.1);
-    let deleted = shared.log_dir().root.deleted_partitions().map_err(|error| error.to_string())?;
-    match deleted.iter().any(|name| name.starts_with(&prefix)) {
-        true => Ok(()),
-        false => Err(format!(
-            "{own:?} is empty of segments: mount its disk, or remove it to begin anew \
-                         without its records"
-        )),
-    }
-}
-
-/// Two logs on one directory would write over each other.
-fn refuse_second_name(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
-    let own = place(shared, key);
-    if !fs::is_symlink(&own) {
+    let prefix = format!("{name}-{number}.");
+    let deleted = log_dir.root.deleted_partitions()?;
+    if deleted.iter().any(|deleted_name| deleted_name.starts_with(&prefix)) {
         return Ok(());
     }
-    let siblings = shared
-        .log_dir()
-        .startup_state()
-        .found(shared.log_dir().path())
-        .iter()
-        .filter(|(it, found)| it.0 == key.0 && it.1 != key.1 && found.topic_id == Some(topic));
-    siblings.into_iter().try_for_each(|(other, _)| refuse_same(&own, &place(shared, other)))
+    Err(FolderError::Empty(path))
 }
 
-fn refuse_same(one: &Path, other: &Path) -> Result<(), String> {
-    let inode = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-    match inode(one).is_some_and(|one| Some(one) == inode(other)) {
-        true => Err(format!("{one:?} is the same directory as {other:?}")),
-        false => Ok(()),
+/// Refuses a symbolic link to the folder of another partition of the topic. Two logs in one
+/// directory would overwrite each other.
+fn refuse_second_name(
+    shared: &Shared,
+    key: &PartitionKey,
+    topic: TopicId,
+) -> Result<(), FolderError> {
+    let (name, number) = key;
+    let path = folder_path(shared, key);
+    if !fs::is_symlink(&path) {
+        return Ok(());
     }
+    let log_dir = shared.log_dir();
+    for (other_key, folder) in log_dir.startup_state().found(log_dir.path()) {
+        let (other_name, other_number) = other_key;
+        if other_name == name && other_number != number && folder.topic_id == Some(topic) {
+            refuse_same(&path, &folder_path(shared, other_key))?;
+        }
+    }
+    Ok(())
 }
 
-/// Gives another topic's directory its `-stray` name, or deletes one that is of no use to anybody.
-/// The making of the partition syncs the name.
+/// Fails if two paths lead to the same directory.
+fn refuse_same(folder: &Path, other: &Path) -> Result<(), FolderError> {
+    let inode_of = |path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    let inode = inode_of(folder);
+    if inode.is_some() && inode == inode_of(other) {
+        return Err(FolderError::SameDirectory { folder: folder.into(), other: other.into() });
+    }
+    Ok(())
+}
+
+/// Gives another topic's folder the `-stray` name, and returns the new path. A folder that
+/// [`is_disposable`] gets the `-delete` name instead. The rename is synced when the partition is
+/// made.
 fn put_aside(
     shared: &Shared,
     image: &Image,
     key: &PartitionKey,
-    found: PartitionFolder,
-) -> Result<Option<PathBuf>, String> {
-    let from = place(shared, key);
-    if let Some(living) = found.topic_id.and_then(|id| image.topic_by_id(id)) {
-        // That topic may not be open yet, and has to learn where its records were.
+    folder: PartitionFolder,
+) -> Result<Option<PathBuf>, FolderError> {
+    let from = folder_path(shared, key);
+    if let Some(owner) = folder.topic_id.and_then(|id| image.topic_by_id(id)) {
+        // The owner may not be open yet, and has to learn where its records were. This call caches
+        // the content of all folders before the rename.
         shared.log_dir().startup_state().found(shared.log_dir().path());
         // A file system that ignores case shows a topic's directory under other names, too.
-        refuse_same(&from, &place(shared, &(living.name.clone(), key.1)))?;
+        let (_, number) = key;
+        refuse_same(&from, &folder_path(shared, &(owner.name.clone(), *number)))?;
     }
-    let is_stray = !is_over(found, image);
+
+    let is_stray = !is_disposable(folder, image);
     let state = if is_stray { DirectoryState::Stray } else { DirectoryState::Deleted };
     let to = from.with_file_name(name_aside(key, state));
     match fs::rename(&from, &to) {
         Ok(()) => Ok(is_stray.then_some(to)),
-        Err(error) => Err(format!("{from:?} belongs to another topic; move it away ({error})")),
+        Err(error) => Err(FolderError::NotMovedAside { folder: from, error }),
     }
 }
 
@@ -214,11 +284,12 @@ fn is_in_use(image: &Image, (name, partition): &PartitionKey) -> bool {
     *name == TopicName::cluster_metadata() || partition.0 < count
 }
 
-fn is_over(found: PartitionFolder, image: &Image) -> bool {
-    !found.has_records && found.topic_id.is_some_and(|id| image.was_deleted(id))
+/// Whether a folder has no records and belongs to a deleted topic.
+fn is_disposable(folder: PartitionFolder, image: &Image) -> bool {
+    !folder.has_records && folder.topic_id.is_some_and(|id| image.was_deleted(id))
 }
 
-fn tell_strays(strays: &[PathBuf]) {
+fn log_strays(strays: &[PathBuf]) {
     let Some(strays) = folders::summary(strays) else { return };
     logger::warn!(
         "another topic's directory was in the way and is now {strays}. To take its records over: \
@@ -227,6 +298,7 @@ fn tell_strays(strays: &[PathBuf]) {
     );
 }
 
-fn place(shared: &Shared, key: &PartitionKey) -> PathBuf {
-    folder_in(shared.log_dir_of(&key.0, key.1).path(), key)
+fn folder_path(shared: &Shared, key: &PartitionKey) -> PathBuf {
+    let (name, number) = key;
+    folder_in(shared.log_dir_of(name, *number).path(), key)
 }

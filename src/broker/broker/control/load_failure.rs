@@ -5,36 +5,36 @@ use crate::disk::{DiskError, errors};
 use crate::log::OpenError;
 use crate::shard::EngineError;
 
-/// Why it is not there.
+/// The reason why a partition is not open.
 pub enum LoadFailure {
-    /// The broker is being stopped; the next start finds it as this one did.
+    /// The broker is being stopped. The next start finds the partition as this start did.
     Stopped,
-    /// Space or descriptors have run out, and it is tried again.
+    /// Space or file descriptors have run out. The partition is tried again.
     Shortage(DiskError, String),
-    /// It stays offline.
+    /// The partition stays offline.
     Failed(String),
 }
 
 impl LoadFailure {
-    /// The failure with this reason, given what the disk has said.
+    /// Classifies a failure by the disk's error, if there is one.
     pub fn new(error: Option<DiskError>, reason: String) -> LoadFailure {
-        match error.filter(|it| it.is_shortage()) {
-            Some(error) => LoadFailure::Shortage(error, reason),
-            None => LoadFailure::Failed(reason),
+        match error {
+            Some(error) if error.is_shortage() => LoadFailure::Shortage(error, reason),
+            Some(_) | None => LoadFailure::Failed(reason),
         }
     }
 }
 
 impl From<EngineError> for LoadFailure {
     fn from(error: EngineError) -> LoadFailure {
-        let of_disk = match &error {
+        let disk_error = match &error {
             EngineError::Disk { error, .. } | EngineError::Open(OpenError::Disk { error, .. }) => {
                 Some(*error)
             }
             EngineError::Directory { error, .. } => errors::of_io(error),
             _ => None,
         };
-        LoadFailure::new(of_disk, error.to_string())
+        LoadFailure::new(disk_error, error.to_string())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Opens or makes a partition's log on another thread, and hands it to its shard.
 //!
-//! These steps are the same in both modes. `standalone_loader` and `replica_loader` decide which
-//! folder is the partition's own, and how to deal with damage.
+//! These steps are the same in a standalone server and in a cluster. `standalone_loader` and
+//! `replica_loader` decide which folder is the partition's own, and how to deal with damage.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,8 +46,9 @@ pub(super) struct Recovered {
     pub has_failed_write: bool,
 }
 
-/// Runs `attempt`. With `may_borrow` it is repeated while it lacks space and the reserve gives up
-/// another piece. Its argument says whether that has happened.
+/// Runs `attempt`. With `may_borrow`, it is repeated for as long as it lacks space and the disk
+/// reserve can release another piece. The argument of `attempt` says whether the reserve has
+/// released any.
 pub(super) async fn with_reserve<T>(
     log_dir: &LogDir,
     may_borrow: bool,
@@ -56,9 +57,10 @@ pub(super) async fn with_reserve<T>(
     let mut loan = log_dir.reserve.loan(Need::Serving, "the opening of a partition");
     let mut has_borrowed = false;
     loop {
-        match attempt(has_borrowed).await {
-            Err(LoadFailure::Shortage(DiskError::NoSpace, _)) if may_borrow && loan.extend() => {}
-            loaded => return loaded,
+        let outcome = attempt(has_borrowed).await;
+        let lacks_space = matches!(outcome, Err(LoadFailure::Shortage(DiskError::NoSpace, _)));
+        if !lacks_space || !may_borrow || !loan.extend() {
+            return outcome;
         }
         has_borrowed = true;
     }
@@ -77,13 +79,16 @@ pub(super) async fn load<T: Send + 'static>(
     if past == Past::OfLastRun && broker.shared.is_stopping.load(Ordering::Relaxed) {
         return Err(LoadFailure::Stopped);
     }
-    // Only a replica can have had a former log.
+    // A replica may have had an earlier log in this run. The commit journal must first be done with
+    // that log's batches.
     let journaled = broker.replicas.journaled.borrow().get(&(topic.id, partition)).copied();
     if let Some(record) = journaled
         && !broker.engine.await_record(record).await
     {
-        return Err("the commit journal still has batches of its former log".to_owned().into());
+        let reason = "the commit journal still has batches of its former log";
+        return Err(LoadFailure::Failed(reason.to_owned()));
     }
+
     let spec = PartitionSpec {
         topic: topic.name.clone(),
         partition,
@@ -94,8 +99,11 @@ pub(super) async fn load<T: Send + 'static>(
     let name = PartitionName { topic: topic.id, partition };
     let key = (topic.name.clone(), partition);
     let loader = LogLoader { shared: broker.shared.clone(), key, name, past };
-    let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);
-    let workers = makers.unwrap_or(&broker.engine.core().workers);
+    // New partitions are made on threads of low priority, if there are any.
+    let workers = match &broker.openings.makers {
+        Some(makers) if past == Past::New => makers,
+        Some(_) | None => &broker.engine.core().workers,
+    };
     broker.engine.bring(spec, workers, |disk, spec| work(loader, disk, spec)).await
 }
 
@@ -112,7 +120,8 @@ pub(super) fn activate(broker: &BrokerShard, topic: &Topic, partition: &Partitio
 
 impl LogLoader {
     pub fn log_dir(&self) -> &LogDir {
-        self.shared.log_dir_of(&self.key.0, self.key.1)
+        let (topic, number) = &self.key;
+        self.shared.log_dir_of(topic, *number)
     }
 
     pub fn state(&self) -> &StartupState {
@@ -121,8 +130,10 @@ impl LogLoader {
 
     /// Fails for a folder that lacks records which are in Kafka's remote storage.
     pub fn refuse_tiered(&self, configs: &Overrides) -> Result<(), LoadFailure> {
-        let remote = remote_records(self.log_dir(), &self.key, configs)?;
-        remote.map_or(Ok(()), |it| Err(it.to_string().into()))
+        match remote_records(self.log_dir(), &self.key, configs)? {
+            Some(records) => Err(LoadFailure::Failed(records.to_string())),
+            None => Ok(()),
+        }
     }
 
     /// Removes the partition's offsets beyond `end` from the checkpoint files.
@@ -130,7 +141,8 @@ impl LogLoader {
         Ok(self.state().checkpoints.cut(&self.log_dir().root, &self.key, end)?)
     }
 
-    /// Clears the folder's copy of the checkpointed offsets, when it begins anew or is adopted.
+    /// Clears the folder's copy of the checkpointed offsets. Call this when the log begins anew or
+    /// is adopted.
     pub fn forget_offset_copy(&self) {
         self.log_dir().root.copies.forget(&self.key, self.name.topic);
     }
@@ -141,7 +153,8 @@ impl LogLoader {
             self.cut_checkpoints(Offset(0))?;
         }
         let lines = self.state().checkpoints.lines(&self.key);
-        Ok((lines, self.log_dir().root.copies.confirm(&self.key, self.name.topic, lines)?))
+        let confirmed = self.log_dir().root.copies.confirm(&self.key, self.name.topic, lines)?;
+        Ok((lines, confirmed))
     }
 
     /// Makes the folder and the files of an empty log.
@@ -160,7 +173,7 @@ impl LogLoader {
         Ok(log)
     }
 
-    /// Opens the log in the folder. `options` adds the mode's handling of damage.
+    /// Opens the log in the folder. `options` adds the caller's handling of damage.
     pub fn recover<'a>(
         &self,
         disk: &mut dyn Disk,
@@ -178,10 +191,13 @@ impl LogLoader {
         let has_failed_write =
             !is_clean && writeback_errors::collect(&spec.directory, opening.recovery_point);
         let (mut log, report) = PartitionLog::open(disk, spec, options(opening), now())?;
-        log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
+
+        log.set_first_dirty(confirmed.first_dirty.filter(|offset| *offset <= report.log_end));
         let mismatches =
             confirmed.mismatches.into_iter().chain(self.log_dir().root.take_mismatches());
-        mismatches.for_each(|it| log.note_mismatch(it));
+        for mismatch in mismatches {
+            log.note_mismatch(mismatch);
+        }
         Ok(Recovered { log, report, opening, has_failed_write })
     }
 
@@ -191,9 +207,10 @@ impl LogLoader {
         disk: &mut PlainDisk,
         work: impl FnOnce(&mut dyn Disk) -> T,
     ) -> T {
-        match self.may_stop() {
-            true => work(&mut Interruptible(disk, &self.shared.is_stopping)),
-            false => work(disk),
+        if self.may_stop() {
+            work(&mut Interruptible(disk, &self.shared.is_stopping))
+        } else {
+            work(disk)
         }
     }
 
@@ -202,12 +219,14 @@ impl LogLoader {
         self.may_stop() && self.shared.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// A clean directory must not be left with a partition that is half open.
+    /// Whether a stop may interrupt this recovery. It may not after a clean stop, because a clean
+    /// directory must not be left with a partition that is half open.
     fn may_stop(&self) -> bool {
         self.past == Past::OfLastRun && !self.state().was_clean
     }
 }
 
+/// The records in remote storage that the partition's folder lacks, if there are any.
 pub(super) fn remote_records(
     log_dir: &LogDir,
     key: &PartitionKey,
@@ -217,8 +236,8 @@ pub(super) fn remote_records(
     tiered::remote_records(&folder, configs, log_dir.startup_state().checkpoints.lines(key))
 }
 
-/// Says what recovery found, when it found anything.
-pub(crate) fn tell(key: &PartitionKey, report: &RecoveryReport) {
+/// Logs a recovery's report, at a level that fits what it has found.
+pub(crate) fn log_recovery(key: &PartitionKey, report: &RecoveryReport) {
     let (topic, partition) = key;
     if let Some(first) = report.strangers.first() {
         let count = report.strangers.len();

@@ -1,7 +1,8 @@
 //! `__cluster_metadata-0`: the partition that keeps topics, ids and configs as KRaft records.
 //!
-//! An ordinary partition of shard 0's engine, always in the device mode. What belongs together is
-//! one batch, so that a crash leaves all of it or nothing. Snapshots take the place of its front.
+//! It is an ordinary partition of shard 0's engine, and always has the durability mode `device`.
+//! Records that belong together are in one batch, so that a crash leaves all of them or none.
+//! Snapshots replace the log's oldest segments.
 
 mod state;
 
@@ -21,7 +22,7 @@ use snapshots::Snapshots;
 pub use state::State;
 pub use state::settings_records;
 
-use crate::broker::control::log_loader::tell;
+use crate::broker::control::log_loader::log_recovery;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::metadata_segments;
 use crate::broker::metadata::image::{Image, ImageError};
@@ -52,13 +53,14 @@ use crate::logger;
 use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadError, now};
 use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 
-/// Largest batch of the metadata log: a topic of the most partitions with all its configs fits.
+/// The largest batch of the metadata log. A topic with the most partitions and all its configs
+/// fits.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 
 const PARTITION: PartitionId = PartitionId(0);
 const NAME: PartitionName = PartitionName { topic: CLUSTER_METADATA_ID, partition: PARTITION };
 
-/// Why the metadata can't be had.
+/// The errors of the metadata log.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
     /// The log can't be opened or made.
@@ -73,9 +75,9 @@ pub enum MetadataError {
     /// A batch whose records can't be read.
     #[error("{CLUSTER_METADATA}-0: the batch at offset {offset} is damaged: {error}")]
     Batch {
-        /// Its first offset.
+        /// The batch's first offset.
         offset: i64,
-        /// What is wrong with it.
+        /// The damage.
         error: String,
     },
     /// A record that this broker doesn't understand.
@@ -84,20 +86,20 @@ pub enum MetadataError {
          broker"
     )]
     Record {
-        /// Its offset.
+        /// The record's offset.
         offset: i64,
-        /// What is wrong with it.
+        /// The decoding error.
         error: KraftError,
     },
     /// A snapshot can't be read, or the segment after it can't be made.
     #[error("{}: {error}", .path.display())]
     Snapshot {
-        /// Which one.
+        /// The file or its folder.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// The front of the log is gone, and so is what it said.
+    /// The log's first records are gone, and no snapshot has their content.
     #[error(
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far{damaged}; \
          restore its .checkpoint files or the folder. An older folder takes back later changes, \
@@ -111,7 +113,7 @@ pub enum MetadataError {
         /// Names the snapshots that are damaged, as a part of the message.
         damaged: String,
     },
-    /// The log has other changes than those that a journal has; with advice.
+    /// The log and a commit journal contradict each other. The message includes advice.
     #[error("{0}")]
     Conflict(String),
     /// The directory can't be marked as in use.
@@ -122,26 +124,27 @@ pub enum MetadataError {
         "{CLUSTER_METADATA}-0: record {offset}: {error}; if some are lost, run `uringlog repair`"
     )]
     Image {
-        /// Its offset.
+        /// The record's offset.
         offset: i64,
-        /// What is wrong with it.
+        /// The contradiction.
         error: ImageError,
     },
 }
 
-/// The log, and what it says.
+/// The metadata log, and the state that its records describe.
 pub struct MetadataLog {
     partition: Partition,
-    /// What is durable.
+    /// The state after all durable records.
     state: State,
     snapshots: Snapshots,
     reserve: Arc<Reserve>,
 }
 
 impl MetadataLog {
-    /// Opens the log and replays it, or makes it. Says what opening it found. The clean marker
-    /// goes in between: a log that is refused leaves the directory as clean as it was, and from
-    /// the first write on a stop counts as a crash.
+    /// Opens and replays the log, or makes it. Also returns the report of its recovery. The clean
+    /// marker is removed after the replay and before the first write. So a log that is refused
+    /// leaves the directory as clean as it was, and from the first write on a stop counts as a
+    /// crash.
     ///
     /// # Errors
     /// [`MetadataError`].
@@ -150,108 +153,134 @@ impl MetadataLog {
         shared: &Arc<Shared>,
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
         refuse_conflict(shared)?;
-        let topic = TopicName::cluster_metadata();
         let settings = shared.config.metadata_log;
-        let key = (topic, PARTITION);
-        let spec = partition_spec(config(&settings));
-        let begin = || {
+        let key = (TopicName::cluster_metadata(), PARTITION);
+        let spec = partition_spec(log_config(&settings));
+        let mark_in_use = || {
             let shared = shared.clone();
             engine.spawn_blocking(move || shared.log_dir().root.begin())
         };
         let last_run = shared.log_dir().startup_state();
-        let clean = last_run.was_clean;
-        let point = last_run.points.reached(NAME);
-        let has_records = shared.log_dir().root.metadata_log()?.is_some_and(|it| it.has_records);
+        let was_clean = last_run.was_clean;
+        let mut synced = last_run.points.reached(NAME);
+        let folder = shared.log_dir().root.metadata_log()?;
+        let has_records = folder.is_some_and(|folder| folder.has_records);
+
+        // Read the newest snapshot.
         let directory = shared.log_dir().path().join(format!("{CLUSTER_METADATA}-0"));
-        let mut replay = engine.spawn_blocking(move || prepare(&directory, clean)).await?;
-        let SnapshotId { end, epoch } = replay.snapshot.unwrap_or_default();
-        // A snapshot shows how far the log was synced, too.
-        let reached = point.max(Some(end).filter(|it| Offset(0) < *it));
-        let (partition, report) = if has_records || Offset(0) < end {
-            // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
-            let opening = Opening { clean, ..Opening::UNKNOWN };
-            let synced = reached.unwrap_or(Offset(0));
-            let open =
-                move |disk: &mut PlainDisk, spec| open_up_to(disk, spec, opening, synced, end);
+        let mut replay = engine.spawn_blocking(move || begin_replay(&directory, was_clean)).await?;
+        let SnapshotId { end: snapshot_end, epoch: snapshot_epoch } =
+            replay.snapshot.unwrap_or_default();
+        let has_snapshot = Offset(0) < snapshot_end;
+        if has_snapshot {
+            // A snapshot shows how far the log was synced, too.
+            synced = synced.max(Some(snapshot_end));
+        }
+
+        // Open or make the partition.
+        let (partition, report) = if has_records || has_snapshot {
+            // As in Kafka, the checkpoint files lack this log, so an unclean start scans all of it.
+            let opening = Opening { clean: was_clean, ..Opening::UNKNOWN };
+            let synced = synced.unwrap_or(Offset(0));
+            let open = move |disk: &mut PlainDisk, spec| {
+                open_up_to(disk, spec, opening, synced, snapshot_end)
+            };
             let (partition, report) = engine.bring(spec, &engine.core().workers, open).await?;
-            tell(&key, &report);
+            log_recovery(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
-            partition.become_leader(partition.epoch_of(partition.cursors().next).max(epoch));
+            let last_epoch = partition.epoch_of(partition.cursors().next);
+            partition.become_leader(last_epoch.max(snapshot_epoch));
             (partition, Some(report))
         } else {
-            begin().await?;
+            mark_in_use().await?;
             (engine.create(spec).await?, None)
         };
         // Kafka appends to this log before it finds the folder that makes it refuse the directory.
         partition.write_through();
         partition.prioritize();
-        // A skipped change may be an ACL, so that is left to `repair` and its operator.
+        // A skipped change may be an ACL, so only the operator may skip damage, with `repair`.
         partition.refuse_damage();
-        let reserve = shared.log_dir().reserve.clone();
-        let pause_ms = shared.config.loss_pause_ms;
-        let evidence = Evidence { tears_unacknowledged: !clean, point: reached, checkpoint: None };
-        let shared = shared.clone();
-        let found = report.clone().unwrap_or_default();
-        let directory = partition.directory().to_path_buf();
-        let reporting = move || report_losses(&shared, &directory, &found, evidence);
+
+        // Record what the recovery has lost.
+        let evidence =
+            Evidence { tears_unacknowledged: !was_clean, point: synced, checkpoint: None };
+        let reporting = {
+            let shared = shared.clone();
+            let report = report.clone().unwrap_or_default();
+            let directory = partition.directory().to_path_buf();
+            move || report_losses(&shared, &directory, &report, evidence)
+        };
         let losses = engine.spawn_blocking(reporting).await.map_err(EngineError::from)?;
         losses.tally().count(&engine.core().stats);
-        let bytes = replay.snapshot_bytes;
+
+        // Replay the records after the snapshot.
         let items = snapshots::items(&replay.state.image);
-        let mut snapshots = Snapshots::new(engine, &partition, settings, bytes, items);
-        let (before, after) = replay.take_log(&partition, losses.newest().is_some()).await?;
-        snapshots.replayed(before, after);
-        let Replay { mut state, damaged, mended, put_off, .. } = replay;
-        if !damaged.is_empty() || report.as_ref().is_some_and(|it| it.log_end < end) {
-            snapshots.want();
+        let mut snapshots =
+            Snapshots::new(engine, &partition, settings, replay.snapshot_bytes, items);
+        let has_losses = losses.newest().is_some();
+        let replayed_bytes = replay.take_log(&partition, has_losses).await?;
+        snapshots.note_replay(replayed_bytes);
+        let is_in_transaction = replay.is_in_transaction();
+        let Replay { mut state, damaged, mended, .. } = replay;
+        let ends_before_snapshot =
+            report.as_ref().is_some_and(|report| report.log_end < snapshot_end);
+        if !damaged.is_empty() || ends_before_snapshot {
+            snapshots.request();
         }
-        damaged
-            .into_iter()
-            .chain(mended)
-            .for_each(|it| partition.cell().log_mut().note_mismatch(it));
-        state.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
-        begin().await?;
+        for mismatch in damaged.into_iter().chain(mended) {
+            partition.cell().log_mut().note_mismatch(mismatch);
+        }
+        let pause_ms = shared.config.loss_pause_ms;
+        state.image.keep_all_until =
+            losses.newest().and_then(|lost_at| keep_all_until(lost_at, pause_ms));
+
+        mark_in_use().await?;
+        let reserve = shared.log_dir().reserve.clone();
         let mut log = MetadataLog { partition, state, snapshots, reserve };
         log.allocate(ByteCount(0));
-        if put_off.is_some() {
-            // As Kafka's controller: what follows must not count as part of it.
+        if is_in_transaction {
+            // Later records must not count as part of the open transaction. Kafka's controller
+            // aborts it too.
             log.write(&[vec![MetadataRecord::Abort]]).await?;
         }
-        Ok((log, report.map(|it| (key, it))))
+        Ok((log, report.map(|report| (key, report))))
     }
 
-    /// Whether a recovery or a repair has ever cut it.
+    /// Whether a recovery or a repair has ever removed records from the log.
     pub fn has_losses(&self) -> bool {
         fs::exists(self.partition.directory().join(crate::format::loss_report::FILE_NAME))
     }
 
-    /// What is durable.
+    /// The image after all durable records.
     pub fn image(&self) -> &Image {
         &self.state.image
     }
 
-    /// Writes records, one batch for each group, and waits until they are durable. Then, and only
-    /// then, the image says so too.
+    /// Writes records, one batch for each group, and waits until they are durable. Only then does
+    /// the image change.
     ///
     /// # Errors
-    /// [`MetadataError`]: nothing has changed. After a failed write the log stays offline until the
-    /// next start, which finds out what the file holds; on a full disk, until there is space.
+    /// [`MetadataError`]; nothing has changed then. After a failed write the log stays offline
+    /// until the next start, which finds out what the file holds. On a full disk it stays offline
+    /// until there is space.
     pub async fn write(&mut self, groups: &[Vec<MetadataRecord>]) -> Result<(), MetadataError> {
         let mut image = self.state.image.clone();
         let offset = self.partition.cursors().next.to_wire();
         for record in groups.iter().flatten() {
             image.apply(record).map_err(|error| MetadataError::Image { offset, error })?;
         }
-        let first = batches(groups)?;
-        let bytes = ByteCount(first.iter().map(|it| it.size().0).sum());
+
+        let encoded = batches(groups)?;
+        let bytes = ByteCount(encoded.iter().map(|batch| batch.size().0).sum());
         let mut loan = self.allocate(bytes);
-        let mut appended = self.append(first).await;
+        let mut appended = self.append(encoded).await;
         while matches!(appended, Err(AppendError::NoSpace { .. }))
             && self.partition.make_room(bytes, &mut loan).await
         {
             appended = self.append(batches(groups)?).await;
         }
         appended?;
+
         self.state.image = image;
         let registrations = Arc::make_mut(&mut self.state.registrations);
         for record in groups.iter().flatten() {
@@ -261,8 +290,9 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Deleting a topic or lowering its retention takes a record here, so the blocks for the next
-    /// ones are allocated before the disk is full, or else from the reserve.
+    /// Allocates disk blocks for the next records, before the disk is full or else from the
+    /// reserve. Freeing space depends on this: it takes a record here to delete a topic or to lower
+    /// its retention.
     fn allocate(&self, bytes: ByteCount) -> Loan {
         let mut loan = self.reserve.loan(Need::Freeing, "a change of metadata");
         if self.reserve.is_wanted() {
@@ -271,7 +301,8 @@ impl MetadataLog {
         loan
     }
 
-    /// The batches go in one plan, so all of them are appended or none.
+    /// Appends batches and waits until they are durable. They are written by one plan (one list of
+    /// file operations), so all of them are appended or none.
     async fn append(&self, batches: Vec<RecordBatch>) -> Result<(), AppendError> {
         let mut due = None;
         for batch in batches {
@@ -300,7 +331,7 @@ impl MetadataLog {
         self.snapshots.is_due(&self.state.image)
     }
 
-    /// Waits until that may have changed. It may be cancelled.
+    /// Waits until a snapshot may have become due. The future may be cancelled.
     pub async fn await_snapshots(&mut self) {
         self.snapshots.wait(&self.state.image).await;
     }
@@ -310,7 +341,8 @@ impl MetadataLog {
         if !self.snapshots.roll().await {
             return;
         }
-        // Not at the reserve's cost. The segment's file is made with this record.
+        // This record makes the new segment's file. A snapshot is not worth any space from the
+        // reserve, so there is no loan.
         if let Err(error) = self.append(vec![batch(&[MetadataRecord::NoOp])]).await {
             logger::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
             return;
@@ -331,80 +363,90 @@ fn partition_spec(config: LogConfig) -> PartitionSpec {
 }
 
 fn refuse_conflict(shared: &Shared) -> Result<(), MetadataError> {
-    let conflict = shared.log_dir().startup_state().conflict(NAME);
-    conflict.map_or(Ok(()), |it| Err(MetadataError::Conflict(it.with_advice())))
+    match shared.log_dir().startup_state().conflict(NAME) {
+        Some(conflict) => Err(MetadataError::Conflict(conflict.with_advice())),
+        None => Ok(()),
+    }
 }
 
-/// Reads the newest snapshot, and turns flipped bits back in the segments that will be read: after
-/// a crash all of them. Blocks.
-fn prepare(directory: &Path, is_clean: bool) -> Result<Replay, MetadataError> {
+/// Reads the newest snapshot, and corrects flipped bits in the segments that will be read. After a
+/// crash those are all segments. This blocks.
+fn begin_replay(directory: &Path, is_clean: bool) -> Result<Replay, MetadataError> {
     if !is_clean {
         writeback_errors::collect(directory, None);
     }
     let mut replay = Replay::of_snapshot(directory)?;
-    let from = replay.snapshot.filter(|_| is_clean).map_or(Offset(0), |it| it.end);
+    let from = match replay.snapshot {
+        Some(snapshot) if is_clean => snapshot.end,
+        Some(_) | None => Offset(0),
+    };
     replay.mended = metadata_segments::mend(directory, from);
     Ok(replay)
 }
 
-/// Opens the log. If it has lost its end and a snapshot has not, it goes on at the snapshot's
-/// `end`: records before that offset would never be replayed.
+/// Opens the log. If the log ends before the snapshot does, it continues with a new segment at
+/// `snapshot_end`, because records before that offset would never be replayed.
 fn open_up_to(
     disk: &mut PlainDisk,
     spec: LogSpec,
     opening: Opening,
     synced: Offset,
-    end: Offset,
+    snapshot_end: Offset,
 ) -> Result<(PartitionLog, RecoveryReport), MetadataError> {
     let options = OpenOptions { synced, ..OpenOptions::new(opening) };
     let opened = PartitionLog::open(disk, spec.clone(), options, now());
     let (log, report) = opened.map_err(EngineError::from)?;
-    if end <= report.log_end {
+    if snapshot_end <= report.log_end {
         return Ok((log, report));
     }
-    let path = spec.directory.join(SegmentFile::new(end, FileKind::Log).to_string());
+
+    let path = spec.directory.join(SegmentFile::new(snapshot_end, FileKind::Log).to_string());
     fs::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
-    // The disk still has the files of the first opening.
+    // A new disk is needed, because the old one still has the files of the first opening.
     *disk = writeback_errors::recovery_disk(usize::MAX, None);
     let (log, _) =
         PartitionLog::open(disk, spec, OpenOptions::SALVAGE, now()).map_err(EngineError::from)?;
     Ok((log, report))
 }
 
-/// Blocks.
+/// Adds what the recovery has lost to the log's loss report, and returns that report. This blocks.
 fn report_losses(
     shared: &Shared,
     directory: &Path,
-    found: &RecoveryReport,
+    report: &RecoveryReport,
     evidence: Evidence,
 ) -> Result<LossReport, OpenError> {
     let mut losses = LossReport::load(directory);
-    losses.add_recovered(found, evidence, None);
-    if losses.added().any(|it| it.kind != LossKind::Torn) {
+    losses.add_recovered(report, evidence, None);
+    if losses.added().any(|loss| loss.kind != LossKind::Torn) {
         logger::error!(
             "{CLUSTER_METADATA}-0 has lost changes. Clients may have more rights than before: \
              check ACLs, users and quotas, and also topics and configs"
         );
     }
-    let is_short = Some(found.log_end) < evidence.point;
-    shared.log_dir().startup_state().points.opened(NAME, is_short).map(|()| losses)
+    let is_short = Some(report.log_end) < evidence.point;
+    shared.log_dir().startup_state().points.opened(NAME, is_short)?;
+    Ok(losses)
 }
 
-/// The lost change may be the config that kept a topic's records.
-fn keep_all_until(lost: Timestamp, pause_ms: u64) -> Option<Timestamp> {
-    let until = Timestamp(lost.min(now()).0.saturating_add_unsigned(pause_ms));
-    (now() < until).then_some(until).inspect(|_| {
-        logger::warn!(
-            "changes of topics, configs or ACLs are lost, so metadata snapshots, retention and \
-             compaction pause for {} s. Check them; uringlog.metadata.loss.pause.ms=0 ends the \
-             pause",
-            (until.0 - now().0) / 1000
-        );
-    })
+/// The end of the pause of retention and compaction after a loss, unless that pause is over. The
+/// lost change may be the config that kept a topic's records.
+fn keep_all_until(lost_at: Timestamp, pause_ms: u64) -> Option<Timestamp> {
+    let until = Timestamp(lost_at.min(now()).0.saturating_add_unsigned(pause_ms));
+    if until <= now() {
+        return None;
+    }
+    logger::warn!(
+        "changes of topics, configs or ACLs are lost, so metadata snapshots, retention and \
+         compaction pause for {} s. Check them; uringlog.metadata.loss.pause.ms=0 ends the pause",
+        (until.0 - now().0) / 1000
+    );
+    Some(until)
 }
 
-/// Segments go when the log start has passed them, which only a snapshot brings about.
-fn config(settings: &MetadataLogConfig) -> LogConfig {
+/// The log has no retention. Segments are deleted when the log start has passed them, which happens
+/// only after a snapshot.
+fn log_config(settings: &MetadataLogConfig) -> LogConfig {
     LogConfig {
         segment_bytes: settings.segment_bytes.max(BATCH_BYTES_MAX),
         segment_ms: settings.segment_ms,
@@ -417,8 +459,8 @@ fn config(settings: &MetadataLogConfig) -> LogConfig {
     }
 }
 
-/// One time for all: Kafka's controller doesn't start on a batch whose records differ in theirs
-/// (`RecordsIterator`).
+/// Builds a batch whose records all have the same timestamp. Kafka's controller does not start on a
+/// batch whose timestamps differ (`RecordsIterator`).
 fn batch(records: &[MetadataRecord]) -> RecordBatch {
     let mut builder = BatchBuilder::new(Codec::None);
     let time = now();
@@ -428,8 +470,8 @@ fn batch(records: &[MetadataRecord]) -> RecordBatch {
     builder.build()
 }
 
-/// The batches of these groups, if the log takes all of them: one that was appended can't be taken
-/// back.
+/// Builds one batch for each group. It fails if any batch is too large, because an earlier batch
+/// could not be taken back once it is appended.
 fn batches(groups: &[Vec<MetadataRecord>]) -> Result<Vec<RecordBatch>, AppendError> {
     let batches = groups.iter().filter(|group| !group.is_empty()).map(|group| batch(group));
     let batches: Vec<RecordBatch> = batches.collect();

@@ -1,4 +1,5 @@
-//! How topics and settings change: the controller decides and writes, every shard follows.
+//! Changes of topics and settings. The controller decides on a change and writes it to the metadata
+//! log, and every shard then follows the new *image*, which is the state of the metadata.
 
 mod folders;
 

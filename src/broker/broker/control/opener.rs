@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::broker::control::load_failure::LoadFailure;
-use crate::broker::control::standalone_loader::StandaloneLoader;
+use crate::broker::control::standalone_loader::{Findings, StandaloneLoader};
 use crate::broker::control::{log_loader, replicas, retries};
 use crate::broker::files::capacity;
 use crate::broker::metadata::image::Topic;
@@ -22,30 +22,36 @@ use crate::logger;
 use crate::shard::{Partition, runtime};
 use crate::units::{LeaderEpoch, PartitionId};
 
-/// Between two tries to write leader epochs to the metadata log; the disk may be full.
+/// The pause between two attempts to write leader epochs to the metadata log. The disk may be full.
 const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a partition is tried without the reserve after that has not been enough. Each piece
-/// costs a sync and another recovery, and other programs may take it.
+/// When space from the disk reserve has not been enough to open a partition, its retries do without
+/// the reserve for this long. Each piece costs a sync and another recovery, and other programs may
+/// take the space.
 const BORROW_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// How often unopened partitions look whether a full disk has made retention begin early.
-const RETENTION_LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval between checks whether a full disk has made retention begin early, for which the
+/// unopened partitions are needed.
+const RETENTION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The shard's task: begins openings while there is room for them.
+/// The result of one attempt to open or make a partition.
+struct Attempt {
+    outcome: Result<(Partition, Option<RecoveryReport>), LoadFailure>,
+    /// The earliest time at which a retry may borrow from the disk reserve.
+    may_borrow_at: Instant,
+}
+
+/// Runs a shard's openings, as many at a time as there is room for.
 pub async fn run(broker: Rc<BrokerShard>) {
     if broker.shared.cluster.is_some() {
-        return open_queued(&broker, replicas::open).await;
+        open_queued(&broker, replicas::open).await;
+        return;
     }
+
     broker.served().await;
     if broker.shard == 0 {
-        broker
-            .shared
-            .log_dir()
-            .startup_state()
-            .unclean_shutdown
-            .tally
-            .count(&broker.engine.core().stats);
+        let unclean_shutdown = &broker.shared.log_dir().startup_state().unclean_shutdown;
+        unclean_shutdown.tally.count(&broker.engine.core().stats);
     }
     raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
@@ -58,10 +64,10 @@ async fn open_queued<F>(broker: &Rc<BrokerShard>, open: fn(Rc<BrokerShard>, Id) 
 where
     F: Future<Output = ()> + 'static,
 {
-    let most = capacity::openings_max(broker.shared.shards);
-    let old_most = capacity::old_openings_max(&broker.shared.config, broker.shared.shards);
+    let running_max = capacity::openings_max(broker.shared.shards);
+    let old_running_max = capacity::old_openings_max(&broker.shared.config, broker.shared.shards);
     loop {
-        while let Some(id) = broker.openings.next(most, old_most) {
+        while let Some(id) = broker.openings.next(running_max, old_running_max) {
             runtime::spawn(open(broker.clone(), id));
         }
         broker.engine.core().background.is_opening.set(broker.openings.running.get() != 0);
@@ -71,7 +77,8 @@ where
 }
 
 impl BrokerShard {
-    /// Clients find the partition; returns its leader epoch if that is news.
+    /// Makes an opened partition available to clients. Returns its leader epoch if that is higher
+    /// than the one in the metadata.
     fn register_partition(&self, (id, number): Id, partition: Partition) -> Option<LeaderEpoch> {
         let (_, image) = self.openings.images();
         let epoch = partition.leader_epoch();
@@ -84,131 +91,149 @@ impl BrokerShard {
         (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
     }
 
-    /// Consumers need the partitions that have records, and those of their coordinators. For these
-    /// the reserve makes room. Also returns from when on a retry may use it.
-    async fn load_with_reserve(
-        &self,
-        topic: &Topic,
-        number: PartitionId,
-        is_old: bool,
-    ) -> (Result<(Partition, Option<RecoveryReport>), LoadFailure>, Instant) {
+    /// Loads a partition. The disk reserve makes room for the partitions that consumers need: those
+    /// from the last run, which may have records, and those of the coordinators.
+    async fn load_with_reserve(&self, topic: &Topic, number: PartitionId, past: Past) -> Attempt {
         let retry = self.openings.retries.borrow().get(&(topic.id, number)).copied();
-        let mut borrows_at = retry.unwrap_or_else(Instant::now);
-        let may_borrow = (is_old || topic.name.is_internal()) && borrows_at <= Instant::now();
-        let attempt = async |has_borrowed: bool| {
+        let mut may_borrow_at = retry.unwrap_or_else(Instant::now);
+        let is_needed = past == Past::OfLastRun || topic.name.is_internal();
+        let may_borrow = is_needed && may_borrow_at <= Instant::now();
+        let load = async |has_borrowed: bool| {
             if has_borrowed {
-                borrows_at = Instant::now() + BORROW_AGAIN_AFTER;
+                may_borrow_at = Instant::now() + BORROW_AGAIN_AFTER;
             }
-            self.load_partition(topic, number, is_old, retry.is_some() || has_borrowed).await
+            let is_retry = retry.is_some() || has_borrowed;
+            self.load_partition(topic, number, past, is_retry).await
         };
         let log_dir = self.shared.log_dir_of(&topic.name, number);
-        let loaded = log_loader::with_reserve(log_dir, may_borrow, attempt).await;
-        (loaded, borrows_at)
+        let outcome = log_loader::with_reserve(log_dir, may_borrow, load).await;
+        Attempt { outcome, may_borrow_at }
     }
 
     async fn load_partition(
         &self,
         topic: &Topic,
-        partition: PartitionId,
-        is_old: bool,
+        number: PartitionId,
+        past: Past,
         is_retry: bool,
     ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
-        let past = if is_old { Past::OfLastRun } else { Past::New };
+        let (_, image) = self.openings.images();
         let has_adopted = Arc::new(AtomicBool::new(false));
-        let image = self.openings.images().1;
         let adopts = has_adopted.clone();
-        let loaded = log_loader::load(self, topic, partition, past, move |loader, disk, spec| {
+        let outcome = log_loader::load(self, topic, number, past, move |loader, disk, spec| {
             StandaloneLoader { loader, image, is_retry, adopts }.run(disk, spec)
         })
         .await;
-        if !is_old && has_adopted.load(Ordering::Relaxed) {
+        if past == Past::New && has_adopted.load(Ordering::Relaxed) {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }
-        let (partition, (report, tally)) = loaded?;
+
+        let (partition, Findings { report, tally }) = outcome?;
         tally.count(&self.engine.core().stats);
         Ok((partition, report))
     }
 }
 
-async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
+/// Opens or makes one pending partition of a standalone server, and reports the outcome.
+async fn open(broker: Rc<BrokerShard>, id: Id) {
+    let (topic_id, number) = id;
     let openings = &broker.openings;
-    let (first, newest) = broker.openings.images();
-    let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
+    let (first_image, newest_image) = openings.images();
+    let old_topic = if openings.is_old(id) { first_image.topic_by_id(topic_id) } else { None };
+    let is_old = old_topic.is_some();
     let unattended = openings.pending.borrow()[&id].unattended.clone();
-    let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
+    // The topic may have been deleted meanwhile.
+    let topic = newest_image.topic_by_id(topic_id).or(old_topic).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
-    let (loaded, borrows_at) = broker.load_with_reserve(topic, number, old.is_some()).await;
-    if loaded.is_err() && old.is_some() {
+
+    let past = if is_old { Past::OfLastRun } else { Past::New };
+    let Attempt { outcome, may_borrow_at } = broker.load_with_reserve(topic, number, past).await;
+    if outcome.is_err() && is_old {
         let mode = broker.config_of(topic).durability();
         broker.shared.log_dir().startup_state().unclean_shutdown.note_unopened(mode);
     }
+
     let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
-    let is_attended = old.is_none() && pending.unattended.is_none();
-    let key = (topic.name.clone(), number);
-    let mut raised = None;
+    // The controller waits for an attended partition, and reports its outcome.
+    let is_attended = !is_old && pending.unattended.is_none();
+    let name = &topic.name;
+    let key = (name.clone(), number);
+    let mut raised_epoch = None;
     let mut opened = None;
-    match loaded {
+    match outcome {
         Ok((partition, report)) => {
             if is_retry {
-                logger::warn!("partition {}-{number} is no longer offline", key.0);
+                logger::warn!("partition {name}-{number} is no longer offline");
             }
             broker.note_opening(&key, None);
-            raised = broker.register_partition(id, partition);
-            opened = report.filter(|_| pending.is_awaited).map(|report| (key, report));
+            raised_epoch = broker.register_partition(id, partition);
+            if pending.is_awaited {
+                opened = report.map(|report| (key, report));
+            }
         }
         Err(LoadFailure::Stopped) => {
-            drop(openings.pending.borrow_mut().insert(id, Pending::default()))
+            openings.pending.borrow_mut().insert(id, Pending::default());
         }
         Err(LoadFailure::Shortage(_, reason)) => {
             let state = format!("{reason}; it is tried again every second");
             broker.note_opening(&key, Some(&state));
-            openings.retries.borrow_mut().insert(id, borrows_at);
+            openings.retries.borrow_mut().insert(id, may_borrow_at);
             openings.has_retries.notify_one();
             if is_attended {
                 // The controller may take the topic back, and then nothing is tried again.
                 openings.applied.borrow_mut().failed.push((topic_id, number, reason));
             } else if !is_retry {
-                logger::error!("partition {}-{number} is offline: {state}", key.0);
+                logger::error!("partition {name}-{number} is offline: {state}");
             }
         }
         Err(LoadFailure::Failed(reason)) => {
             broker.note_opening(&key, Some(&reason));
-            match is_attended {
-                false => logger::error!("partition {}-{number} is offline: {reason}", key.0),
-                true => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
+            if is_attended {
+                openings.applied.borrow_mut().failed.push((topic_id, number, reason));
+            } else {
+                logger::error!("partition {name}-{number} is offline: {reason}");
             }
         }
     }
-    match (raised, is_attended) {
-        (Some(epoch), true) => openings.applied.borrow_mut().epochs.push((topic_id, number, epoch)),
-        (Some(epoch), false) => {
+
+    match raised_epoch {
+        Some(epoch) if is_attended => {
+            openings.applied.borrow_mut().epochs.push((topic_id, number, epoch));
+        }
+        Some(epoch) => {
+            // If the start waits for the partition, it also waits until the epoch is written.
             let opened = pending.is_awaited.then_some(opened);
             openings.raised.borrow_mut().push(Raised { id, epoch, opened });
             openings.has_raised.notify_one();
         }
-        (None, _) if pending.is_awaited => broker.shared.progress.done(opened),
-        (None, _) => {}
+        None if pending.is_awaited => broker.shared.progress.done(opened),
+        None => {}
     }
+
     broker.count_pending();
     openings.running.set(openings.running.get() - 1);
     openings.changed.notify_one();
-    pending.waiters.into_iter().for_each(|waiter| waiter(&broker));
+    for waiter in pending.waiters {
+        waiter(&broker);
+    }
 }
 
-/// Has [`raise_epochs`] take the epochs that losses ask for while a partition serves.
+/// A loss that is found while a partition serves needs a new leader epoch. This installs the
+/// engine's callback, which passes such epochs to [`raise_epochs`].
 fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
     let weak = Rc::downgrade(broker);
     let raise = move |partition: &Partition, epoch: LeaderEpoch| {
         let Some(broker) = weak.upgrade() else { return };
-        let image = broker.openings.images().1;
-        let topic = partition.topic_id();
-        let is_it = |number: &PartitionId| {
-            let open = broker.open_partition(topic, *number);
-            open.is_some_and(|it| it.cell().number == partition.cell().number)
+        let (_, image) = broker.openings.images();
+        let topic_id = partition.topic_id();
+        let Some(topic) = image.topic_by_id(topic_id) else { return };
+        let is_this_partition = |number: &PartitionId| {
+            let open = broker.open_partition(topic_id, *number);
+            open.is_some_and(|open| open.cell().number == partition.cell().number)
         };
-        if let Some(number) = image.topic_by_id(topic).and_then(|it| it.partitions().find(is_it)) {
-            let raised = Raised { id: (topic, number), epoch, opened: None };
+        if let Some(number) = topic.partitions().find(is_this_partition) {
+            let raised = Raised { id: (topic_id, number), epoch, opened: None };
             broker.openings.raised.borrow_mut().push(raised);
             broker.openings.has_raised.notify_one();
         }
@@ -216,15 +241,20 @@ fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
     broker.engine.core().raise_epoch.get_or_init(|| Box::new(raise));
 }
 
-/// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.
+/// Writes the leader epochs that recovery has bumped to the metadata log. Clients must hear of
+/// them, or they would be fenced for ever.
 async fn raise_epochs(broker: Rc<BrokerShard>) {
     loop {
         broker.openings.has_raised.notified().await;
         let mut raised = broker.openings.raised.take();
-        let changes = raised.iter().map(|it| broker.shared.epoch_change(it.id, it.epoch));
-        let outcomes = broker.change(changes.collect(), false).await;
-        let awaited = raised.iter_mut().filter_map(|it| it.opened.take());
-        awaited.for_each(|opened| broker.shared.progress.done(opened));
+        let changes = raised.iter().map(|entry| broker.shared.epoch_change(entry.id, entry.epoch));
+        let is_trial = false;
+        let outcomes = broker.change(changes.collect(), is_trial).await;
+        for entry in &mut raised {
+            if let Some(opened) = entry.opened.take() {
+                broker.shared.progress.done(opened);
+            }
+        }
         if let Some(refusal) = outcomes.into_iter().find_map(Result::err) {
             broker.log_once_a_minute(|| format!("leader epochs can't be raised yet: {refusal}"));
             tokio::time::sleep(RAISE_AGAIN_AFTER).await;
@@ -234,28 +264,40 @@ async fn raise_epochs(broker: Rc<BrokerShard>) {
     }
 }
 
-/// Retention and the cleaner ask for partitions, too.
+/// Opens the partitions that no client has asked for, when the cleaner and retention need them.
 async fn open_deferred(broker: Rc<BrokerShard>) {
     let config = &broker.shared.config;
-    let all_ms = config.first_task_delay_ms;
-    for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
-        let after = Duration::from_millis(after_ms);
-        while let Some(left) = after.checked_sub(broker.shared.started.elapsed())
-            && !broker.engine.core().background.has_retained.get()
-        {
-            tokio::time::sleep(left.min(RETENTION_LOOK_EVERY)).await;
+    let retention_delay_ms = config.first_task_delay_ms;
+    let cleaner_delay_ms = config.cleaner.backoff_ms.min(retention_delay_ms);
+
+    await_upkeep(&broker, cleaner_delay_ms).await;
+    enqueue_pending(&broker, |topic| broker.config_of(topic).cleanup_policy.compact).await;
+
+    await_upkeep(&broker, retention_delay_ms).await;
+    enqueue_pending(&broker, |_| true).await;
+}
+
+/// Waits until `delay_ms` after the broker's start, or until retention has run early.
+async fn await_upkeep(broker: &BrokerShard, delay_ms: u64) {
+    let delay = Duration::from_millis(delay_ms);
+    while let Some(remaining) = delay.checked_sub(broker.shared.started.elapsed())
+        && !broker.engine.core().background.has_retained.get()
+    {
+        tokio::time::sleep(remaining.min(RETENTION_CHECK_EVERY)).await;
+    }
+}
+
+/// Queues the pending partitions of the topics that `is_needed` selects.
+async fn enqueue_pending(broker: &BrokerShard, is_needed: impl Fn(&Topic) -> bool) {
+    for topic in broker.image().topics() {
+        let mut pending =
+            topic.partitions().filter(|number| broker.is_pending(topic.id, *number)).peekable();
+        if pending.peek().is_none() || !is_needed(topic) {
+            continue;
         }
-        for topic in broker.image().topics() {
-            let mut pending =
-                topic.partitions().filter(|it| broker.is_pending(topic.id, *it)).peekable();
-            if pending.peek().is_some()
-                && (is_all || broker.config_of(topic).cleanup_policy.compact)
-            {
-                pending.for_each(|number| {
-                    broker.openings.enqueue(Priority::Upkeep, (topic.id, number))
-                });
-                runtime::yield_to_reactor().await;
-            }
+        for number in pending {
+            broker.openings.enqueue(Priority::Upkeep, (topic.id, number));
         }
+        runtime::yield_to_reactor().await;
     }
 }

@@ -1,7 +1,7 @@
-//! How a cluster's member opens or makes a replica, from the steps of `log_loader`.
+//! Opens or makes a replica of a cluster's member, with the steps of `log_loader`.
 //!
-//! Nothing is added to a replica's log here, neither an epoch nor a marker. What it lacks comes
-//! from its leader, so a loss only has to be noticed.
+//! Nothing is added to a replica's log here, neither an epoch nor a marker. A replica gets what it
+//! lacks from its leader, so a loss only has to be noticed.
 
 use std::path::Path;
 
@@ -56,8 +56,16 @@ pub(super) struct ReplicaLoader {
 pub(super) struct Loaded {
     /// The report of the log's recovery; `None` for a new log.
     pub report: Option<RecoveryReport>,
-    /// Where it has to be cut before it follows again.
+    /// The offset at which the replica has to be truncated before it follows again.
     pub damaged_from: Option<Offset>,
+}
+
+/// Whether a replica's durable points, the offsets up to which it is known to have synced, still
+/// describe the records that it has.
+#[derive(PartialEq, Eq)]
+enum Points {
+    Valid,
+    MaybeStale,
 }
 
 type Outcome = Result<(PartitionLog, Loaded), LoadFailure>;
@@ -65,20 +73,20 @@ type Outcome = Result<(PartitionLog, Loaded), LoadFailure>;
 impl ReplicaLoader {
     pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         if let Some(conflict) = self.loader.state().conflict(self.loader.name) {
-            self.give_up(conflict)?;
+            self.discard_conflict(conflict)?;
             return self.run(disk, spec);
         }
         let LogLoader { shared, key, past, .. } = &self.loader;
         let occupant = strays::occupant(self.loader.log_dir().path(), key, Some(spec.topic_id))?;
-        if (*past, occupant) == (Past::New, Occupant::Nothing) {
+        if *past == Past::New && occupant == Occupant::Nothing {
             shared.clear_old_copy(key);
         }
         if shared.is_old_copy(key) && !self.has_other_leader() {
             let is_alone = self.registration.replicas().len() == 1;
-            return Err(if is_alone { OLD_COPY_ALONE } else { OLD_COPY_MUST_NOT_LEAD }
-                .to_owned()
-                .into());
+            let reason = if is_alone { OLD_COPY_ALONE } else { OLD_COPY_MUST_NOT_LEAD };
+            return Err(LoadFailure::Failed(reason.to_owned()));
         }
+
         match occupant {
             Occupant::Own if self.can_replace_lost_catalog()? => {
                 let (topic, partition) = key;
@@ -95,15 +103,17 @@ impl ReplicaLoader {
 
     /// Whether the folder lacks its first records, and the leader and the bucket have them.
     fn can_replace_lost_catalog(&self) -> Result<bool, LoadFailure> {
-        let log_dir = self.loader.log_dir();
-        let key = &self.loader.key;
-        Ok(self.shares_bucket
-            && self.has_other_leader()
-            && log_loader::remote_records(log_dir, key, &self.overrides)?.is_some())
+        if !self.shares_bucket || !self.has_other_leader() {
+            return Ok(false);
+        }
+        let loader = &self.loader;
+        let missing = log_loader::remote_records(loader.log_dir(), &loader.key, &self.overrides)?;
+        Ok(missing.is_some())
     }
 
-    /// The leader has every acknowledged record, so both sides of a conflict become strays.
-    fn give_up(&self, conflict: &Conflict) -> Result<(), LoadFailure> {
+    /// Resolves a conflict between a commit journal and the replica's folder. The leader has every
+    /// acknowledged record, so both sides become strays.
+    fn discard_conflict(&self, conflict: &Conflict) -> Result<(), LoadFailure> {
         if !self.has_other_leader() {
             return Err(format!(
                 "{conflict}. If folders are mixed up, put the right one back and restart; or wait \
@@ -123,6 +133,7 @@ impl ReplicaLoader {
         Ok(sync_directory(root)?)
     }
 
+    /// Turns the folder into a stray, and makes an empty log.
     fn replace(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         self.put_aside()?;
         self.create(disk, spec)
@@ -130,38 +141,44 @@ impl ReplicaLoader {
 
     fn put_aside(&self) -> Result<(), LoadFailure> {
         if self.loader.shared.is_old_copy(&self.loader.key) {
-            return Err(OLD_COPY_IN_THE_WAY.to_owned().into());
+            return Err(LoadFailure::Failed(OLD_COPY_IN_THE_WAY.to_owned()));
         }
-        strays::tell(&[strays::put_aside(self.loader.log_dir().path(), &self.loader.key)?]);
+        let stray = strays::put_aside(self.loader.log_dir().path(), &self.loader.key)?;
+        strays::log(&[stray]);
         Ok(())
     }
 
     fn create(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         let loader = &self.loader;
         let reached = self.reached();
-        if self.would_cut_the_others(reached) {
+        if self.would_truncate_others(reached) {
             return Err(must_not_lead("its records"));
         }
-        if Offset(0) < reached {
+        let had_records = Offset(0) < reached;
+        if had_records {
             let (topic, partition) = &self.loader.key;
             logger::error!(
                 "replica {topic}-{partition} had reached offset {reached} and has no log any more; \
                  it is fetched anew"
             );
         }
-        if Offset(0) < reached || (self.loader.past != Past::New && self.is_candidate()) {
+        if had_records || (loader.past != Past::New && self.is_candidate()) {
             loader.shared.note_loss();
         }
-        // Before the folder has the topic's id, and looks as if it always had.
+
+        // The checkpoints are cut first. Once the folder has the topic's id, they would seem to
+        // apply to it.
         loader.cut_checkpoints(Offset(0))?;
-        self.note_opened(true)?;
-        Ok((loader.create(disk, spec, PartitionLog::create_replica)?, Loaded::default()))
+        self.note_opened(Points::MaybeStale)?;
+        let log = loader.create(disk, spec, PartitionLog::create_replica)?;
+        Ok((log, Loaded::default()))
     }
 
     fn open(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         let loader = &self.loader;
         let state = self.loader.state();
         let key = &self.loader.key;
+        let (topic, partition) = key;
         loader.refuse_tiered(&self.overrides)?;
         let reached = self.reached();
         let (lines, confirmed) = loader.confirm()?;
@@ -181,55 +198,63 @@ impl ReplicaLoader {
             Err(_) if loader.is_interrupted() => return Err(LoadFailure::Stopped),
             Err(error @ OpenError::Disk { .. }) => return Err(EngineError::from(error).into()),
             Err(error) if self.has_other_leader() => {
-                logger::error!("replica {}-{} can't be opened: {error}", key.0, key.1);
+                logger::error!("replica {topic}-{partition} can't be opened: {error}");
                 return self.replace(disk, spec);
             }
             Err(error) => return Err(format!("{error}; or wait until another broker leads").into()),
         };
         log.note_rebuilt(&report, self.is_clean());
-        log_loader::tell(key, &report);
+        log_loader::log_recovery(key, &report);
+
         let end = report.log_end;
-        let directory = log.directory();
         let committed = self.committed().unwrap_or_default();
-        if end < committed && self.would_cut_the_others(committed) {
+        if end < committed && self.would_truncate_others(committed) {
             return Err(must_not_lead(&format!("its committed records from offset {end} on")));
         }
         if end < reached {
             logger::warn!(
-                "replica {}-{} ends at offset {end} and had reached {reached}; it fetches the rest",
-                key.0,
-                key.1
+                "replica {topic}-{partition} ends at offset {end} and had reached {reached}; it \
+                 fetches the rest"
             );
         }
-        let found = self.missing_segments(&log, &report, lines).or_else(|| lost_marker(&report));
-        let found = found.or_else(|| self.cut_of_compacted(&log, &report, lines));
-        let damaged_from = first_loss(directory, found);
+
+        let new_loss = self
+            .missing_segments(&log, &report, lines)
+            .or_else(|| lost_marker(&report))
+            .or_else(|| self.cut_of_compacted(&log, &report, lines));
+        let damaged_from = first_loss(log.directory(), new_loss);
         let is_cut = end < reached || report.is_lossy();
         if is_cut || damaged_from.is_some() {
             loader.shared.note_loss();
         }
-        self.note_opened(is_cut || loader.past != Past::OfLastRun)?;
+        let is_unchanged = !is_cut && loader.past == Past::OfLastRun;
+        self.note_opened(if is_unchanged { Points::Valid } else { Points::MaybeStale })?;
         loader.cut_checkpoints(end)?;
         Ok((log, Loaded { report: Some(report), damaged_from }))
     }
 
-    /// Voids the replica's durable points if they may be about other records than it has now.
-    fn note_opened(&self, may_be_stale: bool) -> Result<(), EngineError> {
+    /// Notes that the replica is open, and voids its durable points if they may be stale.
+    fn note_opened(&self, validity: Points) -> Result<(), EngineError> {
         let points = &self.loader.state().points;
         let name = self.loader.name;
-        Ok(points.opened(name, may_be_stale && points.has(name))?)
+        let should_void = validity == Points::MaybeStale && points.has(name);
+        Ok(points.opened(name, should_void)?)
     }
 
-    /// The offsets of segments that are gone without a hole that recovery could see: the first
-    /// ones, or any of a compacted log. Only files that this program wrote last can tell.
+    /// Detects segments that are gone without leaving a hole that recovery could see: the first
+    /// segments, or any segment of a compacted log. This works only if uringlog was the last to
+    /// write the files.
     fn missing_segments(
         &self,
         log: &PartitionLog,
         report: &RecoveryReport,
         lines: Lines,
     ) -> Option<Loss> {
-        let expected = lines.log_start.filter(|_| lines.is_start_confirmed)?;
-        let loss = |to| Loss { from: Some(expected), to: Some(to), ..Loss::default() };
+        if !lines.is_start_confirmed {
+            return None;
+        }
+        let expected_start = lines.log_start?;
+        let loss = |to| Loss { from: Some(expected_start), to: Some(to), ..Loss::default() };
         if self.is_clean() && report.is_uneventful() && log.has_other_segments_than_its_point() {
             return Some(loss(report.active));
         }
@@ -238,17 +263,19 @@ impl ReplicaLoader {
         if log.catalog().is_some() || tiering != Tiering::Off {
             return None;
         }
-        // Retention may have been at it since the last checkpoint. It leaves `.deleted` files,
-        // unless their delay is too short for that.
+        // Retention may have deleted segments since the last checkpoint. It leaves `.deleted`
+        // files, unless the delay before their removal is too short for that.
         let interval_ms = self.loader.shared.config.high_watermark_checkpoint_ms;
         let may_have_expired = log.config().file_delete_delay_ms < interval_ms.saturating_mul(2)
             || report.removed.iter().any(|name| name.ends_with(Suffix::Deleted.as_str()));
-        let is_lost = expected < report.log_start && (self.is_clean() || !may_have_expired);
-        is_lost.then(|| loss(report.log_start))
+        let has_lost_records =
+            expected_start < report.log_start && (self.is_clean() || !may_have_expired);
+        has_lost_records.then(|| loss(report.log_start))
     }
 
-    /// Recovery only cuts at damage, and a compacted replica has to be healed from its start. If
-    /// the previous start was killed after its cut, only the checkpoints still show that cut.
+    /// Detects a compacted replica that was truncated at damage. Recovery only truncates, but such
+    /// a replica has to be healed from its start. If the previous start was killed after its
+    /// truncation, only the checkpoints still show that.
     fn cut_of_compacted(
         &self,
         log: &PartitionLog,
@@ -256,57 +283,64 @@ impl ReplicaLoader {
         lines: Lines,
     ) -> Option<Loss> {
         let is_compacted = log.is_or_was_compacted() || lines.first_dirty.is_some();
+        // `None` is less than any offset, so the log is short only if both offsets are known.
         let is_short = Some(report.log_end) < self.synced().min(self.committed());
         let is_cut = report.cut_at_damage.is_some() || (is_short && self.has_other_leader());
-        let kind = LossKind::Damaged;
-        let from = Some(report.log_start);
-        (is_compacted && is_cut && report.log_start < report.log_end).then(|| Loss {
-            kind,
-            from,
-            ..Loss::default()
-        })
+        let has_records = report.log_start < report.log_end;
+        if is_compacted && is_cut && has_records {
+            Some(damage_from(report.log_start))
+        } else {
+            None
+        }
     }
 
-    /// How far the replica is known to have come.
+    /// The highest offset that the replica is known to have reached before this opening.
     fn reached(&self) -> Offset {
-        let reached = self.synced().max(self.committed());
-        reached.filter(|_| self.loader.past != Past::New).unwrap_or_default()
+        if self.loader.past == Past::New {
+            return Offset(0);
+        }
+        self.synced().max(self.committed()).unwrap_or_default()
     }
 
+    /// The offset up to which the replica is known to have been durable.
     fn synced(&self) -> Option<Offset> {
         let state = self.loader.state();
         let point = state.points.reached(self.loader.name);
         point.max(state.checkpoints.recovery_point(&self.loader.key))
     }
 
+    /// The replica's checkpointed high watermark.
     fn committed(&self) -> Option<Offset> {
         self.loader.state().checkpoints.high_watermark(&self.loader.key)
     }
 
-    /// Whether the controller may elect it without asking what it has.
+    /// Whether the controller may elect the replica without asking which records it has.
     fn is_candidate(&self) -> bool {
-        let it = &self.registration;
-        let ranks = [it.isr(), it.eligible(), it.last_known_eligible()];
-        ranks.iter().any(|rank| rank.contains(&self.loader.shared.node))
+        let registration = &self.registration;
+        let candidate_lists =
+            [registration.isr(), registration.eligible(), registration.last_known_eligible()];
+        candidate_lists.iter().any(|list| list.contains(&self.loader.shared.node))
     }
 
-    /// Whether a log that has lost records would become the leader. The controller falls back on
-    /// the last leader even after an unclean stop. No folder is made and no checkpoint is cut then,
-    /// so that the next start sees the loss too.
-    fn would_cut_the_others(&self, reached: Offset) -> bool {
-        let assigned = self.registration.directory_of(self.loader.shared.node);
-        let is_lost = Offset(0) < reached || assigned != Some(self.loader.log_dir().id());
+    /// Whether a log that has lost records would become the leader, so that the other replicas
+    /// would drop those records too. The controller falls back on the last leader even after an
+    /// unclean stop. In that case the caller makes no folder and cuts no checkpoint, so that the
+    /// next start sees the loss too.
+    fn would_truncate_others(&self, reached: Offset) -> bool {
+        let assigned_directory = self.registration.directory_of(self.loader.shared.node);
+        let has_lost_records =
+            Offset(0) < reached || assigned_directory != Some(self.loader.log_dir().id());
         self.loader.past != Past::New
-            && is_lost
+            && has_lost_records
             && self.is_candidate()
             && !self.has_other_leader()
             && 1 < self.registration.replicas().len()
     }
 
-    /// The node has not fetched with this log in this run, or was out of the ISR when it closed
-    /// it. So with a leader elsewhere nobody counts on its records.
+    /// Whether another broker leads. If so, nobody counts on this log's records: the node has not
+    /// fetched with the log in this run, or was out of the ISR when it closed the log.
     fn has_other_leader(&self) -> bool {
-        self.registration.leader().is_some_and(|it| it != self.loader.shared.node)
+        self.registration.leader().is_some_and(|leader| leader != self.loader.shared.node)
     }
 
     fn is_clean(&self) -> bool {
@@ -315,24 +349,30 @@ impl ReplicaLoader {
 }
 
 fn must_not_lead(lost: &str) -> LoadFailure {
-    let why = format!(
+    let reason = format!(
         "{lost} are gone, and the other replicas would drop theirs if it were elected; start the \
          other replicas' brokers and wait for another leader. An unclean election is the last \
          resort, and can lose acknowledged records"
     );
-    why.into()
+    LoadFailure::Failed(reason)
 }
 
-/// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.
+/// Detects that damage has destroyed a transaction marker, in the part of the last segment that
+/// recovery has trusted.
 fn lost_marker(report: &RecoveryReport) -> Option<Loss> {
-    let kind = LossKind::Damaged;
-    let from = Some(report.active);
-    (!report.lost_markers.is_empty()).then(|| Loss { kind, from, ..Loss::default() })
+    if report.lost_markers.is_empty() { None } else { Some(damage_from(report.active)) }
 }
 
-/// Where the first loss begins that is not healed yet, with one that was just found.
-fn first_loss(directory: &Path, found: Option<Loss>) -> Option<Offset> {
+fn damage_from(offset: Offset) -> Loss {
+    Loss { kind: LossKind::Damaged, from: Some(offset), ..Loss::default() }
+}
+
+/// Adds `new_loss` to the folder's loss report. Returns the start of the first loss that is not
+/// healed yet.
+fn first_loss(directory: &Path, new_loss: Option<Loss>) -> Option<Offset> {
     let mut report = LossReport::load(directory);
-    found.into_iter().for_each(|loss| report.keep_until_healed(loss));
+    if let Some(loss) = new_loss {
+        report.keep_until_healed(loss);
+    }
     report.first_offset()
 }

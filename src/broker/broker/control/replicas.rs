@@ -1,9 +1,9 @@
-//! How a shard of a cluster's member follows the image: it has an open log for each of this node's
-//! replicas that is placed on it, and no other.
+//! Makes a shard of a cluster's member follow the image. The shard has an open log for each of this
+//! node's replicas that is placed on it, and no other log.
 //!
 //! Images may be far apart, so only their difference counts. A topic that is made again has the
-//! same folder names and may be placed on other shards. So all shards retire in the first phase,
-//! and open in the second.
+//! same folder names, and may be placed on other shards. So all shards *retire* replicas (close
+//! them and rename their folders) in the first phase, and open replicas in the second.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,10 +26,12 @@ use crate::logger;
 use crate::shard::{Partition, runtime};
 use crate::units::PartitionId;
 
-/// Each retirement syncs the data directory, and every later image waits, elections included.
+/// The number of replicas that are retired concurrently. Each retirement syncs the data directory,
+/// and every later image waits for that, including images with elections.
 const RETIRED_AT_ONCE: usize = 32;
 
-/// The first phase: frees the folder names of all that this node no longer has.
+/// Carries out the first phase: frees the folder names of all replicas that this node no longer
+/// has.
 pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
     let before = broker.image();
     if !before.is_of_cluster() && broker.shard == 0 {
@@ -37,113 +39,130 @@ pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
         let image = image.clone();
         broker.engine.spawn_blocking(move || strays::begin(&shared, &image)).await;
     }
-    let gone = gone(broker, &before, image);
-    // None of them is opened while the others are waited for.
-    gone.iter().for_each(|(topic, number)| cancel(broker, (topic.id, *number)));
-    for some in gone.chunks(RETIRED_AT_ONCE) {
-        join_all(some.iter().map(|(topic, number)| retire(broker, topic, *number))).await;
+    let removed = removed_replicas(broker, &before, image);
+    // All openings are cancelled first, so that none begins while other replicas are retired.
+    for (topic, number) in &removed {
+        cancel(broker, (topic.id, *number));
+    }
+    for chunk in removed.chunks(RETIRED_AT_ONCE) {
+        join_all(chunk.iter().map(|(topic, number)| retire(broker, topic, *number))).await;
         runtime::yield_to_reactor().await;
     }
+    // Forget the journal records that no replay would read any more.
     broker.replicas.journaled.borrow_mut().retain(|_, record| !broker.engine.pass_record(*record));
 }
 
-/// The second phase, in the turn in which `image` is shown: gives the replicas their roles, and has
-/// the new ones opened. Those of the first image are waited for, because the node must know what it
-/// has before it is unfenced.
+/// Carries out the second phase, in the same turn of the shard's loop in which `image` is shown:
+/// gives the replicas their roles, and queues the new ones to be opened. The replicas of the first
+/// image are waited for, because the node must know what it has before it is unfenced.
 pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) {
-    let left = gone(broker, before, image).into_iter().map(|(topic, number)| (topic.id, number));
-    let mut concerned = Vec::from_iter(left);
+    let removed = removed_replicas(broker, before, image);
+    let mut affected: Vec<Id> =
+        removed.into_iter().map(|(topic, number)| (topic.id, number)).collect();
     let changes = image.changes_since(before);
     for topic in changes.changed {
-        concerned.extend(follow_topic(broker, before, image, topic));
+        affected.extend(follow_topic(broker, before, image, topic));
     }
-    roles::update(broker, concerned);
+    roles::update(broker, affected);
     if !before.brokers().eq(image.brokers()) || !Arc::ptr_eq(before.settings(), image.settings()) {
         roles::update_all(broker);
     }
     broker.update_coordinators();
-    broker.coordinators.topics_deleted(&Vec::from_iter(changes.deleted.into_iter().cloned()));
+    let deleted_topics: Vec<_> = changes.deleted.into_iter().cloned().collect();
+    broker.coordinators.topics_deleted(&deleted_topics);
     if !before.is_of_cluster() {
         broker.openings.finish(|_| true).await;
     }
 }
 
-/// Returns the topic's replicas on this shard that are new, or whose registration or configs are.
+/// Queues the topic's new replicas on this shard to be opened, and reconfigures the open ones.
+/// Returns the replicas that are new, or whose registration or configs have changed.
 fn follow_topic(
     broker: &BrokerShard,
     before: &Image,
     image: &Image,
     topic: &Arc<Topic>,
 ) -> Vec<Id> {
-    let known = before.topic_by_id(topic.id);
-    let config =
-        known.filter(|it| it.overrides != topic.overrides).map(|_| broker.config_of(topic));
-    let is_changed = |number: &PartitionId| {
-        config.is_some()
-            || known.and_then(|it| it.registration(*number)) != topic.registration(*number)
-    };
-    let own = topic.partitions().filter(is_changed).filter(|it| is_own(broker, image, topic, *it));
-    let own = Vec::from_iter(own.map(|number| (topic.id, number)));
-    for &(_, number) in &own {
-        if !known.is_some_and(|it| is_own(broker, before, it, number)) {
-            let (past, pending) = match before.is_of_cluster() {
-                true => (Past::New, Pending::unattended(topic.clone())),
-                false => (Past::OfLastRun, Pending::awaited()),
-            };
-            broker.replicas.closed.borrow_mut().insert((topic.id, number), past);
-            broker.enqueue_opening((topic.id, number), pending);
-        } else if let Some((open, config)) =
-            broker.open_partition(topic.id, number).zip(config.as_ref())
-        {
-            if open.config() != *config {
-                open.reconfigure(config.clone());
-            }
-            broker.follow_tiering(&open, topic);
+    let old_topic = before.topic_by_id(topic.id);
+    let has_new_configs = old_topic.is_some_and(|old| old.overrides != topic.overrides);
+    let new_config = has_new_configs.then(|| broker.config_of(topic));
+
+    let mut affected = Vec::new();
+    for number in topic.partitions() {
+        let old_registration = old_topic.and_then(|old| old.registration(number));
+        let has_changed = has_new_configs || old_registration != topic.registration(number);
+        if has_changed && is_own(broker, image, topic, number) {
+            affected.push((topic.id, number));
         }
     }
-    own
+
+    for &id in &affected {
+        let (_, number) = id;
+        let was_own = old_topic.is_some_and(|old| is_own(broker, before, old, number));
+        if !was_own {
+            let is_first_image = !before.is_of_cluster();
+            let past = if is_first_image { Past::OfLastRun } else { Past::New };
+            let pending = if is_first_image {
+                Pending::awaited()
+            } else {
+                Pending::unattended(topic.clone())
+            };
+            broker.replicas.closed.borrow_mut().insert(id, past);
+            broker.enqueue_opening(id, pending);
+        } else if let Some(config) = &new_config
+            && let Some(partition) = broker.open_partition(topic.id, number)
+        {
+            if partition.config() != *config {
+                partition.reconfigure(config.clone());
+            }
+            broker.follow_tiering(&partition, topic);
+        }
+    }
+    affected
 }
 
 /// The replicas of this shard that `before` has and `image` lacks.
-fn gone<'a>(
+fn removed_replicas<'a>(
     broker: &BrokerShard,
     before: &'a Image,
     image: &'a Image,
 ) -> Vec<(&'a Arc<Topic>, PartitionId)> {
     let node = broker.shared.node;
-    let mut gone = Vec::new();
+    let mut removed = Vec::new();
     let changes = image.changes_since(before);
     let changed = changes.changed.iter().filter_map(|topic| before.topic_by_id(topic.id));
-    for topic in changed.chain(changes.deleted) {
-        let now = image.topic_by_id(topic.id);
-        let left = topic.partitions().filter(|number| {
-            now.is_none_or(|it| image.role(it, *number, node) == Role::None)
-                && is_own(broker, before, topic, *number)
-        });
-        gone.extend(left.map(|number| (topic, number)));
+    for old_topic in changed.chain(changes.deleted) {
+        let new_topic = image.topic_by_id(old_topic.id);
+        for number in old_topic.partitions() {
+            let remains = new_topic.is_some_and(|new| image.role(new, number, node) != Role::None);
+            if !remains && is_own(broker, before, old_topic, number) {
+                removed.push((old_topic, number));
+            }
+        }
     }
-    gone
+    removed
 }
 
-/// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed.
-/// One that keeps its name becomes a stray when that is needed, or at the next start.
+/// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed. A
+/// folder that keeps its name becomes a stray when the name is needed, or at the next start.
 async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     let id = (topic.id, number);
     let key = (topic.name.clone(), number);
     cancel(broker, id);
     while broker.is_pending(topic.id, number) {
-        broker.openings.finish(|it| it == id).await;
+        broker.openings.finish(|pending_id| pending_id == id).await;
         cancel(broker, id);
     }
-    let log_dir = broker.shared.log_dir_of(&key.0, number);
-    let open = broker.take_one(id);
+
+    let log_dir = broker.shared.log_dir_of(&topic.name, number);
+    let partition = broker.take_one(id);
     broker.note_refilling(id, false);
     roles::set_failure(broker, id, None);
     broker.note_opening(&key, None);
     log_dir.startup_state().checkpoints.forget(&key);
-    if let Some(open) = open {
-        let retired = folders::retire(broker, &key, &open).await;
-        note_journaled(broker, id, &open);
+    if let Some(partition) = partition {
+        let retired = folders::retire(broker, &key, &partition).await;
+        note_journaled(broker, id, &partition);
         if retired.is_ok() {
             return;
         }
@@ -154,29 +173,33 @@ async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     }
 }
 
-/// No further attempt is made to open the replica.
+/// Prevents further attempts to open the replica.
 fn cancel(broker: &BrokerShard, id: Id) {
     broker.replicas.closed.borrow_mut().remove(&id);
     broker.cancel_opening(id);
 }
 
+/// Remembers the last record of a closed log in the commit journal, if a replay could still read
+/// it. A new log of the replica has to wait for that record.
 fn note_journaled(broker: &BrokerShard, id: Id, partition: &Partition) {
-    if let Some(record) = partition.last_record().filter(|it| !broker.engine.pass_record(*it)) {
+    let Some(record) = partition.last_record() else { return };
+    let is_passed = broker.engine.pass_record(record);
+    if !is_passed {
         broker.replicas.journaled.borrow_mut().insert(id, record);
     }
 }
 
-/// Lets go of a log that is offline, so that its folder can be recovered as after a crash.
+/// Closes a log that is offline, so that its folder can be recovered as after a crash.
 pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     let id = (topic.id, number);
     let key = (topic.name.clone(), number);
     let Some(partition) = broker.take_one(id) else { return };
     roles::update(broker, [id]);
-    let checkpoints = &broker.shared.log_dir_of(&key.0, number).startup_state().checkpoints;
+    let checkpoints = &broker.shared.log_dir_of(&topic.name, number).startup_state().checkpoints;
     checkpoints.replace(&key, partition.cursors(), partition.first_dirty());
     broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
     broker.note_opening(&key, broker.replicas.cause(id).as_ref());
-    // It counts as being opened meanwhile, so that a retirement or a stop waits.
+    // The replica counts as being opened meanwhile, so that a retirement or a stop waits.
     broker.begin_opening(id);
     partition.abandon().await;
     note_journaled(broker, id, &partition);
@@ -185,11 +208,12 @@ pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: Pa
 
 /// Opens or makes a pending replica. One that fails stays closed, and is tried again by healing.
 pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
+    let (topic_id, number) = id;
     let image = broker.image();
-    let topic = image.topic_by_id(id.0).expect("a replica is retired before its topic goes");
-    let key = (topic.name.clone(), id.1);
+    let topic = image.topic_by_id(topic_id).expect("a replica is retired before its topic goes");
+    let key = (topic.name.clone(), number);
     let mut opened = None;
-    match load_with_reserve(&broker, topic, id.1).await {
+    match load_with_reserve(&broker, topic, number).await {
         Ok((partition, Loaded { report, damaged_from })) => {
             partition.set_damaged_from(damaged_from);
             broker.note_opening(&key, None);
@@ -197,15 +221,19 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
             opened = report.map(|report| (key, report));
         }
         Err(LoadFailure::Stopped) => {
-            // The stop counts it as not recovered, and the start never as done.
-            broker.openings.pending.borrow_mut().entry(id).and_modify(|it| it.is_awaited = false);
+            // The replica stays pending, so that the stop counts it as not recovered. The start
+            // must not count it as done.
+            if let Some(pending) = broker.openings.pending.borrow_mut().get_mut(&id) {
+                pending.is_awaited = false;
+            }
             broker.end_opening(id, None);
             broker.openings.pending.borrow_mut().insert(id, Pending::default());
             return;
         }
         Err(LoadFailure::Shortage(_, reason) | LoadFailure::Failed(reason)) => {
-            if broker.unopened(&key).as_ref() != Some(&reason) {
-                logger::error!("replica {}-{} is offline: {reason}", key.0, key.1);
+            let is_new_reason = broker.unopened(&key).as_ref() != Some(&reason);
+            if is_new_reason {
+                logger::error!("replica {}-{number} is offline: {reason}", topic.name);
             }
             broker.note_opening(&key, Some(&reason));
             roles::set_failure(&broker, id, Some(reason));
@@ -214,9 +242,11 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
     broker.end_opening(id, opened);
 }
 
-fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partition) {
+/// Makes an opened replica available, and gives it its role.
+fn register(broker: &BrokerShard, id: Id, partition: &Partition) {
+    let (topic_id, number) = id;
     let image = broker.image();
-    let topic = image.topic_by_id(topic).expect("a replica is retired before its topic goes");
+    let topic = image.topic_by_id(topic_id).expect("a replica is retired before its topic goes");
     if broker.shared.is_old_copy(&(topic.name.clone(), number)) {
         broker.note_refilling(id, true);
     }
@@ -229,8 +259,8 @@ fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partitio
     roles::update(broker, [id]);
 }
 
-/// A replica that has records needs to be open for retention to free their space, so the reserve
-/// makes room for its first attempt.
+/// Loads a replica. Retention can free the space of its records only when it is open, so the disk
+/// reserve makes room for the first attempt at a replica from the last run.
 async fn load_with_reserve(
     broker: &BrokerShard,
     topic: &Topic,
@@ -238,19 +268,22 @@ async fn load_with_reserve(
 ) -> Result<(Partition, Loaded), LoadFailure> {
     let id = (topic.id, number);
     let log_dir = broker.shared.log_dir_of(&topic.name, number);
-    let past = || broker.replicas.closed.borrow().get(&id).copied();
-    let may_borrow = past() == Some(Past::OfLastRun);
-    let attempt = async |_| {
-        let Some(known) = past() else { return Err("it is being retired".to_owned().into()) };
+    let current_past = || broker.replicas.closed.borrow().get(&id).copied();
+    let may_borrow = current_past() == Some(Past::OfLastRun);
+    let attempt = async |_has_borrowed| {
+        let Some(past) = current_past() else {
+            return Err(LoadFailure::Failed("it is being retired".to_owned()));
+        };
         let registration = topic.registration(number).expect("it is of the topic").clone();
         let overrides = topic.overrides.clone();
-        let shares_bucket = registration.leader().is_some_and(|it| shares_bucket(broker, it));
-        let loaded = log_loader::load(broker, topic, number, known, move |loader, disk, spec| {
+        let shares_bucket =
+            registration.leader().is_some_and(|leader| shares_bucket(broker, leader));
+        let loaded = log_loader::load(broker, topic, number, past, move |loader, disk, spec| {
             ReplicaLoader { loader, registration, overrides, shares_bucket }.run(disk, spec)
         })
         .await;
         let has_failed = !matches!(loaded, Ok(_) | Err(LoadFailure::Stopped));
-        if has_failed && past() == Some(Past::OfLastRun) {
+        if has_failed && current_past() == Some(Past::OfLastRun) {
             broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
             broker.shared.note_loss();
         }

@@ -11,18 +11,19 @@ use crate::broker::state::openings::{Id, Pending};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// The shard's task. While the shortage lasts it tries one partition a second, each in its turn.
+/// Runs a shard's retries. While the shortage lasts, it tries one partition a second, in
+/// round-robin order. After a success it tries the next partition at once.
 pub async fn run(broker: Rc<BrokerShard>) {
-    let mut last = None;
+    let mut last_tried = None;
     loop {
         broker.openings.has_retries.notified().await;
         while !broker.openings.retries.borrow().is_empty() {
             tokio::time::sleep(RETRY_EVERY).await;
-            while let Some(id) = after(&broker, last) {
+            while let Some(id) = next_after(&broker, last_tried) {
                 if broker.shared.is_stopping.load(Ordering::Relaxed) {
                     return;
                 }
-                last = Some(id);
+                last_tried = Some(id);
                 retry(&broker, id).await;
                 if broker.openings.retries.borrow().contains_key(&id) {
                     break;
@@ -32,16 +33,20 @@ pub async fn run(broker: Rc<BrokerShard>) {
     }
 }
 
-fn after(broker: &BrokerShard, last: Option<Id>) -> Option<Id> {
+/// The next partition to retry. After the last one it begins again with the first.
+fn next_after(broker: &BrokerShard, last_tried: Option<Id>) -> Option<Id> {
     let retries = broker.openings.retries.borrow();
-    let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-    retries.range((from, Bound::Unbounded)).next().or(retries.first_key_value()).map(|it| *it.0)
+    let from = last_tried.map_or(Bound::Unbounded, Bound::Excluded);
+    let following = retries.range((from, Bound::Unbounded)).next();
+    let (id, _) = following.or(retries.first_key_value())?;
+    Some(*id)
 }
 
 async fn retry(broker: &BrokerShard, id: Id) {
+    let (topic_id, _) = id;
     let openings = &broker.openings;
     // A topic that is being deleted takes its partitions off the list itself.
-    let Some(topic) = openings.images().1.topic_by_id(id.0).cloned() else { return };
+    let Some(topic) = broker.newest_image().topic_by_id(topic_id).cloned() else { return };
     openings.pending.borrow_mut().entry(id).or_insert_with(|| Pending::unattended(topic));
-    openings.finish(|it| it == id).await;
+    openings.finish(|pending_id| pending_id == id).await;
 }

@@ -1,8 +1,8 @@
-//! Whether each replica of a shard leads or follows.
+//! Decides whether each replica of a shard leads or follows.
 //!
-//! The role follows from the image that is shown and the state of the log, whatever came before.
-//! Whoever changes one of the two calls [`update`] in the same turn, so that no request and no
-//! leader's response meets the old role.
+//! The role depends only on the image that is shown and on the state of the log, not on their
+//! history. Code that changes either calls [`update`] in the same turn of the shard's loop, so that
+//! no request and no leader's response meets the old role.
 
 use std::sync::atomic::Ordering;
 
@@ -20,10 +20,8 @@ use crate::units::{BrokerId, PartitionId};
 
 /// Gives these replicas of the shard their roles, and forgets those that the image lacks.
 pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
-    let (Some(membership), Some(cluster)) = (&broker.shared.cluster, &broker.shared.config.cluster)
-    else {
-        return;
-    };
+    let Some(membership) = &broker.shared.cluster else { return };
+    let Some(cluster) = &broker.shared.config.cluster else { return };
     let image = broker.image();
     let config = broker.config();
     let mut moves_coordinator = false;
@@ -36,16 +34,17 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
         has_throttle: config.follower_throttle().is_some(),
     };
     for id in ids {
-        let topic = image.topic_by_id(id.0);
-        let before = broker.led_epoch(id);
-        match topic.filter(|it| is_own(broker, &image, it, id.1)) {
-            Some(topic) => roles.assume(topic, id),
-            None => roles.forget(id),
+        let (topic_id, number) = id;
+        let topic = image.topic_by_id(topic_id);
+        let led_before = broker.led_epoch(id);
+        match topic {
+            Some(topic) if is_own(broker, &image, topic, number) => roles.assume(topic, id),
+            Some(_) | None => roles.forget(id),
         }
         // The role in the image decides whether a log that does not lead may be read.
         broker.notify_subscribers(id);
-        let is_internal = topic.is_some_and(|it| it.name.is_internal());
-        moves_coordinator |= is_internal && broker.led_epoch(id) != before;
+        let is_internal = topic.is_some_and(|topic| topic.name.is_internal());
+        moves_coordinator |= is_internal && broker.led_epoch(id) != led_before;
     }
     if moves_coordinator {
         broker.update_coordinators();
@@ -55,15 +54,18 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
 
 /// Calls [`update`] for all replicas of the shard.
 pub(crate) fn update_all(broker: &BrokerShard) {
+    if !broker.is_member() {
+        return;
+    }
     let image = broker.image();
-    for topic in image.topics().filter(|_| broker.is_member()) {
-        let own = topic.partitions().filter(|it| is_own(broker, &image, topic, *it));
-        update(broker, own.map(|number| (topic.id, number)));
+    for topic in image.topics() {
+        let numbers = topic.partitions().filter(|number| is_own(broker, &image, topic, *number));
+        update(broker, numbers.map(|number| (topic.id, number)));
     }
 }
 
-/// A replica with a cause is failed: it is not followed, and the controller takes it out of the
-/// ISR. Says whether that was so before.
+/// Marks a replica as failed for this cause, or with `None` ends its failure. A failed replica does
+/// not fetch, and the controller takes it out of the ISR. Returns whether it was failed before.
 pub(crate) fn set_failure(broker: &BrokerShard, id: Id, cause: Option<String>) -> bool {
     let was_failed = broker.note_failure(id, cause);
     update(broker, [id]);
@@ -81,6 +83,7 @@ pub(super) fn is_own(
         && broker.location_of(topic.id, number).shard == broker.shard
 }
 
+/// The inputs of one call of [`update`].
 struct Roles<'a> {
     broker: &'a BrokerShard,
     image: &'a Image,
@@ -91,21 +94,24 @@ struct Roles<'a> {
 }
 
 impl Roles<'_> {
+    /// Makes the replica a leader or a follower.
     fn assume(&self, topic: &Topic, id: Id) {
-        let registration = topic.registration(id.1).expect("it has a replica here");
+        let (topic_id, number) = id;
+        let registration = topic.registration(number).expect("it has a replica here");
         let facts = self.follower_facts(topic, registration, id);
         self.broker.replication.follower().borrow_mut().update(id, facts);
+
+        // While the disk hangs, a newer image than the one shown may have ended this epoch.
         let is_deposed = self.membership.disk.has_ended(id, registration.leader_epoch);
-        match self.broker.open_partition(id.0, id.1) {
-            Some(partition) if !is_deposed && self.may_lead(id, &partition) => {
-                self.lead(topic, registration, id, &partition);
-            }
-            partition => {
-                self.broker.resign(id);
-                if let Some(partition) = partition {
-                    partition.become_follower(registration.leader_epoch);
-                }
-            }
+        let Some(partition) = self.broker.open_partition(topic_id, number) else {
+            self.broker.resign(id);
+            return;
+        };
+        if !is_deposed && self.may_lead(id, &partition) {
+            self.lead(topic, registration, id, &partition);
+        } else {
+            self.broker.resign(id);
+            partition.become_follower(registration.leader_epoch);
         }
     }
 
@@ -116,9 +122,10 @@ impl Roles<'_> {
 
     fn may_lead(&self, id: Id, partition: &Partition) -> bool {
         let broker = self.broker;
-        let own = self.image.broker(self.broker.shared.node);
+        let registration = self.image.broker(self.broker.shared.node);
         let readiness = leader::Readiness {
-            is_registered: own.is_some_and(|it| it.epoch == self.membership.broker_epoch()),
+            is_registered: registration
+                .is_some_and(|registered| registered.epoch == self.membership.broker_epoch()),
             is_intact: partition.is_intact(),
             is_refilling: broker.replicas.is_refilling(id),
             is_stopping: broker.shared.is_stopping.load(Ordering::Relaxed),
@@ -126,7 +133,7 @@ impl Roles<'_> {
         readiness.may_lead(id, &broker.replication.follower().borrow())
     }
 
-    fn lead(&self, topic: &Topic, registration: &Registration, id: Id, log: &Partition) {
+    fn lead(&self, topic: &Topic, registration: &Registration, id: Id, partition: &Partition) {
         let peer = |follower: BrokerId| {
             let broker = self.image.broker(follower)?;
             let directory = registration.directory_of(follower)?;
@@ -148,7 +155,7 @@ impl Roles<'_> {
         };
         let lag_ms_max = i64::try_from(self.cluster.replica_lag_ms_max).unwrap_or(i64::MAX);
         let settings = leader::Settings { broker: self.broker.shared.node, lag_ms_max };
-        self.broker.lead(log, settings, &facts);
+        self.broker.lead(partition, settings, &facts);
     }
 
     fn follower_facts(
@@ -157,19 +164,21 @@ impl Roles<'_> {
         registration: &Registration,
         id: Id,
     ) -> follower::Facts {
-        let leader = registration.leader().and_then(|it| self.image.broker(it));
-        let endpoint = leader.and_then(|it| it.endpoint(&self.cluster.inter_broker_listener));
+        let (topic_id, number) = id;
+        let leader = registration.leader().and_then(|leader_id| self.image.broker(leader_id));
+        let endpoint =
+            leader.and_then(|leader| leader.endpoint(&self.cluster.inter_broker_listener));
         follower::Facts {
             leader: registration.leader(),
             leader_epoch: registration.leader_epoch,
             has_address: endpoint.is_some(),
-            shares_bucket: leader.is_some_and(|it| shares_bucket(self.broker, it.id)),
+            shares_bucket: leader.is_some_and(|leader| shares_bucket(self.broker, leader.id)),
             is_in_isr: registration.isr().contains(&self.broker.shared.node),
             is_offline: self.broker.replicas.is_failed(id)
                 || self.membership.disk.is_hung()
-                || self.broker.open_partition(id.0, id.1).is_none(),
+                || self.broker.open_partition(topic_id, number).is_none(),
             is_throttled: self.has_throttle
-                && self.configs.is_follower_throttled(&topic.overrides, id.1),
+                && self.configs.is_follower_throttled(&topic.overrides, number),
             is_shutting_down: self.membership.is_shutting_down(),
         }
     }

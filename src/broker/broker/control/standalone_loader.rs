@@ -1,7 +1,8 @@
-//! How a standalone server opens or makes a partition, from the steps of `log_loader`.
+//! Opens or makes a partition of a standalone server, with the steps of `log_loader`.
 //!
-//! It has no leader to heal from. So it reports lost records, ends the transactions whose markers
-//! are lost, and raises the leader epoch, by which consumers notice a loss.
+//! Such a server has no leader to heal from. So the loader reports lost records, ends the
+//! transactions whose markers are lost, and raises the leader epoch, by which consumers notice a
+//! loss.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,12 +32,25 @@ pub(super) struct StandaloneLoader {
     pub image: Arc<Image>,
     /// Whether an earlier attempt has failed, and may have left the files half changed.
     pub is_retry: bool,
-    /// Set when records without a topic id lie in its place, whatever becomes of them.
+    /// This flag is set if the folder has records without a topic id, even if their opening then
+    /// fails.
     pub adopts: Arc<AtomicBool>,
 }
 
-/// The log with its recovery's report, unless it is new, and the count of its losses.
-type Loaded = (PartitionLog, (Option<RecoveryReport>, Tally));
+/// The findings of a partition's opening.
+pub(super) struct Findings {
+    /// The report of the log's recovery; `None` for a new log.
+    pub report: Option<RecoveryReport>,
+    /// The counts of the log's losses.
+    pub tally: Tally,
+}
+
+type Loaded = (PartitionLog, Findings);
+
+/// Raises `epoch` to the one that the reported losses require, if that is higher.
+fn epoch_after_losses(epoch: LeaderEpoch, losses: &LossReport) -> LeaderEpoch {
+    losses.epoch().map_or(epoch, |required| required.max(epoch))
+}
 
 impl StandaloneLoader {
     pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<Loaded, LoadFailure> {
@@ -53,29 +67,42 @@ impl StandaloneLoader {
         }
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
         if arrival != Arrival::Open {
-            // Before the folder has the topic's id, and looks as if it always had.
+            // The checkpoints are cut first. Once the folder has the topic's id, they would seem to
+            // apply to it.
             loader.cut_checkpoints(Offset(0))?;
         }
+
         let open = |disk: &mut PlainDisk, spec, confirmed| {
             loader.interruptible(disk, |disk| self.open(disk, spec, arrival, confirmed))
         };
         let opened = match arrival {
             Arrival::Create => {
                 let mut log = loader.create(disk, spec, PartitionLog::create)?;
-                let tally = if is_old { self.report_gone(&mut log) } else { Tally::default() };
-                Ok((log, (None, tally)))
+                let tally =
+                    if is_old { self.report_lost_folder(&mut log) } else { Tally::default() };
+                Ok((log, Findings { report: None, tally }))
             }
-            Arrival::Open => open(disk, spec, loader.confirm()?.1),
+            Arrival::Open => {
+                let (_, confirmed) = loader.confirm()?;
+                open(disk, spec, confirmed)
+            }
             Arrival::Adopt => {
                 loader.forget_offset_copy();
                 open(disk, spec, Confirmed::default())
             }
         };
-        match opened.and_then(|it| self.compare_with_checkpoint(&it.0).map(|()| it)) {
-            Err(_) if loader.is_interrupted() => Err(LoadFailure::Stopped),
-            Err(error) => Err(EngineError::from(error).into()),
-            Ok(opened) => loader.cut_checkpoints(opened.0.cursors().log_end).map(|()| opened),
-        }
+        let checked = opened.and_then(|(log, findings)| {
+            self.compare_with_points(&log)?;
+            Ok((log, findings))
+        });
+
+        let (log, findings) = match checked {
+            Ok(loaded) => loaded,
+            Err(_) if loader.is_interrupted() => return Err(LoadFailure::Stopped),
+            Err(error) => return Err(EngineError::from(error).into()),
+        };
+        loader.cut_checkpoints(log.cursors().log_end)?;
+        Ok((log, findings))
     }
 
     /// Fails if remote storage may have records that the partition's folder does not list.
@@ -107,77 +134,88 @@ impl StandaloneLoader {
     ) -> Result<Loaded, OpenError> {
         let loader = &self.loader;
         let startup_state = self.loader.state();
-        let is_own = self.is_old() && arrival == Arrival::Open;
-        let is_clean = is_own && startup_state.was_clean && !self.is_retry;
-        let points = if is_own { startup_state.points.found(loader.name) } else { Vec::new() };
+        let is_from_last_run = self.is_old() && arrival == Arrival::Open;
+        let is_clean = is_from_last_run && startup_state.was_clean && !self.is_retry;
+        let points =
+            if is_from_last_run { startup_state.points.found(loader.name) } else { Vec::new() };
         let history: &CoordinatorLog = &coordinator_log::beside(&spec.directory);
         let coordinator =
             Some(MarkerSource { log: history, report_doubts: LossReport::report_doubts });
         let options = |opening| match arrival {
-            // A folder of an old topic has only lost its topic id, and its producers are ours.
+            // Only a new topic adopts foreign records. The folder of an old topic has only lost its
+            // topic id, and its producers are this server's.
             Arrival::Adopt if !self.is_old() => OpenOptions::ADOPT,
             Arrival::Adopt => OpenOptions { coordinator, ..OpenOptions::SALVAGE },
             _ => OpenOptions { coordinator, ..OpenOptions::at(opening, &points) },
         };
         let Recovered { mut log, mut report, opening, has_failed_write } =
             loader.recover(disk, spec, is_clean, confirmed, options)?;
-        if is_own {
+        if is_from_last_run {
             log.note_rebuilt(&report, is_clean);
             log.confirm_epochs(disk);
         }
         // Records from another cluster, or from a backup, may carry later epochs than the metadata.
-        let epoch =
-            log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
+        let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
+        let epoch = log.leader_epoch().max(last_epoch);
+
+        // Decide whether a torn end can have held acknowledged records, and report the losses.
         let mode = log.config().durability();
-        let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(mode);
+        let may_have_lost = is_from_last_run && startup_state.unclean_shutdown.concerns(mode);
         let has_kept_cache = startup_state.unclean_shutdown.is_same_boot && !has_failed_write;
+        let has_crashed = is_from_last_run && !startup_state.was_clean;
+        let are_acknowledged_writes_whole =
+            mode == Durability::Device || (has_kept_cache && report.has_unfinished_write);
         let evidence = Evidence {
-            tears_unacknowledged: is_own
-                && !startup_state.was_clean
-                && !may_have_lost
-                && (mode == Durability::Device || (has_kept_cache && report.has_unfinished_write)),
-            point: points.iter().map(|it| it.next).max(),
+            tears_unacknowledged: has_crashed && !may_have_lost && are_acknowledged_writes_whole,
+            point: points.iter().map(|point| point.next).max(),
             checkpoint: opening.recovery_point,
         };
         let mut losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
-        let end_loss = match self.is_old() {
-            true if may_have_lost => EndLoss::Likely,
-            true => report.end_loss(evidence),
-            false => EndLoss::Unlikely,
+        let end_loss = if !self.is_old() {
+            EndLoss::Unlikely
+        } else if may_have_lost {
+            EndLoss::Likely
+        } else {
+            report.end_loss(evidence)
         };
         let ended = losses.end_transactions(&mut log, disk, &mut report, end_loss, history);
-        log_loader::tell(&loader.key, &report);
+        log_loader::log_recovery(&loader.key, &report);
         ended?;
+
         // Pages that the kernel failed to write may be gone without a trace.
-        let ends_epoch = may_have_lost || (has_failed_write && mode == Durability::PageCache);
-        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(ends_epoch)));
-        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
-        Ok((log, (Some(report), losses.tally())))
+        let needs_new_epoch = may_have_lost || (has_failed_write && mode == Durability::PageCache);
+        let epoch = if needs_new_epoch { LeaderEpoch(epoch.0.saturating_add(1)) } else { epoch };
+        log.become_leader(epoch_after_losses(epoch, &losses), now());
+        Ok((log, Findings { report: Some(report), tally: losses.tally() }))
     }
 
-    /// A partition that had records has lost them with its folder.
-    fn report_gone(&self, log: &mut PartitionLog) -> Tally {
+    /// Reports the loss of all records, if a partition whose log was just made anew had any.
+    fn report_lost_folder(&self, log: &mut PartitionLog) -> Tally {
         let point = self.loader.state().points.reached(self.loader.name);
         let evidence = Evidence { point, ..Evidence::default() };
         let epoch = log.leader_epoch();
         let losses =
             LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
-        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
+        log.become_leader(epoch_after_losses(epoch, &losses), now());
         losses.tally()
     }
 
-    fn compare_with_checkpoint(&self, log: &PartitionLog) -> Result<(), OpenError> {
-        let LogLoader { key, name, .. } = &self.loader;
+    /// Warns if the log ends before an offset that it had made durable, and voids its durable
+    /// points in that case.
+    fn compare_with_points(&self, log: &PartitionLog) -> Result<(), OpenError> {
+        let name = self.loader.name;
         let points = &self.loader.state().points;
         let end = log.cursors().log_end;
-        let beyond = points.found(*name).iter().map(|it| it.next).find(|next| end < *next);
-        if let (Some(next), (topic, partition)) = (beyond, key) {
+        let lost_point = points.found(name).iter().map(|point| point.next).find(|next| end < *next);
+        if let Some(next) = lost_point {
+            let (topic, partition) = &self.loader.key;
             logger::warn!(
                 target: LOGGER,
                 "{topic}-{partition} ends at offset {end}, and had reached {next} on the device: \
                  it was restored, repaired or cut short"
             );
         }
-        points.opened(*name, beyond.is_some())
+        let is_short = lost_point.is_some();
+        points.opened(name, is_short)
     }
 }

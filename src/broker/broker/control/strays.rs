@@ -1,9 +1,9 @@
-//! Folders in a member's directory that are none of its replicas: they have no topic id, or one
-//! that the cluster lacks, or the partition is assigned to other brokers.
+//! *Strays* are folders in a member's directory that are none of its replicas: they have no topic
+//! id, or one that the cluster lacks, or the partition is assigned to other brokers.
 //!
 //! They get Kafka's `-stray` name, and are never adopted or deleted. A topic that was made again
-//! while the node was away has the same folder names, so this comes before any replica is opened
-//! (KAFKA-14616).
+//! while the node was away has the same folder names, so strays are renamed before any replica is
+//! opened (KAFKA-14616).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::internals::fs;
 use crate::logger;
 use crate::units::TopicId;
 
-/// What has a partition's folder name.
+/// The content of the folder that has a partition's name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Occupant {
     /// The replica's own log.
@@ -32,59 +32,64 @@ pub(super) enum Occupant {
     Stray,
 }
 
-/// With the first image: puts all strays aside, and reads what only a member needs. Blocks.
+/// Puts all strays aside, and reads the checkpoints that only a member needs. This runs with the
+/// first image, and blocks.
 pub(super) fn begin(shared: &Shared, image: &Image) {
     for log_dir in &shared.log_dirs {
         let state = log_dir.startup_state();
-        let mut strays = Vec::new();
-        let mut left = Vec::new();
         state.checkpoints.read_high_watermarks(&log_dir.root);
         if !state.was_clean {
             state.checkpoints.distrust_recreated(&log_dir.root);
         }
         state.forget_other_points(image);
-        for key in state.names.iter().filter(|key| key.0 != TopicName::cluster_metadata()) {
-            let topic = image.topic(key.0.as_str());
-            let wanted = topic.filter(|it| image.role(it, key.1, shared.node) != Role::None);
-            let found = occupant(log_dir.path(), key, wanted.map(|it| it.id));
-            if matches!(found, Ok(Occupant::Stray)) && shared.is_old_copy(key) {
-                let (topic, partition) = key;
-                left.push(format!(
-                    "{topic}-{partition} of the old copy is no replica of this node"
-                ));
+
+        let mut strays = Vec::new();
+        let mut left_alone = Vec::new();
+        for key in &state.names {
+            let (name, number) = key;
+            if *name == TopicName::cluster_metadata() {
                 continue;
             }
-            let freed = found.and_then(|it| {
-                (it == Occupant::Stray).then(|| put_aside(log_dir.path(), key)).transpose()
-            });
-            match freed {
-                Ok(Some(stray)) => {
-                    state.checkpoints.forget(key);
-                    strays.push(stray);
+            let replica_topic = image
+                .topic(name.as_str())
+                .filter(|topic| image.role(topic, *number, shared.node) != Role::None);
+            match occupant(log_dir.path(), key, replica_topic.map(|topic| topic.id)) {
+                Ok(Occupant::Own | Occupant::Nothing) => {}
+                Ok(Occupant::Stray) if shared.is_old_copy(key) => {
+                    left_alone.push(format!(
+                        "{name}-{number} of the old copy is no replica of this node"
+                    ));
                 }
-                Ok(None) => {}
-                Err(error) => left.push(error.to_string()),
+                Ok(Occupant::Stray) => match put_aside(log_dir.path(), key) {
+                    Ok(stray) => {
+                        state.checkpoints.forget(key);
+                        strays.push(stray);
+                    }
+                    Err(error) => left_alone.push(error.to_string()),
+                },
+                Err(error) => left_alone.push(error.to_string()),
             }
         }
-        warn_left_alone(&left);
-        tell(&strays);
+        warn_left_alone(&left_alone);
+        log(&strays);
     }
 }
 
-/// Looks at the folder of a partition. `wanted` is its topic, if this node has a replica of it.
+/// Inspects the folder of a partition. `expected_topic` is the partition's topic, if this node has
+/// a replica of it.
 ///
 /// # Errors
 /// The folder or its topic id can't be read now, so it may be anybody's.
 pub(super) fn occupant(
     root: &Path,
     key: &PartitionKey,
-    wanted: Option<TopicId>,
+    expected_topic: Option<TopicId>,
 ) -> Result<Occupant, DirectoryError> {
     let folder = folder_in(root, key);
-    if wanted.is_some_and(|topic| is_of_topic(&folder, topic)) {
+    if expected_topic.is_some_and(|topic| is_of_topic(&folder, topic)) {
         return Ok(Occupant::Own);
     }
-    let Some(found) = folders::look(&folder)? else { return Ok(Occupant::Nothing) };
+    let Some(content) = folders::inspect(&folder)? else { return Ok(Occupant::Nothing) };
     let path = folder.join(partition_metadata::FILE_NAME);
     if fs::is_file(&path)
         && let Err(error) = fs::read(&path)
@@ -92,25 +97,31 @@ pub(super) fn occupant(
     {
         return Err(DirectoryError::File { path, error });
     }
-    // The first read may have failed for a moment.
-    if wanted.is_some_and(|topic| found.topic_id == Some(topic) || is_of_topic(&folder, topic)) {
+    // The topic id is read again, because the earlier reads may have failed for a moment.
+    if expected_topic
+        .is_some_and(|topic| content.topic_id == Some(topic) || is_of_topic(&folder, topic))
+    {
         return Ok(Occupant::Own);
     }
-    let is_unfinished = wanted.is_some() && found.topic_id.is_none() && !found.has_records;
+    let is_unfinished =
+        expected_topic.is_some() && content.topic_id.is_none() && !content.has_records;
     Ok(if is_unfinished { Occupant::Nothing } else { Occupant::Stray })
 }
 
-/// Returns the folder's new name. The making of a replica in its place syncs that.
+/// Gives a folder the `-stray` name, and returns its new path. The rename is synced when a replica
+/// is made in its place.
 ///
 /// # Errors
-/// It can't be renamed.
+/// The folder cannot be renamed.
 pub(super) fn put_aside(root: &Path, key: &PartitionKey) -> Result<PathBuf, DirectoryError> {
     let path = folder_in(root, key);
     let to = root.join(name_aside(key, DirectoryState::Stray));
-    fs::rename(&path, &to).map(|()| to).map_err(|error| DirectoryError::File { path, error })
+    fs::rename(&path, &to).map_err(|error| DirectoryError::File { path, error })?;
+    Ok(to)
 }
 
-pub(super) fn tell(strays: &[PathBuf]) {
+/// Tells the operator about new strays.
+pub(super) fn log(strays: &[PathBuf]) {
     let Some(strays) = folders::summary(strays) else { return };
     logger::warn!(
         "a folder that is no replica of this node is now {strays}; nothing reads or removes \
@@ -128,7 +139,7 @@ mod tests {
 
     const WANTED: TopicId = TopicId([7; 16]);
 
-    fn check(id: Option<TopicId>, has_records: bool, wanted: Option<TopicId>) -> Occupant {
+    fn check(id: Option<TopicId>, has_records: bool, expected_topic: Option<TopicId>) -> Occupant {
         let root = tempfile::tempdir().expect("a temporary directory");
         let folder = root.path().join("a-0");
         fs::create_dir(&folder).expect("room");
@@ -140,7 +151,7 @@ mod tests {
             fs::write(folder.join("00000000000000000000.log"), [1; 100]).expect("room");
         }
         let key = (TopicName::new("a").expect("a legal name"), PartitionId(0));
-        occupant(root.path(), &key, wanted).expect("it can be read")
+        occupant(root.path(), &key, expected_topic).expect("it can be read")
     }
 
     #[test]

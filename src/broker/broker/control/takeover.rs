@@ -1,5 +1,5 @@
-//! A standalone server takes a store of the library over: each log becomes a topic of one
-//! partition, with its id, its log start and its configs.
+//! A standalone server takes over a *store*, which is a directory that the engine has written as a
+//! library. Each log becomes a topic of one partition, with its id, its log start and its configs.
 //!
 //! | step | a kill after it leaves |
 //! |---|---|
@@ -46,7 +46,7 @@ const PARTITION: PartitionId = PartitionId(0);
 /// Why a store is not taken over.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
-    /// The cluster's controllers would know none of its logs.
+    /// The node is to join a cluster, whose controllers would know none of the store's logs.
     #[error(
         "{}: the directory is a store of the library, whose logs a cluster does not know; serve it \
          standalone first, which makes them topics",
@@ -61,7 +61,7 @@ pub enum TakeoverError {
     Topic {
         /// The log's folder.
         folder: PathBuf,
-        /// The rule that it breaks.
+        /// The rule that the log breaks.
         reason: String,
     },
     /// The directory is in use, or can't be read or written.
@@ -108,14 +108,15 @@ pub fn begin(root: &Path, config: &ServerConfig) -> Result<DataDirectory, Takeov
     Ok(directory)
 }
 
-/// The logs of the store. Folders of other partitions than 0 are no logs, and are left alone.
+/// Lists the logs of the store. Folders of partitions other than 0 are not logs, and are left
+/// alone.
 pub(super) fn logs(root: &Path) -> Result<Vec<StoredLog>, TakeoverError> {
     let mut logs = Vec::new();
     for name in subdirectories(root)? {
-        let Ok(named) = PartitionDirectory::parse(&name) else { continue };
-        let is_log = named.state == DirectoryState::Live && named.partition == PARTITION;
-        if is_log && named.topic != TopicName::cluster_metadata() {
-            logs.push(log_in(&root.join(name), named.topic)?);
+        let Ok(folder) = PartitionDirectory::parse(&name) else { continue };
+        let is_log = folder.state == DirectoryState::Live && folder.partition == PARTITION;
+        if is_log && folder.topic != TopicName::cluster_metadata() {
+            logs.push(log_in(&root.join(name), folder.topic)?);
         }
     }
     Ok(logs)
@@ -145,7 +146,8 @@ fn log_in(folder: &Path, name: TopicName) -> Result<StoredLog, StoreFileError> {
     Ok(StoredLog { topic, id, log_start, was_compacted })
 }
 
-/// Refuses what the controller would refuse a client, while the library can still open the store.
+/// Refuses the logs that the controller would refuse as a client's topics. This runs while the
+/// library can still open the store.
 fn check_topics(
     root: &Path,
     logs: &[StoredLog],
@@ -171,12 +173,14 @@ fn check_topics(
     Ok(())
 }
 
-/// The server would refuse even an empty journal of the store, as one of another directory.
+/// Replays and removes the store's journals. The server would refuse even an empty one, because it
+/// has another directory's id.
 fn empty_journals(root: &Path) -> Result<(), TakeoverError> {
     let replayed = replay_journals(root, STORE_ID, 0)?;
     if replayed.is_lossy() {
         // This records the loss, which the server's own replay will not find again.
-        UncleanShutdown::of(root, false, &replayed);
+        let was_clean = false;
+        UncleanShutdown::of(root, was_clean, &replayed);
     }
     Ok(sync_directory(root)?)
 }
@@ -186,18 +190,19 @@ fn write_checkpoints(directory: &DataDirectory, logs: &[StoredLog]) -> Result<()
     for log in logs {
         // Missing offsets are a loss unless the policy or the cleaner's checkpoint explains them.
         let is_compacted = log.topic.overrides["cleanup.policy"].contains("compact");
-        let is_cleaned = log.was_compacted && !is_compacted;
+        let needs_cleaner_checkpoint = log.was_compacted && !is_compacted;
         let folder = folder_of(directory.path(), log);
-        let copy = offset_copies::first_copy(&folder, log.id, log.log_start, is_cleaned)?;
+        let copy =
+            offset_copies::first_copy(&folder, log.id, log.log_start, needs_cleaner_checkpoint)?;
         if copy.is_none() {
             continue;
         }
-        let line = |offset| Some(offset).filter(|offset| Offset(0) < *offset);
+        let if_nonzero = |offset| if Offset(0) < offset { Some(offset) } else { None };
         reports.push(PartitionReport {
             key: (log.topic.name.clone(), PARTITION),
             recovery_point: Offset(0),
-            log_start: line(copy.log_start),
-            first_dirty: line(copy.first_dirty),
+            log_start: if_nonzero(copy.log_start),
+            first_dirty: if_nonzero(copy.first_dirty),
             high_watermark: Offset(0),
             folder: Folder::Open(copy),
         });

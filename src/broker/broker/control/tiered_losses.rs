@@ -28,7 +28,7 @@ pub(super) fn is_log_lost(log_dir: &LogDir, key: &PartitionKey, topic: &Topic) -
     }
     let folder = folder_in(log_dir.path(), key);
     let lacks_segments = match catalog::first_base(&folder) {
-        Ok(first) => first.is_none(),
+        Ok(first_base) => first_base.is_none(),
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     lacks_segments
@@ -36,22 +36,25 @@ pub(super) fn is_log_lost(log_dir: &LogDir, key: &PartitionKey, topic: &Topic) -
         && may_have_uploads(log_dir, key, topic)
 }
 
-/// A kill may come before the first checkpoint, and a restored directory has no file of deletions.
-/// So either of the two is enough.
+/// Whether the partition may have uploaded segments. Either a known offset or an entry in the file
+/// of deletions is enough: a kill may come before the first checkpoint, and a restored directory
+/// has no such file.
 fn may_have_uploads(log_dir: &LogDir, key: &PartitionKey, topic: &Topic) -> bool {
+    let (_, partition) = *key;
     let state = log_dir.startup_state();
-    let point = state.points.reached(PartitionName { topic: topic.id, partition: key.1 });
+    let point = state.points.reached(PartitionName { topic: topic.id, partition });
     let reached = point.max(state.checkpoints.recovery_point(key)).unwrap_or_default();
     if Offset(0) < reached && remote::location(log_dir.path()).is_some() {
         return true;
     }
-    let name = RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition: key.1 };
+    let name = RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
     DeletionFile::read(log_dir.remote_root()).is_ok_and(|file| file.has_uploads(&name))
 }
 
-/// Removes leader epochs that were rebuilt from the local batches of a folder without a catalog.
-/// Only a kill leaves the checkpointed log start behind retention, so after a clean stop such
-/// epochs show no expiry. Without their file, the partition is refused after a kill too.
+/// Removes the file of leader epochs if it was rebuilt from the local batches of a folder without a
+/// catalog. Such epochs would suggest that the earlier records have expired. But only a kill leaves
+/// the checkpointed log start behind retention, so after a clean stop they have not. Without the
+/// file, the partition is refused after a later kill too.
 pub(super) fn drop_rebuilt_epochs(
     log_dir: &LogDir,
     key: &PartitionKey,
@@ -63,13 +66,15 @@ pub(super) fn drop_rebuilt_epochs(
     if !state.was_clean || !is_tiered || fs::exists(folder.join(CATALOG_NAME)) {
         return Ok(());
     }
-    let Some(start) = state.checkpoints.log_start(key) else { return Ok(()) };
-    let Ok(Some(first)) = catalog::first_base(&folder) else { return Ok(()) };
-    let are_rebuilt = start < first && noted_start(&folder).is_some_and(|noted| first <= noted);
+    let Some(log_start) = state.checkpoints.log_start(key) else { return Ok(()) };
+    let Ok(Some(first_base)) = catalog::first_base(&folder) else { return Ok(()) };
+    let are_rebuilt =
+        log_start < first_base && noted_start(&folder).is_some_and(|noted| first_base <= noted);
     // The folder of a directory that has never had a bucket is Apache Kafka's.
     if !are_rebuilt || remote::location(log_dir.path()).is_none() {
         return Ok(());
     }
+
     let path = folder.join(EPOCHS_NAME);
     fs::remove_file(&path).map_err(|error| DirectoryError::File { path, error })?;
     sync_directory(&folder)

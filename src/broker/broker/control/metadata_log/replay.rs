@@ -1,14 +1,14 @@
-//! From the newest sound snapshot and the records after it to the state.
+//! Rebuilds the state from the newest sound snapshot and the records after it.
 //!
-//! Kafka may have run on the directory in between. Then there are records about brokers, and
-//! records between a beginning and an end that count together. In a cluster the observer feeds
-//! it the snapshots and batches that it fetches.
+//! Kafka may have run on the directory in between. Then the log has records about brokers, and
+//! *metadata transactions*: records between a `Begin` and an `End`, which take effect together. In
+//! a cluster, the observer passes in the snapshots and batches that it fetches.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::snapshot_files::{self, Sound};
+use super::snapshot_files::{self, Newest, Sound};
 use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
 use crate::broker::metadata::image::Image;
@@ -26,35 +26,59 @@ use crate::shard::Partition;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
-/// How much of the log is read at a time when it is replayed.
+/// The number of bytes that a replay reads at a time.
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
 
-/// Most bytes of the records of one metadata transaction in a cluster.
+/// The maximum size of the records of one metadata transaction in a cluster.
 const METADATA_TRANSACTION_BYTES_MAX: usize = 256 << 20;
 
-/// What the batches read so far say.
+/// A replay in progress.
 #[derive(Default)]
 pub struct Replay {
-    /// Without the records of a transaction that has not ended.
+    /// The state so far, without the records of a transaction that has not ended.
     pub state: State,
-    /// The snapshot that it began with.
+    /// The snapshot that the replay began with.
     pub snapshot: Option<SnapshotId>,
     pub(super) snapshot_bytes: ByteCount,
     /// The damaged snapshots that are newer than `snapshot`.
     pub(super) damaged: Vec<Mismatch>,
     /// The segments that had a flipped bit.
     pub(super) mended: Vec<Mismatch>,
-    /// The values of the records since a beginning that has no end yet, with their offsets.
-    pub(super) put_off: Option<Vec<(i64, Vec<u8>)>>,
-    put_off_bytes: usize,
+    /// The records of the open transaction, if there is one.
+    transaction: Option<Vec<PendingRecord>>,
+    /// The size of those records. It is counted only in a cluster.
+    transaction_bytes: usize,
     /// The offset after the last batch.
     next: Option<Offset>,
-    /// Whether a loss was reported: no gap is passed over unnoticed.
+    /// Whether a loss was reported. Only then may the log have gaps, so no gap goes unnoticed.
     has_losses: bool,
     /// Whether records are missing, on which later ones may build.
     has_gap: bool,
     /// The number of records that were skipped because they build on missing ones.
     skipped: u64,
+}
+
+/// A record that takes effect when its transaction ends.
+struct PendingRecord {
+    offset: i64,
+    value: Vec<u8>,
+}
+
+/// The number of bytes that a replay has read from the log, on each side of the snapshot's end.
+pub(super) struct ReplayedBytes {
+    pub before_snapshot: ByteCount,
+    pub after_snapshot: ByteCount,
+}
+
+/// A violation of the rules for metadata transactions.
+#[derive(Debug, thiserror::Error)]
+enum TransactionError {
+    #[error("a transaction begins inside another")]
+    Nested,
+    #[error("a transaction ends that has not begun")]
+    NotBegun,
+    #[error("its transaction is too large")]
+    TooLarge,
 }
 
 impl Replay {
@@ -68,29 +92,34 @@ impl Replay {
     ///
     /// # Errors
     /// When a record can't be read or applied.
-    pub fn of_cluster_snapshot(id: SnapshotId, from: Snapshot) -> Result<Replay, MetadataError> {
+    pub fn of_cluster_snapshot(
+        id: SnapshotId,
+        snapshot: Snapshot,
+    ) -> Result<Replay, MetadataError> {
         let mut replay = Replay::of_cluster();
-        replay.take_snapshot(id, from)?;
+        replay.take_snapshot(id, snapshot)?;
         replay.state.image.set_quorum(&replay.state.quorum);
         replay.state.image.set_snapshot_end(id.end);
         Ok(replay)
     }
 
-    /// What counts so far. In a cluster its `log_end` and `version` are kept up to date.
+    /// The image of the records that have taken effect. In a cluster its `log_end` and `version`
+    /// are kept up to date.
     pub fn image(&self) -> &Image {
         &self.state.image
     }
 
     /// Whether a metadata transaction is open; no snapshot may end here then.
     pub fn is_in_transaction(&self) -> bool {
-        self.put_off.is_some()
+        self.transaction.is_some()
     }
 
     /// Reads the newest sound snapshot, if there is one. Blocks.
     pub(super) fn of_snapshot(directory: &Path) -> Result<Replay, MetadataError> {
-        let (mut sound, damaged) = snapshot_files::newest(directory, 1, Offset::MAX)
+        let Newest { mut sound, damaged } = snapshot_files::newest(directory, 1, Offset::MAX)
             .map_err(|error| MetadataError::Snapshot { path: directory.to_owned(), error })?;
-        // Kafka's snapshots don't come in pairs, and the log before one may be gone.
+        // A single damaged snapshot is corrected if possible. Kafka's snapshots do not come in
+        // pairs, and the log before one may be gone.
         if let [only] = &damaged[..] {
             sound.extend(snapshot_files::corrected(directory, &only.file));
         }
@@ -110,14 +139,17 @@ impl Replay {
     fn take_snapshot(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), MetadataError> {
         self.snapshot = Some(id);
         self.state.quorum = snapshot.quorum;
-        // What `kafka-storage format` leaves has no record of the log.
+        // The snapshot that `kafka-storage format` leaves has no record of the log.
         if id.end == Offset(0) {
             return Ok(());
         }
         let offset = id.end.to_wire();
-        let records = snapshot.values.iter().map(|it| Ok((self.decode(offset, it)?, it)));
-        let mut records = records.collect::<Result<Vec<_>, MetadataError>>()?;
-        // In Kafka's snapshots a topic's partitions stand in the order of a hash map.
+        let mut records = Vec::new();
+        for value in &snapshot.values {
+            records.push((self.decode(offset, value)?, value));
+        }
+        // Topics are applied before their partitions and configs, and partitions in ascending
+        // order. In Kafka's snapshots a topic's partitions have the order of a hash map.
         records.dyn_sort_by_key(|(record, _)| match record {
             MetadataRecord::Topic { .. } => (1, 0),
             MetadataRecord::Partition(partition) => (2, partition.partition.0),
@@ -131,26 +163,26 @@ impl Replay {
         Ok(())
     }
 
-    /// Reads the log, and says how many bytes of that were before the snapshot's end and after it.
-    /// With `has_losses` it may have gaps. The log is open, so the engine reads it and handles its
-    /// damage; `SegmentReader` is for logs that no engine has open.
+    /// Applies the log's batches after the snapshot. With `has_losses` the log may have gaps. The
+    /// log is open, so the engine reads it and handles its damage; `SegmentReader` is for logs that
+    /// no engine has open.
     pub(super) async fn take_log(
         &mut self,
         partition: &Partition,
         has_losses: bool,
-    ) -> Result<(ByteCount, ByteCount), MetadataError> {
+    ) -> Result<ReplayedBytes, MetadataError> {
         self.has_losses = has_losses;
-        let end = self.end_of_snapshot();
+        let snapshot_end = self.end_of_snapshot();
         let from = self.first_to_read(partition)?;
         let mut outcome = Ok(());
-        let mut before = ByteCount(0);
-        let mut after = ByteCount(0);
+        let mut bytes =
+            ReplayedBytes { before_snapshot: ByteCount(0), after_snapshot: ByteCount(0) };
         partition
             .replay(from, REPLAY_BYTES, |batch| {
-                if batch.header().last_offset() < Some(end) {
-                    before += batch.size();
+                if batch.header().last_offset() < Some(snapshot_end) {
+                    bytes.before_snapshot += batch.size();
                 } else if outcome.is_ok() {
-                    after += batch.size();
+                    bytes.after_snapshot += batch.size();
                     outcome = self.take(&batch);
                 }
             })
@@ -160,27 +192,36 @@ impl Replay {
             let count = self.skipped;
             logger::warn!("{CLUSTER_METADATA}-0 lacks records; {count} that need them are skipped");
         }
-        Ok((before, after))
+        Ok(bytes)
     }
 
     fn end_of_snapshot(&self) -> Offset {
-        self.snapshot.map_or(Offset(0), |it| it.end)
+        self.snapshot.map_or(Offset(0), |snapshot| snapshot.end)
     }
 
     /// The base of the segment that the snapshot ends in. A search for that offset would pass over
     /// a batch whose own offset is damaged.
     fn first_to_read(&self, partition: &Partition) -> Result<Offset, MetadataError> {
-        let end = self.end_of_snapshot();
+        let snapshot_end = self.end_of_snapshot();
         let log = partition.cell().log();
-        // Not the log start: a recovery keeps that where it has lost the first records.
-        let filled = || log.segments().filter(|it| 0 < it.size.0).map(|it| it.base);
-        let start = filled().next().unwrap_or(log.cursors().log_end);
-        let lacks_later_ones = self.has_losses && Offset(0) < end && log.cursors().log_start <= end;
-        if start <= end || lacks_later_ones {
-            return Ok(filled().take_while(|base| *base <= end).last().unwrap_or(start));
+        let nonempty_bases =
+            || log.segments().filter(|segment| 0 < segment.size.0).map(|segment| segment.base);
+        // This may be after the log start, which a recovery keeps when it loses the first records.
+        let start = nonempty_bases().next().unwrap_or(log.cursors().log_end);
+        // A gap after the snapshot is accepted if it is a reported loss.
+        let is_gap_reported =
+            self.has_losses && Offset(0) < snapshot_end && log.cursors().log_start <= snapshot_end;
+        if start <= snapshot_end || is_gap_reported {
+            let base = nonempty_bases().take_while(|base| *base <= snapshot_end).last();
+            return Ok(base.unwrap_or(start));
         }
-        let names = Vec::from_iter(self.damaged.iter().map(|it| it.file.as_str())).join(", ");
-        let damaged = if names.is_empty() { names } else { format!(" (damaged: {names})") };
+
+        let names: Vec<_> = self.damaged.iter().map(|mismatch| mismatch.file.as_str()).collect();
+        let damaged = if names.is_empty() {
+            String::new()
+        } else {
+            format!(" (damaged: {})", names.join(", "))
+        };
         Err(MetadataError::NoSnapshot { start, damaged })
     }
 
@@ -191,15 +232,17 @@ impl Replay {
     /// may have been applied then.
     pub fn take(&mut self, batch: &RecordBatch) -> Result<(), MetadataError> {
         let header = batch.header();
-        let next = std::mem::replace(&mut self.next, header.last_offset().map(|it| it + 1));
-        if self.has_losses && next.is_some() && next < header.base() {
+        let expected_base = self.next;
+        self.next = header.last_offset().map(|last| last + 1);
+        if self.has_losses && expected_base.is_some() && expected_base < header.base() {
             self.has_gap = true;
-            // Or all that follows would wait for an end that may be lost.
-            self.end()?;
+            // The gap may have had the transaction's end, for which all later records would wait.
+            self.commit_transaction()?;
         }
+
         let base = header.base_offset;
         let damaged = |error: String| MetadataError::Batch { offset: base, error };
-        if self.image().is_of_cluster() && next != header.base() {
+        if self.image().is_of_cluster() && expected_base != header.base() {
             return Err(damaged("it does not follow the batch before it".to_owned()));
         }
         let codec = header.codec().map_err(|error| damaged(error.to_string()))?;
@@ -215,7 +258,7 @@ impl Replay {
                 self.take_record(offset, value)?;
             }
             if self.image().is_of_cluster() && !self.is_in_transaction() {
-                self.state.image.log_end = after(offset);
+                self.state.image.log_end = offset_after(offset);
             }
         }
         Ok(())
@@ -226,7 +269,7 @@ impl Replay {
         quorum.apply(key, value);
         if image.is_of_cluster() {
             image.set_quorum(quorum);
-            image.version = image.version.max(after(offset).0);
+            image.version = image.version.max(offset_after(offset).0);
         }
     }
 
@@ -234,37 +277,40 @@ impl Replay {
         let record = self.decode(offset, value)?;
         if self.image().is_of_cluster() {
             self.check_transaction(&record, value)
-                .map_err(|why| MetadataError::Batch { offset, error: why.to_owned() })?;
-            // A quiet cluster writes two of these a second.
+                .map_err(|error| MetadataError::Batch { offset, error: error.to_string() })?;
+            // A quiet cluster writes two NoOp records a second, which make no new version.
             if record != MetadataRecord::NoOp {
-                self.state.image.version = self.state.image.version.max(after(offset).0);
+                self.state.image.version = self.state.image.version.max(offset_after(offset).0);
             }
         }
-        match (record, &mut self.put_off) {
-            (MetadataRecord::Begin, put_off) => *put_off = Some(Vec::new()),
-            (MetadataRecord::Abort, put_off) => *put_off = None,
-            (MetadataRecord::End, _) => self.end()?,
-            (_, Some(put_off)) => put_off.push((offset, value.to_vec())),
-            (record, None) => self.apply(offset, &record, value)?,
+        match record {
+            MetadataRecord::Begin => self.transaction = Some(Vec::new()),
+            MetadataRecord::Abort => self.transaction = None,
+            MetadataRecord::End => self.commit_transaction()?,
+            record => match &mut self.transaction {
+                Some(pending) => pending.push(PendingRecord { offset, value: value.to_vec() }),
+                None => self.apply(offset, &record, value)?,
+            },
         }
         Ok(())
     }
 
-    /// A standalone log may have lost a beginning or an end. A cluster's has no gaps.
+    /// Checks that a cluster's transactions are well formed. A standalone log is not checked,
+    /// because it may have lost a `Begin` or an `End` in a gap.
     fn check_transaction(
         &mut self,
         record: &MetadataRecord,
         value: &[u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), TransactionError> {
         let is_open = self.is_in_transaction();
-        self.put_off_bytes = if is_open { self.put_off_bytes + value.len() } else { 0 };
+        self.transaction_bytes = if is_open { self.transaction_bytes + value.len() } else { 0 };
         match record {
-            MetadataRecord::Begin if is_open => Err("a transaction begins inside another"),
+            MetadataRecord::Begin if is_open => Err(TransactionError::Nested),
             MetadataRecord::End | MetadataRecord::Abort if !is_open => {
-                Err("a transaction ends that has not begun")
+                Err(TransactionError::NotBegun)
             }
-            _ if METADATA_TRANSACTION_BYTES_MAX < self.put_off_bytes => {
-                Err("its transaction is too large")
+            _ if METADATA_TRANSACTION_BYTES_MAX < self.transaction_bytes => {
+                Err(TransactionError::TooLarge)
             }
             _ => Ok(()),
         }
@@ -278,20 +324,28 @@ impl Replay {
         record.map_err(|error| MetadataError::Record { offset, error })
     }
 
-    fn end(&mut self) -> Result<(), MetadataError> {
-        let mut records = self.put_off.take().into_iter().flatten();
-        records.try_for_each(|(offset, value)| self.take_record(offset, &value))
+    /// Applies the records of the open transaction, if there is one.
+    fn commit_transaction(&mut self) -> Result<(), MetadataError> {
+        let Some(records) = self.transaction.take() else { return Ok(()) };
+        for PendingRecord { offset, value } in records {
+            self.take_record(offset, &value)?;
+        }
+        Ok(())
     }
 
+    /// Applies a record. After a gap, a record that contradicts the image is skipped.
     fn apply(
         &mut self,
         offset: i64,
         record: &MetadataRecord,
         value: &[u8],
     ) -> Result<(), MetadataError> {
-        let Err(error) = self.state.image.apply(record) else {
-            let applied = Arc::make_mut(&mut self.state.registrations).apply(record, value);
-            return applied.map_err(|error| MetadataError::Record { offset, error });
+        let applied = self.state.image.apply(record);
+        let Err(error) = applied else {
+            let registrations = Arc::make_mut(&mut self.state.registrations);
+            return registrations
+                .apply(record, value)
+                .map_err(|error| MetadataError::Record { offset, error });
         };
         if !self.has_gap {
             return Err(MetadataError::Image { offset, error });
@@ -300,7 +354,8 @@ impl Replay {
             && let Some(former) = self.state.image.topic(name.as_str())
             && former.id != *topic_id
         {
-            // Its name was free, so the gap had its deletion.
+            // The name was free when this record was written, so the gap had the former topic's
+            // deletion.
             let deletion = MetadataRecord::RemoveTopic { topic_id: former.id };
             self.apply(offset, &deletion, &deletion.encode())?;
             return self.apply(offset, record, value);
@@ -316,18 +371,23 @@ pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, Metadata
     if !fs::exists(&path) {
         return Ok(Vec::new());
     }
-    let read = fs::read(&path).and_then(|mut bytes| {
+    let decoded = fs::read(&path).and_then(|mut bytes| {
         flipped_batch::correct_snapshot(&mut bytes, LeaderEpoch(0));
         Snapshot::decode(&bytes).map_err(io::Error::other)
     });
-    let snapshot = read.map_err(|error| MetadataError::Snapshot { path, error })?;
-    let records = snapshot.values.iter().map(|it| decode(0, it));
-    let mut records = records.collect::<Result<Vec<_>, _>>()?;
-    records.retain(|it| matches!(it, MetadataRecord::UserScramCredential(_)));
-    Ok(records)
+    let snapshot = decoded.map_err(|error| MetadataError::Snapshot { path, error })?;
+
+    let mut users = Vec::new();
+    for value in &snapshot.values {
+        let record = decode(0, value)?;
+        if matches!(record, MetadataRecord::UserScramCredential(_)) {
+            users.push(record);
+        }
+    }
+    Ok(users)
 }
 
-fn after(offset: i64) -> Offset {
+fn offset_after(offset: i64) -> Offset {
     Offset::from_wire(offset.saturating_add(1)).unwrap_or_default()
 }
 
@@ -372,12 +432,12 @@ mod tests {
         replay.take(&batch(&[MetadataRecord::End])).expect("read");
         let found = replay.state.image.topic("flights").expect("it counts");
         assert_eq!(found.leader_epoch(PartitionId(0)), Some(LeaderEpoch(0)));
-        assert!(replay.put_off.is_none());
+        assert!(replay.transaction.is_none());
     }
 
     #[test]
     fn only_a_gap_excuses_a_contradiction_and_it_ends_what_was_begun() {
-        let after = |first: &[MetadataRecord], base: u8| {
+        let replay_both = |first: &[MetadataRecord], base: u8| {
             let mut replay = Replay { has_losses: true, ..Replay::default() };
             let later = batch(&[partition(5), partition(0)]);
             replay.take(&batch(first)).expect("read");
@@ -386,9 +446,9 @@ mod tests {
             replay.take(&RecordBatch::decode(bytes).expect("no checksum covers it")).ok()?;
             Some((replay.state.image.partition_count(), replay.skipped))
         };
-        assert_eq!(after(&[topic()], 1), None);
-        assert_eq!(after(&[topic()], 2), Some((1, 1)));
-        assert_eq!(after(&[MetadataRecord::Begin, topic()], 3), Some((1, 1)));
+        assert_eq!(replay_both(&[topic()], 1), None);
+        assert_eq!(replay_both(&[topic()], 2), Some((1, 1)));
+        assert_eq!(replay_both(&[MetadataRecord::Begin, topic()], 3), Some((1, 1)));
     }
 
     #[test]
@@ -398,7 +458,7 @@ mod tests {
         fs::write(path("00000000000000000004-0000000001.checkpoint"), b"older").expect("written");
         let change =
             PartitionChange { partition: PartitionId(1), topic_id: ID, ..Default::default() };
-        let values = Vec::from([topic(), partition(1), partition(0)].map(|it| it.encode()));
+        let values = Vec::from([topic(), partition(1), partition(0)].map(|record| record.encode()));
         let snapshot = Snapshot { values, ..Snapshot::default() };
         let bytes = snapshot.encode(LeaderEpoch(2), crate::shard::now());
         let newest = path("00000000000000000009-0000000002.checkpoint");

@@ -11,7 +11,7 @@ use crate::shard::now;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, byte_count};
 
-/// What Kafka calls a snapshot that waits for its removal.
+/// The suffix that Kafka gives to a snapshot that waits for its removal.
 const DELETED_SUFFIX: &str = ".checkpoint.deleted";
 
 /// A snapshot that was read whole.
@@ -21,41 +21,46 @@ pub struct Sound {
     pub snapshot: Snapshot,
 }
 
+/// The newest snapshots of a folder.
+pub struct Newest {
+    /// The sound snapshots, newest first.
+    pub sound: Vec<Sound>,
+    /// A finding for the operator about each damaged snapshot that was met on the way.
+    pub damaged: Vec<Mismatch>,
+}
+
 /// Reads the snapshots that end at `end_max` or before, newest first, until `count` are sound.
-/// Gives those, and what to tell the operator of the damaged ones among them.
-pub fn newest(
-    directory: &Path,
-    count: usize,
-    end_max: Offset,
-) -> io::Result<(Vec<Sound>, Vec<Mismatch>)> {
-    let mut ids = Vec::from_iter(names(directory)?.iter().filter_map(|it| SnapshotId::parse(it)));
+pub fn newest(directory: &Path, count: usize, end_max: Offset) -> io::Result<Newest> {
+    let mut ids: Vec<_> =
+        names(directory)?.iter().filter_map(|name| SnapshotId::parse(name)).collect();
     ids.dyn_sort();
+
     let mut sound = Vec::new();
     let mut damaged = Vec::new();
-    for id in ids.into_iter().rev().filter(|it| it.end <= end_max) {
+    for id in ids.into_iter().rev().filter(|id| id.end <= end_max) {
         if sound.len() == count {
             break;
         }
         let file = id.to_string();
-        let decoded = match fs::read(directory.join(&file)) {
-            Ok(bytes) => Snapshot::decode(&bytes)
-                .map(|snapshot| Sound { id, bytes: byte_count(bytes.len()), snapshot })
-                .map_err(|error| error.to_string()),
-            Err(error) if is_of_the_process(&error) => return Err(error),
-            Err(error) => Err(error.to_string()),
+        let damage = match fs::read(directory.join(&file)) {
+            Ok(bytes) => match Snapshot::decode(&bytes) {
+                Ok(snapshot) => {
+                    sound.push(Sound { id, bytes: byte_count(bytes.len()), snapshot });
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            },
+            Err(error) if is_resource_shortage(&error) => return Err(error),
+            Err(error) => error.to_string(),
         };
-        match decoded {
-            Ok(found) => sound.push(found),
-            Err(why) => {
-                let finding = format!("is damaged ({why}), and will be replaced");
-                damaged.push(Mismatch { file, finding });
-            }
-        }
+        let finding = format!("is damaged ({damage}), and will be replaced");
+        damaged.push(Mismatch { file, finding });
     }
-    Ok((sound, damaged))
+    Ok(Newest { sound, damaged })
 }
 
-/// Reads a damaged snapshot, if no batch of it has more than one flipped bit. The file stays.
+/// Reads a damaged snapshot, if none of its batches has more than one flipped bit. The file is not
+/// changed.
 pub fn corrected(directory: &Path, file: &str) -> Option<Sound> {
     let id = SnapshotId::parse(file)?;
     let mut bytes = fs::read(directory.join(file)).ok()?;
@@ -63,8 +68,8 @@ pub fn corrected(directory: &Path, file: &str) -> Option<Sound> {
     Some(Sound { id, bytes: byte_count(bytes.len()), snapshot: Snapshot::decode(&bytes).ok()? })
 }
 
-/// Makes the snapshot durable under each name, and gives the size of one. Afterwards no other
-/// snapshot is as new.
+/// Writes the snapshot durably under each of the ids, and returns the size of one file. Then
+/// removes all other snapshots that are at least as new as the first id.
 pub fn write(directory: &Path, ids: &[SnapshotId], snapshot: &Snapshot) -> io::Result<ByteCount> {
     let bytes = snapshot.encode(ids[0].epoch, now());
     for id in ids {
@@ -75,17 +80,21 @@ pub fn write(directory: &Path, ids: &[SnapshotId], snapshot: &Snapshot) -> io::R
             file.sync_all()?;
             fs::rename(&part, &path)
         });
-        // It would keep the disk full. What can't be removed now goes with the next check.
-        written.inspect_err(|_| drop(fs::remove_file(&part)))?;
+        if let Err(error) = written {
+            // The partial file would keep the disk full. If it cannot be removed now, the next
+            // check removes it.
+            drop(fs::remove_file(&part));
+            return Err(error);
+        }
     }
     remove(directory, |id| ids[0].end <= id.end && !ids.contains(&id))?;
     Ok(byte_count(bytes.len()))
 }
 
-/// Makes the names of all snapshots durable, then removes those that are to go.
-pub fn remove(directory: &Path, is_to_go: impl Fn(SnapshotId) -> bool) -> io::Result<()> {
+/// Makes the names of all snapshots durable, then removes those that `should_remove` selects.
+pub fn remove(directory: &Path, should_remove: impl Fn(SnapshotId) -> bool) -> io::Result<()> {
     fs::open(directory)?.sync_all()?;
-    remove_named(directory, |name| SnapshotId::parse(name).is_some_and(&is_to_go))
+    remove_named(directory, |name| SnapshotId::parse(name).is_some_and(&should_remove))
 }
 
 /// Removes what a kill has left of snapshots that were being written or deleted.
@@ -93,15 +102,24 @@ pub fn remove_leftovers(directory: &Path) -> io::Result<()> {
     remove_named(directory, |name| name.ends_with(PART_SUFFIX) || name.ends_with(DELETED_SUFFIX))
 }
 
-/// Whether so many bytes are free. Where that can't be told, writing has to show it.
+/// Whether this many bytes are free. If the file system does not tell, the result is true, and the
+/// write has to show whether there is room.
 pub fn has_room(directory: &Path, bytes: ByteCount) -> bool {
-    let free = fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
-    free.is_none_or(|it| bytes.0 <= it.f_bavail.saturating_mul(it.f_frsize))
+    match fs::statvfs(directory) {
+        Ok(stats) if stats.f_blocks != 0 => {
+            bytes.0 <= stats.f_bavail.saturating_mul(stats.f_frsize)
+        }
+        Ok(_) | Err(_) => true,
+    }
 }
 
-fn remove_named(directory: &Path, is_to_go: impl Fn(&str) -> bool) -> io::Result<()> {
-    let mut names = names(directory)?.into_iter().filter(|name| is_to_go(name));
-    names.try_for_each(|name| fs::remove_file(directory.join(name)))
+fn remove_named(directory: &Path, should_remove: impl Fn(&str) -> bool) -> io::Result<()> {
+    for name in names(directory)? {
+        if should_remove(&name) {
+            fs::remove_file(directory.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 fn names(directory: &Path) -> io::Result<Vec<String>> {
@@ -112,7 +130,7 @@ fn names(directory: &Path) -> io::Result<Vec<String>> {
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Such an error says nothing about the file.
-fn is_of_the_process(error: &io::Error) -> bool {
+/// Whether the process lacks descriptors or memory. Such an error says nothing about the file.
+fn is_resource_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }

@@ -1,5 +1,5 @@
-//! Before the registration: the node reads the cluster's metadata, and has
-//! [`crate::replica::admission`] judge it. Nothing on disk changes here.
+//! Before the node registers, it reads the cluster's metadata, and [`crate::replica::admission`]
+//! decides whether it may join. Nothing on disk changes here.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -20,26 +20,29 @@ use crate::security::protocol::SecurityProtocol;
 use crate::wire::cluster::{DescribeVotersAs, Origin};
 use crate::wire::error::ErrorCode;
 
-/// How long the node waits before it says why.
+/// The time that the node waits for the controllers before it logs the reason.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Different reasons for one wait that are logged.
+/// The maximum number of different reasons that are logged during one wait.
 const REASONS_MAX: usize = 8;
 
-/// The reasons for a wait, of which each is logged once.
+/// Logs each reason for waiting to join the cluster once.
 #[derive(Default)]
-pub(super) struct Reasons(Vec<String>);
+pub(super) struct WaitReasons {
+    logged: Vec<String>,
+}
 
-impl Reasons {
-    pub fn say(&mut self, reason: &str) {
-        if self.0.len() < REASONS_MAX && !self.0.iter().any(|it| it == reason) {
+impl WaitReasons {
+    pub fn log_once(&mut self, reason: &str) {
+        let is_new = self.logged.iter().all(|logged| logged != reason);
+        if is_new && self.logged.len() < REASONS_MAX {
             logger::warn!("waiting to join the cluster: {reason}");
-            self.0.push(reason.to_owned());
+            self.logged.push(reason.to_owned());
         }
     }
 }
 
-/// The node as its settings describe it.
+/// Describes this node by its settings, for the admission checks.
 pub(super) fn applicant<'a>(config: &'a ServerConfig, cluster: &'a ClusterConfig) -> Applicant<'a> {
     Applicant {
         node: config.node_id,
@@ -50,19 +53,20 @@ pub(super) fn applicant<'a>(config: &'a ServerConfig, cluster: &'a ClusterConfig
     }
 }
 
-/// Describes the cluster with this id. An image does not say which controllers still vote.
+/// Describes the cluster with this id. The list of controllers stays empty, because an image does
+/// not say which controllers still vote.
 pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
-    let broker = |it: &BrokerRegistration| BrokerFacts {
-        id: it.id,
-        epoch: it.epoch,
-        directories: it.directories.to_vec(),
-        listeners: it.endpoints.iter().map(|it| it.name.clone()).collect(),
-        is_active: !it.is_fenced && !it.is_shutting_down,
+    let broker_facts = |broker: &BrokerRegistration| BrokerFacts {
+        id: broker.id,
+        epoch: broker.epoch,
+        directories: broker.directories.to_vec(),
+        listeners: broker.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect(),
+        is_active: !broker.is_fenced && !broker.is_shutting_down,
     };
     ClusterFacts {
         id: id.to_owned(),
         controllers: Vec::new(),
-        brokers: image.brokers().map(broker).collect(),
+        brokers: image.brokers().map(broker_facts).collect(),
         features: image.features().clone().into_iter().collect(),
         has_acls: 0 < image.acls().count(),
     }
@@ -73,13 +77,14 @@ pub(super) async fn observe(
     observer: &mut Observer,
     applicant: &Applicant<'_>,
     directory: &DirectoryFacts,
-    ms: u64,
+    timeout_ms: u64,
 ) -> Result<Observed, ClusterFault> {
     let began = Instant::now();
-    let mut reasons = Reasons::default();
+    let mut reasons = WaitReasons::default();
     loop {
         let outcome = observer.observe_once(SILENT_WAIT_MAX).await;
-        // Another cluster's metadata log in the directory fails in ways that would mislead.
+        // The cluster id is checked first. If the directory has another cluster's metadata log,
+        // the error in `outcome` would mislead the operator.
         if let Some(id) = observer.cluster_id() {
             applicant.check_cluster_id(directory, id)?;
         }
@@ -90,26 +95,29 @@ pub(super) async fn observe(
             }
             Err(error) => error.to_string(),
         };
-        if Duration::from_millis(ms) <= began.elapsed() {
-            return Err(ClusterFault::TimedOut { ms, reason });
+
+        if Duration::from_millis(timeout_ms) <= began.elapsed() {
+            return Err(ClusterFault::TimedOut { ms: timeout_ms, reason });
         }
-        reasons.say(&reason);
+        reasons.log_once(&reason);
     }
 }
 
-/// An authorizer without ACLs leaves no trace in the metadata log, and by default refuses all but
-/// super users. So a node that has none asks what the controller allows one of its clients.
+/// Fails if the controllers have an authorizer. An authorizer without ACLs leaves no trace in the
+/// metadata log, and by default refuses all but super users. So a node that has no authorizer
+/// itself sends the controller a request in the name of an ordinary client.
 pub(super) async fn check_open_to_clients(
     controllers: &Arc<Controllers>,
     config: &ServerConfig,
-    ms: u64,
+    timeout_ms: u64,
 ) -> Result<(), ClusterFault> {
-    let is_anonymous = config.listeners.iter().all(|it| it.protocol == SecurityProtocol::default());
+    let is_anonymous =
+        config.listeners.iter().all(|listener| listener.protocol == SecurityProtocol::default());
     let principal_name = if is_anonymous { "ANONYMOUS" } else { "uringlog-any-client" };
     let address = Ipv4Addr::LOCALHOST.into();
     let request = DescribeVotersAs(Origin { principal_type: "User", principal_name, address });
     let mut client = ControllerClient::new(controllers.clone());
-    match client.call(&request, Duration::from_millis(ms)).await {
+    match client.call(&request, Duration::from_millis(timeout_ms)).await {
         Ok(Ok(ErrorCode::None)) => Ok(()),
         Ok(Ok(ErrorCode::ClusterAuthorizationFailed)) => Err(NotAdmitted::Authorizer.into()),
         Ok(Ok(code) | Err(code)) => Err(ClusterFault::Controllers(format!(
@@ -117,6 +125,6 @@ pub(super) async fn check_open_to_clients(
              set authorizer.class.name or {}=true",
             ClusterConfig::IGNORE_ACLS
         ))),
-        Err(error) => Err(ClusterFault::TimedOut { ms, reason: error.to_string() }),
+        Err(error) => Err(ClusterFault::TimedOut { ms: timeout_ms, reason: error.to_string() }),
     }
 }

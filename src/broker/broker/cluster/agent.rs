@@ -9,10 +9,12 @@ use tokio::sync::{Notify, watch};
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::Published;
 use crate::broker::state::membership::Membership;
+use crate::client::ControllerError;
 use crate::config::ClusterConfig;
 use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::{Lifecycle, Timing};
 use crate::wire::cluster::BrokerRegistration;
+use crate::wire::error::ErrorCode;
 
 /// The shared state of the tasks that talk to the controllers on this node's behalf.
 pub(super) struct Agent {
@@ -20,7 +22,7 @@ pub(super) struct Agent {
     pub membership: Arc<Membership>,
     /// The registration request. The lifecycle decides its incarnation and previous epoch.
     pub registration: BrokerRegistration,
-    /// The newest image of the observer.
+    /// The newest metadata image that the observer has published.
     pub images: watch::Sender<Option<Published>>,
     /// Wakes the task that sends the lifecycle's requests.
     pub lifecycle_wakeup: Notify,
@@ -33,23 +35,42 @@ pub(super) struct Agent {
 /// The node's progress in joining and leaving the cluster.
 pub(super) struct MemberState {
     pub lifecycle: Lifecycle,
-    /// Whether every shard has the first image in its mailbox, ahead of any order to stop.
+    /// Whether every shard has the first image in its mailbox, ahead of any command to stop.
     pub has_image: bool,
-    /// Whether the image that all shards show has the node as unfenced.
+    /// Whether the node is unfenced in the image by which all shards serve their clients.
     pub is_shown_active: bool,
     /// Whether clients are let in.
     pub is_serving: bool,
-    /// The cordoned directories, which heartbeats report; `None` while they are unknown, or if the
-    /// cluster can't cordon.
+    /// The cordoned directories, which take no new replicas. Heartbeats report them. The value is
+    /// `None` while they are unknown, or if the cluster does not support cordoning.
     pub cordoned: Option<Vec<DirectoryId>>,
     /// The first fault, until the server reports it.
     pub fault: Option<ClusterFault>,
-    /// Called at the first fault.
+    /// The callback for the first fault.
     pub on_fault: Option<Box<dyn FnOnce() + Send>>,
 }
 
+/// The reason why a request of these tasks to the active controller has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error(transparent)]
+    NoResponse(#[from] ControllerError),
+    #[error("the controller answers {0}")]
+    Refused(ErrorCode),
+}
+
+impl CallError {
+    /// Treats an error code in the response as a failure of the call.
+    pub fn flatten<T>(
+        outcome: Result<Result<T, ErrorCode>, ControllerError>,
+    ) -> Result<T, CallError> {
+        let response = outcome?;
+        response.map_err(CallError::Refused)
+    }
+}
+
 impl Agent {
-    /// `clean_epoch` is what the last clean stop has left, or -1.
+    /// `clean_epoch` is the broker epoch that the last clean stop has recorded, or -1.
     pub fn new(
         config: ClusterConfig,
         membership: Arc<Membership>,
@@ -98,35 +119,38 @@ impl Agent {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the state, and wakes whoever waits for that.
+    /// Changes the state, and wakes the threads and the task that wait for a change.
     pub fn update(&self, change: impl FnOnce(&mut MemberState)) {
         change(&mut self.state());
         self.changed.notify_all();
         self.lifecycle_wakeup.notify_one();
     }
 
-    /// Blocks until the state is as wanted, or for `limit`; says whether it is.
-    pub fn wait(&self, limit: Duration, is_wanted: impl Fn(&MemberState) -> bool) -> bool {
-        let waited = self.changed.wait_timeout_while(self.state(), limit, |it| !is_wanted(it));
-        is_wanted(&waited.unwrap_or_else(PoisonError::into_inner).0)
+    /// Blocks until the state meets `condition`, or for `limit`. Returns whether it meets it.
+    pub fn wait(&self, limit: Duration, condition: impl Fn(&MemberState) -> bool) -> bool {
+        let outcome =
+            self.changed.wait_timeout_while(self.state(), limit, |state| !condition(state));
+        let (state, _timeout) = outcome.unwrap_or_else(PoisonError::into_inner);
+        condition(&state)
     }
 
     /// Begins the controlled shutdown.
     pub fn shut_down(&self) {
         self.membership.begin_shutdown();
-        self.update(|it| it.lifecycle.stop(self.now_ms()));
+        self.update(|state| state.lifecycle.stop(self.now_ms()));
     }
 
-    /// The node can't go on. It leaves the ISRs at once, whenever the server gets to its stop.
+    /// Records a fault that the node cannot survive. The node leaves the ISRs at once, however long
+    /// the server takes to begin its stop.
     pub fn fail(&self, fault: ClusterFault) {
         let mut on_fault = None;
-        self.update(|it| {
-            it.fault.get_or_insert(fault);
-            on_fault = it.on_fault.take();
+        self.update(|state| {
+            state.fault.get_or_insert(fault);
+            on_fault = state.on_fault.take();
         });
         self.shut_down();
-        if let Some(call) = on_fault {
-            call();
+        if let Some(callback) = on_fault {
+            callback();
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Whether this broker has room for what a client creates through it.
+//! Checks whether this broker has room for the partitions and metadata that a client creates
+//! through it.
 //!
 //! The controller places replicas, and a broker must take those that it is given. So a broker can
 //! only refuse to forward a request, on the assumption that replicas are spread evenly.
@@ -34,7 +35,7 @@ pub const GROWING_APIS: [i16; 6] = [
     api::ALTER_USER_SCRAM_CREDENTIALS,
 ];
 
-/// What a request adds to this broker.
+/// The replicas and the metadata that a request adds to this broker.
 #[derive(Clone, Copy, Default)]
 struct Growth {
     /// Replicas that the request assigns to this broker.
@@ -54,10 +55,14 @@ pub fn check(broker: &BrokerShard, request: &Request) -> Result<(), Refusal> {
     let mut growth = Growth::default();
     match request {
         Request::CreateTopics(request) => {
-            request.topics.iter().for_each(|topic| growth.add_topic(&image, config, topic));
+            for topic in &request.topics {
+                growth.add_topic(&image, config, topic);
+            }
         }
         Request::Admin(Admin::CreatePartitions(request)) => {
-            request.topics.iter().for_each(|topic| growth.add_partitions(&image, config, topic));
+            for topic in &request.topics {
+                growth.add_partitions(&image, config, topic);
+            }
         }
         Request::Admin(Admin::AlterPartitionReassignments(request)) => {
             growth.own_replicas = moved_here(&image, config.node_id, request);
@@ -74,15 +79,17 @@ pub fn check(broker: &BrokerShard, request: &Request) -> Result<(), Refusal> {
     growth.check(&image, config)
 }
 
-/// Checks topics that this broker is about to have created.
+/// Checks topics that this broker is about to request from the controller.
 ///
 /// # Errors
 /// As [`check`].
 pub fn check_topics(broker: &BrokerShard, topics: &[WantedTopic]) -> Result<(), Refusal> {
     let config = &broker.shared.config;
-    let count = |topic: &WantedTopic| replicas(config, topic.partitions, topic.replication_factor);
-    let spread_replicas = topics.iter().map(count).sum();
-    Growth { spread_replicas, ..Growth::default() }.check(&broker.image(), config)
+    let mut growth = Growth::default();
+    for topic in topics {
+        growth.spread_replicas += replica_count(config, topic.partitions, topic.replication_factor);
+    }
+    growth.check(&broker.image(), config)
 }
 
 /// Checks a change of configs that is about to be forwarded. Items that are appended to a list
@@ -102,7 +109,11 @@ pub fn check_configs(
     };
     let mut records = Vec::new();
     match alteration {
-        Alteration::All(all) => records.extend(all.iter().map(|(name, value)| record(name, value))),
+        Alteration::All(configs) => {
+            for (name, value) in configs {
+                records.push(record(name, value));
+            }
+        }
         Alteration::Some(changes) => {
             for (name, operation) in changes {
                 if let Operation::Set(value) | Operation::Append(value) = operation {
@@ -122,13 +133,13 @@ impl Growth {
         }
         if topic.assignments.is_empty() {
             self.spread_replicas +=
-                replicas(config, topic.num_partitions, topic.replication_factor);
+                replica_count(config, topic.num_partitions, topic.replication_factor);
         }
         let assigned = topic.assignments.iter().flat_map(|partition| &partition.broker_ids);
         self.own_replicas += u64_of(assigned.filter(|id| id.0 == config.node_id.0).count());
-        for wanted in &topic.configs {
-            let value = wanted.value.as_deref().unwrap_or_default();
-            self.metadata_bytes += memory::topic_config_bytes(&wanted.name, value);
+        for topic_config in &topic.configs {
+            let value = topic_config.value.as_deref().unwrap_or_default();
+            self.metadata_bytes += memory::topic_config_bytes(&topic_config.name, value);
         }
     }
 
@@ -136,18 +147,18 @@ impl Growth {
         &mut self,
         image: &Image,
         config: &ServerConfig,
-        wanted: &CreatePartitionsTopic,
+        requested: &CreatePartitionsTopic,
     ) {
-        let Some(topic) = image.topic(&wanted.name) else { return };
-        if let Some(assignments) = &wanted.assignments {
+        let Some(topic) = image.topic(&requested.name) else { return };
+        if let Some(assignments) = &requested.assignments {
             let assigned = assignments.iter().flat_map(|partition| &partition.broker_ids);
             self.own_replicas += u64_of(assigned.filter(|id| id.0 == config.node_id.0).count());
             return;
         }
-        let count = u64::try_from(wanted.count).unwrap_or(0);
+        let new_count = u64::try_from(requested.count).unwrap_or(0);
+        let added_partitions = new_count.saturating_sub(topic.partition_count().into());
         let factor = topic.registrations.first().map_or(1, |first| first.replicas().len());
-        self.spread_replicas +=
-            count.saturating_sub(topic.partition_count().into()) * u64_of(factor);
+        self.spread_replicas += added_partitions * u64_of(factor);
     }
 
     fn check(self, image: &Image, config: &ServerConfig) -> Result<(), Refusal> {
@@ -170,23 +181,28 @@ impl Growth {
     }
 }
 
-/// The replicas of a new topic. For -1 this node's defaults stand in for those of the controller.
-fn replicas(config: &ServerConfig, partitions: i32, factor: i16) -> u64 {
+/// Counts the replicas of a new topic. A value of -1 asks for the controller's default, which is
+/// estimated by this node's default.
+fn replica_count(config: &ServerConfig, partitions: i32, factor: i16) -> u64 {
     let defaults = config.cluster.as_ref().expect("only a member forwards").new_topics;
     let partitions = if partitions == -1 { defaults.partitions.unwrap_or(1) } else { partitions };
     let factor = if factor == -1 { defaults.replication_factor.unwrap_or(1) } else { factor };
     u64::try_from(partitions).unwrap_or(0) * u64::try_from(factor).unwrap_or(0)
 }
 
+/// Counts the replicas that a reassignment adds to this node.
 fn moved_here(image: &Image, node: BrokerId, request: &AlterPartitionReassignmentsRequest) -> u64 {
     let mut count = 0;
-    for wanted in &request.topics {
-        let Some(topic) = image.topic(&wanted.name) else { continue };
-        for partition in &wanted.partitions {
-            let known = topic.registration(PartitionId(partition.partition_index.cast_unsigned()));
-            let is_elsewhere = known.is_some_and(|known| !known.replicas().contains(&node));
-            let is_wanted_here = partition.replicas.iter().flatten().any(|id| id.0 == node.0);
-            count += u64::from(is_elsewhere && is_wanted_here);
+    for reassigned in &request.topics {
+        let Some(topic) = image.topic(&reassigned.name) else { continue };
+        for partition in &reassigned.partitions {
+            let number = PartitionId(partition.partition_index.cast_unsigned());
+            let Some(current) = topic.registration(number) else { continue };
+            let is_here = current.replicas().contains(&node);
+            let will_be_here = partition.replicas.iter().flatten().any(|id| id.0 == node.0);
+            if will_be_here && !is_here {
+                count += 1;
+            }
         }
     }
     count
@@ -194,14 +210,18 @@ fn moved_here(image: &Image, node: BrokerId, request: &AlterPartitionReassignmen
 
 fn acl_bytes(request: &CreateAclsRequest) -> usize {
     let acls = request.creations.iter();
-    let texts = acls.map(|acl| acl.resource_name.len() + acl.principal.len() + acl.host.len());
-    memory::acl_bytes(request.creations.len(), texts.sum())
+    let text_bytes = acls.map(|acl| acl.resource_name.len() + acl.principal.len() + acl.host.len());
+    memory::acl_bytes(request.creations.len(), text_bytes.sum())
 }
 
 /// Only entities that have no quota yet count.
 fn quota_bytes(image: &Image, request: &AlterClientQuotasRequest) -> usize {
     let mut bytes = 0;
-    for entry in request.entries.iter().filter(|entry| entry.ops.iter().any(|op| !op.remove)) {
+    for entry in &request.entries {
+        let only_removes = entry.ops.iter().all(|operation| operation.remove);
+        if only_removes {
+            continue;
+        }
         let names = entry.entity.iter().map(|part| {
             (part.entity_type.to_string(), part.entity_name.as_deref().map(str::to_owned))
         });
@@ -215,8 +235,12 @@ fn quota_bytes(image: &Image, request: &AlterClientQuotasRequest) -> usize {
 
 /// Only new credentials count, so that passwords can always be changed.
 fn credential_bytes(image: &Image, request: &AlterUserScramCredentialsRequest) -> usize {
-    let known = image.settings().credentials();
-    let wanted = request.upsertions.iter();
-    let new = wanted.filter(|user| !known.contains_key(&(user.name.to_string(), user.mechanism)));
-    new.map(|user| memory::credential_bytes(&user.name, &user.salt)).sum()
+    let credentials = image.settings().credentials();
+    let mut bytes = 0;
+    for user in &request.upsertions {
+        if !credentials.contains_key(&(user.name.to_string(), user.mechanism)) {
+            bytes += memory::credential_bytes(&user.name, &user.salt);
+        }
+    }
+    bytes
 }

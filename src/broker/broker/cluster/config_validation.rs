@@ -1,7 +1,9 @@
-//! Validates a change of broker settings before it goes to the controller, which doesn't.
+//! Validates a change of broker settings before it goes to the controller, which does not validate
+//! it.
 //!
 //! Some of Kafka's rules depend on a broker's file, plugins and version. So every running Apache
-//! broker is asked about a change of the cluster's defaults, and one refusal refuses it.
+//! broker is asked about a change of the cluster's defaults, and the change fails if any of them
+//! refuses it.
 
 use crate::broker::cluster::single_call;
 use crate::broker::metadata::errors::Refusal;
@@ -14,14 +16,15 @@ use crate::wire::cluster::{ConfigChange, ValidateDefaults};
 use crate::wire::error::ErrorCode;
 use futures_util::future::join_all;
 
+/// The result of asking one Apache broker to validate a change.
 enum Verdict {
     Accepted,
     Refused(Refusal),
-    /// The reason why the broker has not judged the change.
+    /// The broker has not validated the change, for this reason.
     Missing(String),
 }
 
-/// Validates a change, which `operations` has in the form of IncrementalAlterConfigs.
+/// Validates a change. `operations` is the same change in the form of IncrementalAlterConfigs.
 ///
 /// # Errors
 /// INVALID_REQUEST, or an Apache broker's refusal.
@@ -32,50 +35,62 @@ pub async fn validate(
     operations: &[ConfigChange],
 ) -> Result<(), Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
-    change.check().map_err(|it| invalid(it.to_string()))?;
-    let concerned = image.brokers().filter(|it| change.is_for_all && is_apache(it));
+    change.check().map_err(|error| invalid(error.to_string()))?;
     let only_deletes = change.written.is_empty();
+    let mut requests = Vec::new();
+    if change.is_for_all {
+        for broker in image.brokers().filter(|broker| is_apache(broker)) {
+            requests.push(verdict_of(shared, broker, operations, only_deletes));
+        }
+    }
+
     let mut is_accepted = false;
-    let mut missing = None;
-    for verdict in join_all(concerned.map(|it| judge(shared, it, operations, only_deletes))).await {
+    let mut missing_reason = None;
+    for verdict in join_all(requests).await {
         match verdict {
             Verdict::Accepted => is_accepted = true,
             Verdict::Refused(refusal) => return Err(refusal),
-            Verdict::Missing(why) => missing = Some(why),
+            Verdict::Missing(reason) => missing_reason = Some(reason),
         }
     }
     if is_accepted {
         return Ok(());
     }
-    change.check_alone(missing.is_some()).map_err(|error| match missing {
-        Some(why) => invalid(format!("{error}; {why}")),
+    // No Apache broker has validated the change, so this node's own rules have to do.
+    let is_verdict_missing = missing_reason.is_some();
+    change.check_alone(is_verdict_missing).map_err(|error| match missing_reason {
+        Some(reason) => invalid(format!("{error}; {reason}")),
         None => invalid(error.to_string()),
     })
 }
 
-/// Apache Kafka registers with support for older metadata than any release of this server.
+/// Whether a broker runs Apache Kafka, which registers with support for older metadata than any
+/// release of this server.
 pub fn is_apache(broker: &BrokerRegistration) -> bool {
     let mut features = broker.features.iter();
     features.any(|(name, min, _)| name == METADATA_VERSION && *min < METADATA_VERSION_MIN)
 }
 
-async fn judge(
+async fn verdict_of(
     shared: &Shared,
     broker: &BrokerRegistration,
     operations: &[ConfigChange],
     only_deletes: bool,
 ) -> Verdict {
     let verdict = ask(shared, broker, operations).await;
-    // A broker that refuses even an empty change has bad values stored, which must be deletable.
-    let is_repair = only_deletes
-        && matches!(verdict, Verdict::Refused(_))
-        && matches!(ask(shared, broker, &[]).await, Verdict::Refused(_));
-    if is_repair { Verdict::Accepted } else { verdict }
+    if only_deletes && matches!(verdict, Verdict::Refused(_)) {
+        // A broker that refuses even an empty change has bad values stored. It must remain
+        // possible to delete those.
+        if let Verdict::Refused(_) = ask(shared, broker, &[]).await {
+            return Verdict::Accepted;
+        }
+    }
+    verdict
 }
 
 async fn ask(shared: &Shared, broker: &BrokerRegistration, operations: &[ConfigChange]) -> Verdict {
     let missing =
-        |why: &str| Verdict::Missing(format!("broker {} can't be asked: {why}", broker.id));
+        |reason: &str| Verdict::Missing(format!("broker {} can't be asked: {reason}", broker.id));
     if broker.is_fenced {
         return missing("it is fenced");
     }
@@ -88,6 +103,6 @@ async fn ask(shared: &Shared, broker: &BrokerRegistration, operations: &[ConfigC
             missing("this broker's principal needs ALTER_CONFIGS on the cluster")
         }
         Ok((code, _)) => missing(&format!("it answers {code}")),
-        Err(why) => missing(&why),
+        Err(error) => missing(&error.to_string()),
     }
 }

@@ -1,4 +1,4 @@
-//! Why a node does not join a cluster, or leaves it unasked.
+//! The reasons why a node does not join a cluster, or leaves it without being asked to.
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::founding::FILE_NAME as FOUNDING_NAME;
@@ -6,13 +6,13 @@ use crate::config::ConfigFault;
 use crate::replica::admission::NotAdmitted;
 use crate::units::BrokerId;
 
-/// The reason and its remedy, in one line.
+/// A fault that ends the membership. Its message gives the reason and the remedy in one line.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterFault {
-    /// It was asked to stop while it waited; nothing is wrong.
+    /// The process was asked to stop while the node waited to join; nothing is wrong.
     #[error("stopped before the node had joined the cluster")]
     GivenUp,
-    /// The keys or passwords for the controllers can't be had.
+    /// The keys or passwords for the controllers cannot be loaded.
     #[error(transparent)]
     Config(#[from] Box<ConfigFault>),
     /// The data directory can't be used.
@@ -36,18 +36,18 @@ pub enum ClusterFault {
     /// The controllers can't be worked with, or refuse the node.
     #[error("{0}")]
     Controllers(String),
-    /// What it has waited for has not come.
+    /// The node has not joined within the registration timeout.
     #[error("not joined within {ms} ms (initial.broker.registration.timeout.ms): {reason}")]
     TimedOut {
-        /// The limit.
+        /// The registration timeout.
         ms: u64,
         /// The last reason for waiting.
         reason: String,
     },
-    /// Its registration was removed.
+    /// The node's registration was removed.
     #[error("node {0} was unregistered from the cluster; start it again to have it join anew")]
     Unregistered(BrokerId),
-    /// Another process has registered with its id.
+    /// Another process has registered with the node's id.
     #[error("node id {0} was taken by another process; give each broker an id of its own")]
     Replaced(BrokerId),
     /// A shard has hung for longer than a session, or has ended.
@@ -55,15 +55,15 @@ pub enum ClusterFault {
         "shard {shard} has not answered for {ms} ms (broker.session.timeout.ms); its disk may hang"
     )]
     HungShard {
-        /// Which one.
+        /// The shard's number.
         shard: usize,
-        /// The limit.
+        /// The session timeout.
         ms: u64,
     },
     /// A shard has ended.
     #[error("a shard has stopped")]
     ShardStopped,
-    /// The thread or its runtime can't be had.
+    /// The thread `cluster` or its runtime cannot be started.
     #[error("cannot start the thread that talks to the controllers: {0}")]
     Thread(std::io::Error),
 }

@@ -1,5 +1,5 @@
-//! Clients' requests that the active controller answers. They travel in an Envelope with the
-//! client's principal and address, by which the controller authorizes them.
+//! Forwards the clients' requests that only the active controller can answer. They travel in an
+//! Envelope with the client's principal and address, by which the controller authorizes them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::net::ConnectionInfo;
 use crate::wire::cluster::{AlterConfigs, AlteredResource, Call, Envelope, Origin};
 use crate::wire::error::ErrorCode;
 
-/// On whose behalf a request is sent.
+/// The client on whose behalf a request is sent.
 #[derive(Clone, Debug)]
 pub struct Requester {
     principal: Arc<str>,
@@ -34,7 +34,7 @@ impl Requester {
     }
 }
 
-/// Forwards a request's header and body, and gives those of the response.
+/// Forwards a request's header and body, and returns the header and body of the response.
 ///
 /// # Errors
 /// REQUEST_TIMED_OUT, UNSUPPORTED_VERSION when the controller lacks the request's version, or
@@ -44,10 +44,13 @@ pub async fn forward(
     requester: &Requester,
     request: &[u8],
 ) -> Result<Bytes, Refusal> {
-    call(broker, &Envelope { request, origin: requester.origin() }).await?.map_err(refused)
+    let envelope = Envelope { request, origin: requester.origin() };
+    let response = call(broker, &envelope).await?;
+    response.map_err(envelope_refusal)
 }
 
-/// Has the controller change configs, or with `is_trial` validate that; every resource is answered.
+/// Asks the controller to change configs, or with `is_trial` only to validate the change. Returns
+/// one outcome for each resource.
 pub async fn alter_configs(
     broker: &BrokerShard,
     requester: &Requester,
@@ -56,37 +59,50 @@ pub async fn alter_configs(
     is_trial: bool,
 ) -> Vec<Result<(), Refusal>> {
     let request = AlterConfigs { resources, is_incremental, is_trial, origin: requester.origin() };
-    let outcomes = match call(broker, &request).await.and_then(|it| it.map_err(refused)) {
-        Ok(outcomes) => outcomes,
+    let outcomes = match call(broker, &request).await {
+        Ok(Ok(outcomes)) => outcomes,
+        Ok(Err(code)) => return vec![Err(envelope_refusal(code)); resources.len()],
         Err(refusal) => return vec![Err(refusal); resources.len()],
     };
-    let by_resource: HashMap<_, _> =
-        outcomes.iter().map(|it| ((it.resource.0, it.resource.1.as_str()), it)).collect();
-    let outcome = |it: &AlteredResource| match by_resource.get(&(it.kind, it.name.as_str())) {
-        Some(outcome) if outcome.error.is_none() => Ok(()),
-        Some(outcome) => Err(Refusal::new(outcome.error, tiering_hint::amend(&outcome.message))),
-        None => Err(Refusal::new(ErrorCode::UnknownServerError, "the controller left it out")),
+
+    let mut by_resource = HashMap::with_capacity(outcomes.len());
+    for outcome in &outcomes {
+        let (kind, name) = &outcome.resource;
+        by_resource.insert((*kind, name.as_str()), outcome);
+    }
+    let outcome_of = |resource: &AlteredResource| {
+        let Some(outcome) = by_resource.get(&(resource.kind, resource.name.as_str())) else {
+            return Err(Refusal::new(ErrorCode::UnknownServerError, "the controller left it out"));
+        };
+        if outcome.error.is_none() {
+            return Ok(());
+        }
+        Err(Refusal::new(outcome.error, tiering_hint::amend(&outcome.message)))
     };
-    resources.iter().map(outcome).collect()
+    resources.iter().map(outcome_of).collect()
 }
 
+/// Sends a request to the active controller, and waits for at most [`CONTROLLER_WAIT_MAX`].
 pub(super) async fn call<C: Call>(
     broker: &BrokerShard,
     request: &C,
 ) -> Result<C::Response, Refusal> {
     let cluster = broker.shared.cluster.as_deref().expect("only a member forwards");
     let deadline = Instant::now() + CONTROLLER_WAIT_MAX;
-    // Boxed, since the state of a call is large and every request's future would carry it.
+    // The call is boxed, since its state is large and every request's future would carry it.
     Box::pin(broker.controller_calls.forwarded.call(cluster, request, deadline)).await
 }
 
-/// The envelope's own error is this broker's fault, which the client must not take for its own.
-pub(super) fn refused(code: ErrorCode) -> Refusal {
+/// Translates the error code of an Envelope. Such an error is this broker's fault, so the client
+/// must not get a code that seems to be about its own request or rights.
+pub(super) fn envelope_refusal(code: ErrorCode) -> Refusal {
     let remedy = match code {
         ErrorCode::ClusterAuthorizationFailed => ": this broker's principal needs CLUSTER_ACTION",
         _ => "",
     };
     let message = format!("the controller refuses the forwarded request with {code}{remedy}");
-    let is_told = code == ErrorCode::UnsupportedVersion;
-    Refusal::new(if is_told { code } else { ErrorCode::UnknownServerError }, message)
+    match code {
+        ErrorCode::UnsupportedVersion => Refusal::new(code, message),
+        _ => Refusal::new(ErrorCode::UnknownServerError, message),
+    }
 }

@@ -23,7 +23,7 @@ use crate::replica::healing::{Condition, Healing, Timing, Transition};
 use crate::shard::Partition;
 use crate::units::Offset;
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 const TIMING: Timing = Timing { read_only_ms_max: 3000, pause_ms_min: 1000, pause_ms_max: 30_000 };
 
@@ -33,50 +33,59 @@ struct Healer {
     healing: Healing,
 }
 
-/// What keeps an open replica from leading and following.
+/// A fault that keeps an open replica from leading and following.
 enum Fault {
+    /// The log lacks space, with the cause.
     ReadOnly(String),
+    /// The log has failed, with the cause.
     Offline(String),
+    /// The log lacks records from this offset on.
     Damaged(Offset),
 }
 
-/// The shard's task; ends when the node stops.
+/// Runs a shard's healing until the node stops.
 pub async fn run(broker: Rc<BrokerShard>) {
     let mut healer = Healer { broker, healing: Healing::new(TIMING) };
     while !healer.is_stopping() {
-        tokio::time::sleep(LOOK_EVERY).await;
-        healer.look().await;
+        tokio::time::sleep(CHECK_EVERY).await;
+        healer.check_replicas().await;
         healer.save_marks().await;
     }
 }
 
 impl Healer {
-    async fn look(&mut self) {
+    /// Takes the next step for each replica that is faulty or closed.
+    async fn check_replicas(&mut self) {
         let broker = self.broker.clone();
-        let mut faulty = self.faulty();
-        self.healing.prune(&faulty, broker.uptime_ms());
-        let closed = broker.replicas.closed.borrow().keys().copied().collect::<Vec<Id>>();
-        faulty.extend(closed);
-        for id @ (topic, number) in faulty {
-            // An earlier replica may have taken long, so each is looked up anew.
+        let mut ids = self.faulty();
+        self.healing.prune(&ids, broker.uptime_ms());
+        ids.extend(broker.replicas.closed.borrow().keys().copied());
+
+        for id in ids {
+            // An earlier replica may have taken long, so each is looked up in the current image.
+            let (topic_id, number) = id;
             let image = broker.image();
             let health = broker.replicas.health(id);
-            let Some(topic) = image.topic_by_id(topic) else { continue };
+            let Some(topic) = image.topic_by_id(topic_id) else { continue };
+            if self.is_stopping() {
+                return;
+            }
             let replica = assignments::describe(&broker.shared, &image, topic, number, health);
-            match (replica, broker.open_partition(topic.id, number)) {
-                _ if self.is_stopping() => return,
-                (Some(replica), Some(partition)) => self.heal(topic, &replica, &partition).await,
-                (Some(replica), None) => self.reopen(topic, &replica),
-                (None, _) => {}
+            let Some(replica) = replica else { continue };
+            match broker.open_partition(topic_id, number) {
+                Some(partition) => self.heal(topic, &replica, &partition).await,
+                None => self.reopen(topic, &replica),
             }
         }
     }
 
-    /// One write covers all replicas that have caught up since the last. After a failure they
-    /// stay offline until the next attempt.
+    /// Saves the [marks](crate::broker::files::marks) that say which replicas date from an old copy
+    /// of the data directory. One write covers all replicas that have caught up since the last
+    /// write. After a failure they stay offline until the next attempt.
     async fn save_marks(&self) {
-        let changed = self.broker.shared.cluster.as_ref().filter(|it| it.marks.is_changed());
-        if let Some(membership) = changed.filter(|_| !self.is_stopping()).cloned() {
+        let Some(membership) = &self.broker.shared.cluster else { return };
+        if membership.marks.is_changed() && !self.is_stopping() {
+            let membership = membership.clone();
             drop(self.broker.engine.spawn_blocking(move || membership.marks.save()).await);
         }
     }
@@ -85,15 +94,18 @@ impl Healer {
     fn faulty(&self) -> BTreeSet<Id> {
         let broker = &self.broker;
         let mut ids = broker.replicas.unsound();
-        ids.extend(broker.engine.suspects().iter().map(|it| (it.topic, it.partition)));
-        ids.retain(|id| {
-            broker.open_partition(id.0, id.1).is_some_and(|partition| {
-                Fault::of(&partition).is_some() || broker.replicas.health(*id) != Health::Sound
-            })
+        ids.extend(
+            broker.engine.suspects().iter().map(|suspect| (suspect.topic, suspect.partition)),
+        );
+        ids.retain(|&id| {
+            let (topic_id, number) = id;
+            let Some(partition) = broker.open_partition(topic_id, number) else { return false };
+            Fault::of(&partition).is_some() || broker.replicas.health(id) != Health::Sound
         });
         ids
     }
 
+    /// Carries out the transition that the state machine asks for, if there is one.
     async fn heal(&mut self, topic: &Arc<Topic>, replica: &Replica, partition: &Partition) {
         let broker = self.broker.clone();
         let id = replica.id;
@@ -113,23 +125,32 @@ impl Healer {
                     broker.shared.note_loss();
                 }
                 let fault = fault.expect("a working log does not fail");
-                return self.fail(topic, replica, partition, fault).await;
+                self.fail(topic, replica, partition, fault).await;
+                return;
             }
-            Some(Transition::EndFailure) => _ = roles::set_failure(&broker, id, None),
+            Some(Transition::EndFailure) => {
+                roles::set_failure(&broker, id, None);
+            }
             Some(Transition::EndRefill) => {
-                let key = (topic.name.clone(), id.1);
-                // Without a leader a refill ends before the replica has caught up.
+                let (_, number) = id;
+                let key = (topic.name.clone(), number);
+                // A replica refills while it fetches again what it has lost. If no other broker
+                // leads, the refill ends before the replica has caught up, so an old copy stays
+                // old.
                 if broker.shared.is_old_copy(&key) && replica.leader != Leader::Other {
                     return;
                 }
                 broker.shared.clear_old_copy(&key);
                 // A mark that is still on disk would keep a later leader offline after a restart.
-                if broker.shared.cluster.as_ref().is_some_and(|it| it.marks.is_changed()) {
+                if let Some(membership) = &broker.shared.cluster
+                    && membership.marks.is_changed()
+                {
                     return;
                 }
                 broker.note_refilling(id, false);
             }
         }
+
         if broker.replicas.health(id) == Health::Sound {
             roles::update(&broker, [id]);
             broker.replicas.count_healed();
@@ -149,46 +170,58 @@ impl Healer {
         let broker = self.broker.clone();
         let id = replica.id;
         let name = broker.partition_name(id);
-        let (cause, remedy) = fault.describe();
-        if !roles::set_failure(&broker, id, Some(cause.clone())) {
-            logger::error!("replica {name} leaves the ISR: {cause}; {remedy}");
+        let cause = fault.cause();
+        let was_failed = roles::set_failure(&broker, id, Some(cause.clone()));
+        if !was_failed {
+            logger::error!("replica {name} leaves the ISR: {cause}; {}", fault.remedy());
         }
+
         match fault {
-            // A cut needs space.
-            Fault::Damaged(_) if partition.state() != LogState::Serving => {}
-            Fault::Damaged(offset) if self.begin_cut(replica) => {
+            Fault::Damaged(offset) => {
+                // A cut needs space, so it waits while the log is read-only.
+                if partition.state() != LogState::Serving || !self.begin_cut(replica) {
+                    return;
+                }
                 if let Err(error) = partition.heal().await {
                     logger::warn!("replica {name} can't be cut at offset {offset} yet: {error}");
                 }
             }
-            Fault::Offline(_) if self.begin_cut(replica) => {
-                replicas::close_failed(&broker, topic, id.1).await;
-                self.enqueue(topic, id);
+            Fault::Offline(_) => {
+                if self.begin_cut(replica) {
+                    let (_, number) = id;
+                    replicas::close_failed(&broker, topic, number).await;
+                    self.enqueue(topic, id);
+                }
             }
-            Fault::ReadOnly(_) | Fault::Offline(_) | Fault::Damaged(_) => {}
+            Fault::ReadOnly(_) => {}
         }
     }
 
+    /// Returns whether the replica may be cut now, and if so marks it as refilling.
     fn begin_cut(&mut self, replica: &Replica) -> bool {
         let follower = self.broker.replication.follower();
         let now_ms = self.broker.uptime_ms();
-        let begins = self.healing.begin_cut(replica, &follower.borrow(), now_ms);
-        if begins {
+        let may_cut = self.healing.begin_cut(replica, &follower.borrow(), now_ms);
+        if may_cut {
             self.broker.note_refilling(replica.id, true);
         }
-        begins
+        may_cut
     }
 
-    /// Another attempt at a replica that could not be opened.
+    /// Tries again to open a replica that could not be opened, if an attempt is due.
     fn reopen(&mut self, topic: &Arc<Topic>, replica: &Replica) {
         let id = replica.id;
+        let (topic_id, number) = id;
         let now_ms = self.broker.uptime_ms();
-        if !self.broker.is_pending(id.0, id.1) && self.healing.begin_attempt(replica, now_ms) {
+        if self.broker.is_pending(topic_id, number) {
+            return;
+        }
+        if self.healing.begin_attempt(replica, now_ms) {
             self.enqueue(topic, id);
         }
     }
 
-    /// Has a replica opened, unless it was retired meanwhile.
+    /// Queues a replica to be opened, unless it was retired (removed from this node) meanwhile.
     fn enqueue(&self, topic: &Arc<Topic>, id: Id) {
         if self.broker.replicas.closed.borrow().contains_key(&id) && !self.is_stopping() {
             self.broker.enqueue_opening(id, Pending::unattended(topic.clone()));
@@ -211,18 +244,24 @@ impl Fault {
         }
     }
 
-    /// The cause, and what follows.
-    fn describe(&self) -> (String, &'static str) {
+    /// The cause, as the log and monitoring show it.
+    fn cause(&self) -> String {
         match self {
-            Fault::ReadOnly(cause) => (cause.clone(), "it comes back when there is space"),
-            Fault::Offline(cause) => (
-                cause.clone(),
-                "it is recovered once another broker leads, or at the next start; check the disk",
-            ),
-            Fault::Damaged(offset) => (
-                format!("it lacks records from offset {offset} on"),
-                "it is cut and fetches them again once another broker leads; check the disk",
-            ),
+            Fault::ReadOnly(cause) | Fault::Offline(cause) => cause.clone(),
+            Fault::Damaged(offset) => format!("it lacks records from offset {offset} on"),
+        }
+    }
+
+    /// Tells the operator how the replica comes back.
+    fn remedy(&self) -> &'static str {
+        match self {
+            Fault::ReadOnly(_) => "it comes back when there is space",
+            Fault::Offline(_) => {
+                "it is recovered once another broker leads, or at the next start; check the disk"
+            }
+            Fault::Damaged(_) => {
+                "it is cut and fetches them again once another broker leads; check the disk"
+            }
         }
     }
 }

@@ -20,7 +20,8 @@ const WRITES_FIELD: usize = 4;
 const IN_FLIGHT_FIELD: usize = 8;
 const FLUSHES_FIELD: usize = 15;
 
-/// Clients are disconnected so long after a hang was found, when the new leaders are known.
+/// The time from the detection of a hang until clients are disconnected. By then the new leaders
+/// are known.
 const DISCONNECT_AFTER_MS: u64 = 4 * CHECK_EVERY_MS;
 
 /// During a hang, a shard that is silent for longer counts as blocked by the disk.
@@ -31,8 +32,10 @@ pub(super) struct DiskWatch<'a> {
     agent: &'a Agent,
     shared: &'a Shared,
     detector: Detector,
-    /// `None` for a file system without a block device of its own, such as NFS.
+    /// The block device's `stat` file. It is `None` for a file system without a block device of its
+    /// own, such as NFS.
     device_stat: Option<File>,
+    /// The thread of the last probe, which is a small write and a sync.
     probe: Option<JoinHandle<()>>,
     hung_for_ms: u64,
 }
@@ -46,21 +49,24 @@ impl<'a> DiskWatch<'a> {
         DiskWatch { agent, shared, detector, device_stat, probe: None, hung_for_ms: 0 }
     }
 
-    /// To be called every [`CHECK_EVERY_MS`]. Says whether the disk has answered the last probe.
+    /// Takes a sample and acts on it. Call this every [`CHECK_EVERY_MS`]. Returns whether the disk
+    /// has completed the last probe.
     pub fn check(&mut self) -> bool {
         let sample = self.sample();
         let was_hung = self.detector.is_hung();
         let directory = self.shared.log_dir().path();
-        if self.detector.check(sample) {
+        let should_probe = self.detector.check(sample);
+        if should_probe {
             let thread = std::thread::Builder::new().name("disk-probe".to_owned());
             let directory = directory.to_owned();
             self.probe = thread.spawn(move || probe(&directory)).ok();
         }
+
         let is_hung = self.detector.is_hung();
         if is_hung != was_hung {
             self.agent.membership.disk.set_hung(is_hung);
             let directory = directory.to_owned();
-            // The server's log may be on the same disk.
+            // Another thread logs the change, because the server's log may be on the same disk.
             drop(crate::tasks::spawn_blocking(move || log_change(&directory, is_hung)));
         }
         self.hung_for_ms = if is_hung { self.hung_for_ms + CHECK_EVERY_MS } else { 0 };
@@ -69,7 +75,8 @@ impl<'a> DiskWatch<'a> {
     }
 
     /// A client whose request waits for the disk would look for the new leader only after its
-    /// timeout. So all connections end once, and a blocked shard has none until it runs again.
+    /// timeout. So all connections are closed once, and a blocked shard accepts no connections
+    /// until it runs again.
     fn disconnect_clients(&self) {
         let is_due = DISCONNECT_AFTER_MS <= self.hung_for_ms;
         for watchdog in &self.shared.watchdogs {
@@ -83,13 +90,14 @@ impl<'a> DiskWatch<'a> {
 
     fn sample(&self) -> Sample {
         let mut sample = self.device_stat.as_ref().and_then(read_device).unwrap_or_default();
-        sample.is_probing = self.probe.as_ref().is_some_and(|it| !it.is_finished());
-        let ms = |beats: u32| u64::from(beats) * CHECK_EVERY_MS;
+        sample.is_probing = self.probe.as_ref().is_some_and(|thread| !thread.is_finished());
+        // The age of a write is counted in the watchdog's intervals, which are called beats.
+        let beats_to_ms = |beats: u32| u64::from(beats) * CHECK_EVERY_MS;
         for watchdog in &self.shared.watchdogs {
             let writes = *watchdog.writes();
             let silence_ms = u64::try_from(watchdog.silence().as_millis()).unwrap_or(u64::MAX);
-            sample.delay_ms = sample.delay_ms.max(silence_ms).max(ms(writes.oldest));
-            sample.awaited_ms = sample.awaited_ms.max(ms(writes.oldest_awaited));
+            sample.delay_ms = sample.delay_ms.max(silence_ms).max(beats_to_ms(writes.oldest));
+            sample.awaited_ms = sample.awaited_ms.max(beats_to_ms(writes.oldest_awaited));
             sample.completions = sample.completions.wrapping_add(writes.syncs);
         }
         sample
@@ -98,18 +106,19 @@ impl<'a> DiskWatch<'a> {
 
 fn log_change(directory: &Path, is_hung: bool) {
     let directory = directory.display();
-    match is_hung {
-        true => logger::error!(
+    if is_hung {
+        logger::error!(
             "the disk of {directory} hangs: a write or sync has had no answer for longer than \
              broker.session.timeout.ms. Until it answers, this broker gives up its leaderships and \
              leaves the ISRs, except where it has the last in-sync replica; check the disk"
-        ),
-        false => logger::warn!("the disk of {directory} answers again; its replicas come back"),
+        );
+    } else {
+        logger::warn!("the disk of {directory} answers again; its replicas come back");
     }
 }
 
-/// Touches the directory and syncs it, which needs no space and leaves no file. An error is a
-/// response too, and the partitions that meet one fail by themselves.
+/// Touches the directory and syncs it, which needs no space and leaves no file. Errors are ignored:
+/// they show that the disk responds, and a partition that gets an error fails by itself.
 fn probe(directory: &Path) {
     let Ok(file) = fs::open(directory) else { return };
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
@@ -126,9 +135,11 @@ fn read_device(stat: &File) -> Option<Sample> {
     let mut bytes = [0; 512];
     let length = stat.read_at(&mut bytes, 0).ok()?;
     let text = str::from_utf8(&bytes[..length]).ok()?;
-    let field = |at| text.split_whitespace().nth(at)?.parse::<u64>().ok();
+    let field = |index| text.split_whitespace().nth(index)?.parse::<u64>().ok();
+    let writes = field(WRITES_FIELD)?;
+    let flushes = field(FLUSHES_FIELD).unwrap_or(0);
     Some(Sample {
-        completions: field(WRITES_FIELD)?.wrapping_add(field(FLUSHES_FIELD).unwrap_or(0)),
+        completions: writes.wrapping_add(flushes),
         is_device_busy: 0 < field(IN_FLIGHT_FIELD)?,
         ..Sample::default()
     })

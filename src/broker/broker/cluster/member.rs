@@ -43,55 +43,63 @@ use crate::shard::{Inbox, Mailbox, now};
 use crate::tasks;
 use crate::wire::topics::NodeEndpoint;
 
-/// How often a wait asks whether it is to be given up.
-const ASK_EVERY: Duration = Duration::from_millis(20);
+/// The interval at which a wait checks whether the process has been asked to stop.
+const GIVE_UP_CHECK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long the thread's end waits for its file work, which may wait for a shard that hangs.
+/// The longest time that the ending thread waits for its file work, which may in turn wait for a
+/// shard that hangs.
 const FILE_WORK_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a stop waits for the image in which the controller has fenced the node.
+/// The longest time that a stop waits for the image in which the controller has fenced the node.
 const LAST_IMAGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Says whether the process has been asked to stop.
 pub type GivesUp<'a> = &'a dyn Fn() -> bool;
 
-/// What a node joins with.
+/// The settings and resources with which a node joins.
 #[derive(Clone, Copy)]
 pub struct Joining<'a> {
     /// All settings.
     pub config: &'a ServerConfig,
-    /// Those about the cluster.
+    /// The settings about the cluster.
     pub cluster: &'a ClusterConfig,
     /// The data directory, which need not exist.
     pub directory: &'a Path,
     /// The listeners.
     pub listeners: &'a Listeners,
-    /// The address of each of them.
+    /// The address of each listener.
     pub endpoints: &'a [NodeEndpoint],
 }
 
 /// The shards, once their journals are replayed.
 pub struct Attachment {
-    /// What they share.
+    /// The state that the shards share.
     pub shared: Arc<Shared>,
-    /// Their mailboxes.
+    /// The shards' mailboxes.
     pub shards: Vec<Mailbox<ShardCommand>>,
-    /// What they ask for.
+    /// The commands that the shards send to the controller.
     pub commands: Inbox<ControllerCommand>,
 }
 
-/// A registered node. Dropping it ends its thread without a word to the controller.
+/// A registered node. Dropping it ends its thread without telling the controller.
 pub struct Member {
     agent: Arc<Agent>,
+    /// Hands the shards to the thread. It is `None` once that has happened.
     attach: Option<oneshot::Sender<Attachment>>,
-    /// The thread ends when the sender is dropped.
-    running: Option<(oneshot::Sender<Infallible>, JoinHandle<()>)>,
+    thread: Option<ClusterThread>,
 }
 
-/// How a node has left.
+/// The thread `cluster`, while it runs.
+struct ClusterThread {
+    /// The thread ends when this sender is dropped.
+    keep_alive: oneshot::Sender<Infallible>,
+    handle: JoinHandle<()>,
+}
+
+/// The outcome of leaving the cluster.
 pub struct Departure {
     agent: Arc<Agent>,
-    /// Why, unless it was asked to.
+    /// The fault that made the node leave, or `None` if it was asked to stop.
     pub fault: Option<ClusterFault>,
 }
 
@@ -99,7 +107,8 @@ impl Member {
     /// Returns when the node is registered.
     ///
     /// # Errors
-    /// The reason. Unless it is about writing to the directory, only the marks have changed there.
+    /// The reason why the node has not joined. Unless that is a failed write to the directory,
+    /// nothing but the [marks](crate::broker::files::marks) has changed there.
     pub fn join(
         joining: Joining<'_>,
         gives_up: GivesUp<'_>,
@@ -108,16 +117,21 @@ impl Member {
         let candidate = Candidate::read(directory, config.node_id)?;
         let applicant = admission::applicant(config, cluster);
         applicant.check_directory(&candidate.facts)?;
+
+        // Read the cluster's metadata.
         let controllers = controllers(joining)?;
         let to_brokers = joining.listeners.outbound.load(&cluster.to_leaders).map_err(Box::new)?;
-        let own_id = candidate.facts.identity.as_ref().map(|it| it.cluster_id.clone());
-        let known_id = config.cluster_id.clone().or(own_id);
+        let stored_id =
+            candidate.facts.identity.as_ref().map(|identity| identity.cluster_id.clone());
+        let known_id = config.cluster_id.clone().or(stored_id);
         let mut observer = Observer::new(controllers.clone(), config, directory, known_id);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(ClusterFault::Thread)?;
         let limit_ms = cluster.registration_timeout_ms;
         let observing = admission::observe(&mut observer, &applicant, &candidate.facts, limit_ms);
-        let observed = runtime.block_on(unless(gives_up, observing))?;
+        let observed = runtime.block_on(unless_given_up(gives_up, observing))?;
+
+        // Check that the node and its directory fit the cluster.
         let comparison = Comparison {
             root: directory,
             node: config.node_id,
@@ -131,23 +145,30 @@ impl Member {
         admitted?;
         if !applicant.handles_acls {
             let asking = admission::check_open_to_clients(&controllers, config, limit_ms);
-            runtime.block_on(unless(gives_up, asking))?;
+            runtime.block_on(unless_given_up(gives_up, asking))?;
         }
+
+        // Register.
         let request =
             registration::request(config, endpoints, &observed.cluster_id, vec![candidate.id]);
         let marks = comparison.marks(request.incarnation)?;
         let membership = Arc::new(Membership::new(controllers, to_brokers, marks));
         let clean_epoch = candidate.facts.clean_epoch.unwrap_or(EPOCH_NONE);
         let agent = Agent::new(cluster.clone(), membership, request, clean_epoch);
-        // A crash must not leave the old epoch beside a newer registration, as a restore does.
+        // The clean marker loses its epoch first. The old epoch beside a newer registration is the
+        // sign of a restored directory, so a crash must not leave that.
         candidate.claim(EPOCH_NONE)?;
         let mut member = Member::spawn(Arc::new(agent), runtime, observer)?;
-        if let Err(fault) = member.wait(gives_up, |it| it.lifecycle.state() == State::Recovering) {
+        let is_registered = |state: &MemberState| state.lifecycle.state() == State::Recovering;
+        if let Err(fault) = member.wait(gives_up, is_registered) {
             member.agent.shut_down();
             member.end_thread();
-            candidate.claim(member.agent.state().lifecycle.clean_epoch(false))?;
+            let has_loss = false;
+            candidate.claim(member.agent.state().lifecycle.clean_epoch(has_loss))?;
             return Err(fault);
         }
+
+        // Take the directory into use.
         let directory = candidate.open(&observed.cluster_id, now())?;
         let marks = &member.agent.membership.marks;
         marks.note_controller_log(ControllerLog::Same);
@@ -155,7 +176,7 @@ impl Member {
         Ok((member, directory))
     }
 
-    /// What the shards know of it.
+    /// The state of the membership that the shards use.
     pub fn membership(&self) -> Arc<Membership> {
         self.agent.membership.clone()
     }
@@ -173,12 +194,12 @@ impl Member {
             // The thread has the receiver until it is ended.
             drop(attach.send(attachment));
         }
-        self.wait(gives_up, |it| it.has_image)
+        self.wait(gives_up, |state| state.has_image)
     }
 
-    /// Waits for `limit` at most until clients are let in; says whether they are.
+    /// Waits until clients are let in, for at most `limit`. Returns whether they are.
     pub fn wait_until_serving(&self, limit: Duration) -> bool {
-        self.agent.wait(limit, |it| it.is_serving)
+        self.agent.wait(limit, |state| state.is_serving)
     }
 
     /// Whether the node has met a fault, and is to be stopped.
@@ -186,60 +207,74 @@ impl Member {
         self.agent.state().fault.is_some()
     }
 
-    /// Has `call` called, on any thread, once [`Member::has_failed`].
-    pub fn on_fault(&self, call: Box<dyn FnOnce() + Send>) {
+    /// Registers a callback, which runs on any thread as soon as [`Member::has_failed`] is true.
+    pub fn on_fault(&self, callback: Box<dyn FnOnce() + Send>) {
         let mut state = self.agent.state();
         match state.fault {
-            Some(_) => call(),
-            None => state.on_fault = Some(call),
+            Some(_) => callback(),
+            None => state.on_fault = Some(callback),
         }
     }
 
-    /// Has the controller elect other leaders and take the node out of all ISRs, within a limit.
-    /// Then ends the thread.
+    /// Asks the controller to elect other leaders and to take the node out of all ISRs, within a
+    /// time limit. Then ends the thread.
     pub fn leave(mut self) -> Departure {
         self.agent.membership.begin_shutdown();
         if self.agent.config.controlled_shutdown_ms.is_some() {
             self.agent.shut_down();
-            let has_ended = |it: &MemberState| matches!(it.lifecycle.state(), State::Ended(_));
-            // The lifecycle has the limit.
+            let has_ended =
+                |state: &MemberState| matches!(state.lifecycle.state(), State::Ended(_));
+            // The lifecycle ends by itself when the time limit is over.
             self.agent.wait(Duration::MAX, has_ended);
-            // The responses to waiting clients name the new leaders then.
-            self.agent.wait(LAST_IMAGE_WAIT_MAX, |it| !it.is_shown_active);
+            // Once the shards have the next image, their responses to waiting clients name the new
+            // leaders.
+            self.agent.wait(LAST_IMAGE_WAIT_MAX, |state| !state.is_shown_active);
         }
         self.end_thread();
         let fault = self.agent.state().fault.take();
         Departure { agent: self.agent.clone(), fault }
     }
 
+    /// Starts the thread `cluster`.
     fn spawn(
         agent: Arc<Agent>,
         runtime: Runtime,
         observer: Observer,
     ) -> Result<Member, ClusterFault> {
         let (attach, attached) = oneshot::channel();
-        let (keep, ended) = oneshot::channel();
-        let own = agent.clone();
-        let thread = std::thread::Builder::new().name("cluster".to_owned()).spawn(move || {
+        let (keep_alive, ended) = oneshot::channel();
+        let thread_agent = agent.clone();
+        let spawned = std::thread::Builder::new().name("cluster".to_owned()).spawn(move || {
+            let agent = &thread_agent;
             runtime.block_on(async {
                 let tasks = async {
-                    tokio::join!(registration::run(&own), follow(&own, observer, attached))
+                    tokio::join!(registration::run(agent), run_tasks(agent, observer, attached))
                 };
-                // The tasks come first, so that the lifecycle's last word is said.
-                tokio::select! { biased; _ = tasks => {} _ = ended => {} }
+                // The tasks are polled first, so that the lifecycle's end is still reported.
+                tokio::select! {
+                    biased;
+                    _ = tasks => {}
+                    _ = ended => {}
+                }
             });
             runtime.shutdown_timeout(FILE_WORK_WAIT_MAX);
         });
-        let running = Some((keep, thread.map_err(ClusterFault::Thread)?));
-        Ok(Member { agent, attach: Some(attach), running })
+        let handle = spawned.map_err(ClusterFault::Thread)?;
+        Ok(Member {
+            agent,
+            attach: Some(attach),
+            thread: Some(ClusterThread { keep_alive, handle }),
+        })
     }
 
+    /// Blocks until the state meets `condition`. Fails at a fault, or when the process is asked to
+    /// stop.
     fn wait(
         &self,
         gives_up: GivesUp<'_>,
-        is_wanted: fn(&MemberState) -> bool,
+        condition: fn(&MemberState) -> bool,
     ) -> Result<(), ClusterFault> {
-        while !self.agent.wait(ASK_EVERY, is_wanted) {
+        while !self.agent.wait(GIVE_UP_CHECK_EVERY, condition) {
             if let Some(fault) = self.agent.state().fault.take() {
                 return Err(fault);
             }
@@ -251,10 +286,10 @@ impl Member {
     }
 
     fn end_thread(&mut self) {
-        if let Some((keep, thread)) = self.running.take() {
-            drop(keep);
-            // A panic in it has been reported by then.
-            drop(thread.join());
+        if let Some(ClusterThread { keep_alive, handle }) = self.thread.take() {
+            drop(keep_alive);
+            // A panic of the thread has been reported already.
+            drop(handle.join());
         }
     }
 }
@@ -266,7 +301,7 @@ impl Drop for Member {
 }
 
 impl Departure {
-    /// The epoch for the clean marker; ask when all logs are closed.
+    /// Returns the broker epoch for the clean marker. Call this when all logs are closed.
     pub fn clean_epoch(&self) -> i64 {
         let membership = &self.agent.membership;
         let has_loss = membership.take_loss() || !membership.failed().borrow().is_empty();
@@ -274,16 +309,18 @@ impl Departure {
     }
 }
 
-fn controllers(
-    Joining { config, cluster, listeners, .. }: Joining<'_>,
-) -> Result<Arc<Controllers>, ClusterFault> {
+fn controllers(joining: Joining<'_>) -> Result<Arc<Controllers>, ClusterFault> {
+    let Joining { config, cluster, listeners, .. } = joining;
     let addresses = cluster.controllers.iter().map(ToString::to_string).collect();
     let security = listeners.outbound.load(&cluster.to_controllers).map_err(Box::new)?;
     let limit = Duration::from_millis(cluster.quorum.request_timeout_ms);
-    let voters = cluster.voter_addresses.iter().map(|(id, it)| (*id, it.to_string())).collect();
-    Ok(Arc::new(Controllers::new(addresses, security, config.node_id, limit).with_voters(voters)))
+    let voters =
+        cluster.voter_addresses.iter().map(|(id, address)| (*id, address.to_string())).collect();
+    let controllers = Controllers::new(addresses, security, config.node_id, limit);
+    Ok(Arc::new(controllers.with_voters(voters)))
 }
 
+/// Checks that the node's settings and directory fit the cluster's metadata.
 fn admit(
     joining: Joining<'_>,
     candidate: &Candidate,
@@ -293,29 +330,33 @@ fn admit(
     let mut facts = admission::facts(&observed.cluster_id, &observed.image);
     facts.controllers.extend(observed.controller_ids.iter().chain(&cluster.voters));
     admission::applicant(config, cluster).check(&candidate.facts, &facts)?;
-    if let Some(lacking) = candidate.founding()?.and_then(|it| it.lacking_in(&observed.image)) {
+    if let Some(founding) = candidate.founding()?
+        && let Some(lacking) = founding.lacking_in(&observed.image)
+    {
         return Err(ClusterFault::NotSeeded(lacking));
     }
     listeners.check_stored(config, observed.image.settings()).map_err(ClusterFault::Unprotected)
 }
 
-async fn unless<T>(
+/// Runs `work` until it ends, or until the process is asked to stop.
+async fn unless_given_up<T>(
     gives_up: GivesUp<'_>,
     work: impl Future<Output = Result<T, ClusterFault>>,
 ) -> Result<T, ClusterFault> {
-    let asking = async {
+    let given_up = async {
         while !gives_up() {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(GIVE_UP_CHECK_EVERY).await;
         }
     };
     tokio::select! {
         outcome = work => outcome,
-        () = asking => Err(ClusterFault::GivenUp),
+        () = given_up => Err(ClusterFault::GivenUp),
     }
 }
 
-/// All tasks but the heartbeats. One that meets a fault ends alone, and the stop ends the others.
-async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<Attachment>) {
+/// Runs all tasks but the heartbeats, once the shards are attached. A task that meets a fault ends
+/// alone, and the server's stop ends the others.
+async fn run_tasks(agent: &Agent, observer: Observer, attached: oneshot::Receiver<Attachment>) {
     let Ok(Attachment { shared, shards, commands }) = attached.await else { return };
     let publisher = Publisher::new(agent, &shared, &shards);
     let observing = async {
@@ -323,7 +364,8 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
         if let ObserverError::Log(_) = error {
             let membership = agent.membership.clone();
             membership.marks.note_controller_log(ControllerLog::Other);
-            if let Ok(Err(error)) = tasks::spawn_blocking(move || membership.marks.save()).await {
+            let saved = tasks::spawn_blocking(move || membership.marks.save()).await;
+            if let Ok(Err(error)) = saved {
                 logger::warn!("the reason for this stop can't be saved: {error}");
             }
         }
@@ -336,12 +378,23 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
     let serving = async {
         publisher.unfenced().await;
         shared.listeners.limits.release();
-        agent.update(|it| it.is_serving = true);
-        agent.fail(hung_shards::watch(agent, &shared).await);
+        agent.update(|state| state.is_serving = true);
+        let fault = hung_shards::watch(agent, &shared).await;
+        agent.fail(fault);
     };
-    let publishing = async { agent.fail(publisher.run().await) };
-    let publishing =
+    let publishing = async {
+        let fault = publisher.run().await;
+        agent.fail(fault);
+    };
+    let publishing_and_surveying =
         async { tokio::join!(publishing, retention_survey::run(agent, &shared, &shards)) };
     let altering = isr_changes::run(agent, &shards);
-    tokio::join!(publishing, observing, assigning, altering, serving, publisher.serve(commands));
+    tokio::join!(
+        publishing_and_surveying,
+        observing,
+        assigning,
+        altering,
+        serving,
+        publisher.serve(commands)
+    );
 }

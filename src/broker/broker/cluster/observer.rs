@@ -1,4 +1,5 @@
-//! Follows the cluster's metadata log, and publishes the images that it describes.
+//! Follows the cluster's metadata log, and publishes the images that it describes. An *image* is
+//! the state of the metadata at one offset, as in Kafka.
 //!
 //! [`crate::replica::observer`] decides. Before the node is admitted, [`Observer::observe_once`]
 //! fetches without a node id and writes nothing. [`Observer::run`] goes on from that state.
@@ -22,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 pub use applier::{Applier, Published};
 pub use error::ObserverError;
 pub(super) use lineage::summary;
-use link::Link;
+use link::{Link, Outcome, ReplicaKey};
 pub use local_log::LocalCopy;
 use local_log::LocalLog;
 use store::Store;
@@ -39,22 +40,23 @@ use crate::replica::observer::{self as pure, Action, Fault, Settings, Trouble};
 use crate::tasks;
 use crate::units::BrokerId;
 
-/// A failover takes less, and is not worth a warning.
+/// A failure is logged only after it has lasted this long. A failover of the controllers takes
+/// less, and is not worth a warning.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
-/// Different troubles that are said before the observer has caught up again.
-const SAID_MAX: usize = 8;
+/// The maximum number of different warnings until the observer has caught up again.
+const WARNINGS_MAX: usize = 8;
 
-/// What the checks before the start go by.
+/// The cluster's state, on which the checks before the start are based.
 #[derive(Clone, Debug)]
 pub struct Observed {
-    /// As the controllers say.
+    /// The cluster's id, according to the controllers.
     pub cluster_id: String,
     /// The metadata that the data directory has.
     pub local: Option<LocalCopy>,
     /// The leader's response for the last batch of that metadata.
     pub last_batch: LastBatch,
-    /// At the high watermark.
+    /// The image at the high watermark.
     pub image: Arc<Image>,
     /// The voters. If the controllers don't name them, all controllers that have ever registered.
     pub controller_ids: BTreeSet<BrokerId>,
@@ -63,27 +65,29 @@ pub struct Observed {
 /// This node's copy of the cluster's metadata.
 pub struct Observer {
     link: Link,
+    /// The state machine that decides what to fetch and what to apply.
     machine: pure::Observer,
     settings: Settings,
     applier: Applier,
-    /// Handed on with [`Observed`].
+    /// The metadata that the data directory had, until it is handed on in [`Observed`].
     local: Option<LocalCopy>,
     node: BrokerId,
-    /// `__cluster_metadata-0`.
+    /// The folder `__cluster_metadata-0`.
     directory: PathBuf,
     log_config: MetadataLogConfig,
-    /// `None` until the node may write to its directory.
+    /// The writer of the local log. It is `None` until the node may write to its directory.
     store: Option<Store>,
     known_cluster_id: Option<String>,
-    /// `None` until the controllers have been asked.
+    /// The voters. This is `None` until the controllers have been asked.
     controller_ids: Option<BTreeSet<BrokerId>>,
     began: Instant,
     caught_up_at: Instant,
-    /// The most telling failure since then.
+    /// The most informative failure since `caught_up_at`.
     failure: Option<ControllerError>,
     /// The addresses whose last response showed a permanent fault.
     unusable: BTreeSet<String>,
-    said: BTreeSet<String>,
+    /// The warnings that were logged since `caught_up_at`.
+    warnings: BTreeSet<String>,
 }
 
 impl Observer {
@@ -117,7 +121,7 @@ impl Observer {
             caught_up_at: Instant::now(),
             failure: None,
             unusable: BTreeSet::new(),
-            said: BTreeSet::new(),
+            warnings: BTreeSet::new(),
         }
     }
 
@@ -125,12 +129,12 @@ impl Observer {
     /// from there. After it has been cancelled the observer is of no further use.
     ///
     /// # Errors
-    /// One that [is permanent](ObserverError::is_permanent), or after about `limit` the reason
+    /// An error that [is permanent](ObserverError::is_permanent), or after about `limit` the reason
     /// for waiting.
     pub async fn observe_once(&mut self, limit: Duration) -> Result<Observed, ObserverError> {
         let began = Instant::now();
         if self.controller_ids.is_none() {
-            self.begin(limit).await?;
+            self.initialize(limit).await?;
         }
         loop {
             if let Some(Published { image, .. }) = self.step().await? {
@@ -144,22 +148,28 @@ impl Observer {
                 let last_batch = self.machine.last_batch();
                 return Ok(Observed { cluster_id, local, last_batch, image, controller_ids });
             }
+
             let addresses = self.link.controllers.addresses();
-            let is_hopeless = addresses.iter().all(|it| self.unusable.contains(it));
-            if is_hopeless || limit <= began.elapsed() {
-                let Some(failure) = self.failure.take() else { return Err(ObserverError::Behind) };
-                return Err(if is_hopeless { failure } else { failure.among_others() }.into());
+            let are_all_unusable = addresses.iter().all(|address| self.unusable.contains(address));
+            if are_all_unusable || limit <= began.elapsed() {
+                let error = match self.failure.take() {
+                    None => ObserverError::Behind,
+                    Some(failure) if are_all_unusable => failure.into(),
+                    Some(failure) => failure.among_others().into(),
+                };
+                return Err(error);
             }
         }
     }
 
-    /// Once a controller has said it.
+    /// The cluster's id, once the controllers have been asked for it.
     pub fn cluster_id(&self) -> Option<&str> {
         self.controller_ids.as_ref().map(|_| self.link.cluster_id.as_str())
     }
 
-    /// Follows the log as this node, keeps it in the data directory, and publishes each time the
-    /// high watermark has been reached. Returns only with a fault that the node can't outlast.
+    /// Follows the log under this node's id, keeps it in the data directory, and publishes an image
+    /// each time the high watermark has been reached. Returns only with a fault that the node
+    /// cannot survive.
     ///
     /// # Panics
     /// Unless [`Observer::observe_once`] has succeeded.
@@ -169,38 +179,40 @@ impl Observer {
         images: watch::Sender<Option<Published>>,
     ) -> ObserverError {
         assert!(self.controller_ids.is_some(), "the cluster has been observed");
-        self.link.replica = Some((self.node, directory));
+        self.link.replica = Some(ReplicaKey { node: self.node, directory });
         self.store = Some(Store::start(self.directory.clone(), self.log_config));
         self.caught_up_at = Instant::now();
-        let mut end = None;
+        let mut published_end = None;
         loop {
             match self.step().await {
-                Ok(Some(published)) if end != Some(published.end) => {
-                    end = Some(published.end);
+                Ok(Some(published)) if published_end != Some(published.end) => {
+                    published_end = Some(published.end);
                     images.send_replace(Some(published));
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => self.say_lasting_failure(),
+                Ok(None) => self.warn_of_lasting_failure(),
                 Err(fault) => return fault,
             }
         }
     }
 
     /// Learns which cluster this is, and reads what an earlier run has left.
-    async fn begin(&mut self, limit: Duration) -> Result<(), ObserverError> {
-        // A silent controller may use up a short limit each time, so the later tries have time for
-        // all controllers. The first one has not, so that the reason for waiting is said soon.
+    async fn initialize(&mut self, limit: Duration) -> Result<(), ObserverError> {
+        // A silent controller may use up a short limit each time, so later attempts get enough
+        // time to try all controllers. The first attempt keeps the short limit, so that the reason
+        // for waiting is logged soon.
         let controllers = &self.link.controllers;
-        let count = u32::try_from(controllers.addresses().len() + 1).unwrap_or(u32::MAX);
-        let round = controllers.request_timeout().saturating_mul(count);
-        let limit = if self.began.elapsed() < limit { limit } else { limit.max(round) };
-        let known = self.known_cluster_id.clone();
-        let (cluster_id, ids) = identity::ask(controllers, known, limit).await?;
+        let request_count = u32::try_from(controllers.addresses().len() + 1).unwrap_or(u32::MAX);
+        let time_for_all = controllers.request_timeout().saturating_mul(request_count);
+        let is_first_attempt = self.began.elapsed() < limit;
+        let limit = if is_first_attempt { limit } else { limit.max(time_for_all) };
+        let known_id = self.known_cluster_id.clone();
+        let (cluster_id, voters) = identity::ask(controllers, known_id, limit).await?;
         controllers.note_cluster_id(&cluster_id);
+
         let directory = self.directory.clone();
-        if let Ok(Some(LocalLog { copy, applier, last })) =
-            tasks::spawn_blocking(move || local_log::read(&directory)).await
-        {
+        let local_log = tasks::spawn_blocking(move || local_log::read(&directory)).await;
+        if let Ok(Some(LocalLog { copy, applier, last })) = local_log {
             self.local = Some(copy);
             if let Some(last) = last {
                 self.machine = pure::Observer::resume(self.settings, applier.end(), last);
@@ -208,50 +220,67 @@ impl Observer {
             }
         }
         self.link.cluster_id = cluster_id;
-        self.controller_ids = Some(ids);
+        self.controller_ids = Some(voters);
         Ok(())
     }
 
-    /// One request. Gives the image if the high watermark has been reached.
+    /// Sends one request and acts on the response. Returns the image if the high watermark has been
+    /// reached.
     async fn step(&mut self) -> Result<Option<Published>, ObserverError> {
         if self.now_ms() < self.machine.not_before_ms() {
             sleep_until(self.began + Duration::from_millis(self.machine.not_before_ms())).await;
         }
         let request = self.machine.request(&self.link.controllers.addresses(), self.now_ms());
-        let (response, failure) = self.link.send(&request).await;
-        self.note(&request.address, failure);
+        let Outcome { response, failure } = self.link.send(&request).await;
+        self.record_outcome(&request.address, failure);
+
         let mut published = None;
         for action in self.machine.answered(request.number, response, self.now_ms()) {
             match action {
                 Action::Discard => self.applier = Applier::default(),
-                Action::Load(id, snapshot) => self.load(id, snapshot).await?,
+                Action::Load(id, snapshot) => self.load_snapshot(id, snapshot).await?,
                 Action::Apply(batch) => {
                     self.applier.apply(&batch)?;
-                    self.store.iter_mut().for_each(|it| it.append(&batch));
+                    if let Some(store) = &mut self.store {
+                        store.append(&batch);
+                    }
                 }
                 Action::Publish => published = self.publish(),
                 Action::Report(trouble) => self.report(&request.address, &trouble),
                 Action::Stop(fault) => return Err(fault.into()),
             }
         }
-        self.store.iter_mut().for_each(Store::flush);
+        if let Some(store) = &mut self.store {
+            store.flush();
+        }
         Ok(published)
     }
 
-    async fn load(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), ObserverError> {
-        let older = std::mem::take(&mut self.applier);
-        let own = self.link.replica;
+    /// Replaces the image by a snapshot, on another thread. Once the node runs, the snapshot must
+    /// continue its image.
+    async fn load_snapshot(
+        &mut self,
+        id: SnapshotId,
+        snapshot: Snapshot,
+    ) -> Result<(), ObserverError> {
+        let old_applier = std::mem::take(&mut self.applier);
+        let replica = self.link.replica;
         let loading = tasks::spawn_blocking(move || {
-            let image = older.image().clone();
-            let end = older.end();
-            let newer = older.replaced_by(id, snapshot)?;
-            match own.is_none_or(|own| lineage::continues(newer.image(), &image, own)) {
-                true => Ok(newer),
-                false => Err(ObserverError::Log(Fault::Diverged(end))),
+            let old_image = old_applier.image().clone();
+            let old_end = old_applier.end();
+            let new_applier = old_applier.replaced_by(id, snapshot)?;
+            if let Some(replica) = replica
+                && !lineage::continues(new_applier.image(), &old_image, replica)
+            {
+                return Err(ObserverError::Log(Fault::Diverged(old_end)));
             }
+            Ok(new_applier)
         });
-        self.applier = loading.await.map_err(|_| ObserverError::Interrupted)??;
-        self.store.iter_mut().for_each(Store::lose_track);
+        let loaded = loading.await.map_err(|_| ObserverError::Interrupted)?;
+        self.applier = loaded?;
+        if let Some(store) = &mut self.store {
+            store.invalidate_segment();
+        }
         Ok(())
     }
 
@@ -260,7 +289,8 @@ impl Observer {
         if let Some(store) = &mut self.store {
             store.snapshot_if_due(&self.applier);
         }
-        if !std::mem::take(&mut self.said).is_empty() {
+        if !self.warnings.is_empty() {
+            self.warnings.clear();
             logger::info!("the metadata is up to date again, at offset {}", published.end);
         }
         self.caught_up_at = Instant::now();
@@ -268,16 +298,17 @@ impl Observer {
         Some(published)
     }
 
-    fn note(&mut self, address: &str, failure: Option<ControllerError>) {
+    /// Records whether the last request to this address has failed.
+    fn record_outcome(&mut self, address: &str, failure: Option<ControllerError>) {
         self.unusable.remove(address);
         let Some(failure) = failure else { return };
         if failure.is_permanent() && self.store.is_none() {
             self.unusable.insert(address.to_owned());
         }
         if failure.fault == ControllerFault::Malformed {
-            self.say(failure.to_string());
+            self.warn_once(failure.to_string());
         }
-        if self.failure.as_ref().is_none_or(|it| it.fault <= failure.fault) {
+        if self.failure.as_ref().is_none_or(|earlier| earlier.fault <= failure.fault) {
             self.failure = Some(failure);
         }
     }
@@ -288,22 +319,22 @@ impl Observer {
             Trouble::OldEpoch(_) => ControllerFault::NoneActive,
             Trouble::Batch(..) | Trouble::Snapshot(..) => ControllerFault::Malformed,
         };
-        self.note(address, Some(ControllerError::new(fault, text)));
+        self.record_outcome(address, Some(ControllerError::new(fault, text)));
     }
 
-    fn say_lasting_failure(&mut self) {
-        let lasting = self.failure.as_ref().filter(|_| QUIET_FOR < self.caught_up_at.elapsed());
-        if let Some(failure) = lasting.filter(|_| self.said.is_empty()) {
-            self.say(format!(
+    fn warn_of_lasting_failure(&mut self) {
+        let Some(failure) = &self.failure else { return };
+        if QUIET_FOR < self.caught_up_at.elapsed() && self.warnings.is_empty() {
+            self.warn_once(format!(
                 "no new metadata comes; the node goes on with what it has: {failure}"
             ));
         }
     }
 
-    fn say(&mut self, text: String) {
-        if self.said.len() < SAID_MAX && !self.said.contains(&text) {
+    fn warn_once(&mut self, text: String) {
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&text) {
             logger::warn!("{text}");
-            self.said.insert(text);
+            self.warnings.insert(text);
         }
     }
 

@@ -1,7 +1,8 @@
 //! The source of the shards' images in a cluster, in place of the standalone controller.
 //!
-//! It takes the observer's newest image whenever the shards have applied the last one, so one
-//! publication may hold many changes. It never takes a change back.
+//! The publisher takes the observer's newest image whenever the shards have applied the last one,
+//! so one publication may hold many changes. It never takes a change back. An image is applied in
+//! two phases: all shards *prepare* for it, and then they *show* it to their clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +27,17 @@ use crate::shard::{Inbox, Mailbox};
 use crate::tasks;
 use crate::wire::error::ErrorCode;
 
-/// How often the start looks whether clients may come.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The interval at which the start checks whether clients may be let in.
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// The publisher's tasks run side by side, so that a shard's command never waits for that shard.
+/// Publishes images to the shards. Its tasks run side by side, so that a command from a shard never
+/// waits for that same shard.
 pub(super) struct Publisher<'a> {
     agent: &'a Agent,
     shared: &'a Arc<Shared>,
     shards: &'a [Mailbox<ShardCommand>],
-    /// The image that all shards show. It is locked while they change to another, and by a hold.
+    /// The image that all shards show. It is locked while they change to another image, and during
+    /// a [`ControllerCommand::Hold`].
     shown: Mutex<Option<Arc<Image>>>,
 }
 
@@ -50,19 +53,20 @@ impl<'a> Publisher<'a> {
     /// Publishes images until there is a fault.
     pub async fn run(&self) -> ClusterFault {
         let mut images = self.agent.images.subscribe();
-        // Or the start would seem over before the shards have counted their replicas.
+        // The start has to wait for this task. Otherwise it would seem to be over before the shards
+        // have counted their replicas.
         self.shared.progress.expect();
         loop {
             let newest = images.borrow_and_update().clone();
             // An image from before the registration has the roles of the node's last run.
-            let is_current =
-                |it: &Published| self.agent.membership.broker_epoch() < it.end.to_wire();
-            if let Some(Published { image, end }) = newest.filter(is_current) {
+            if let Some(Published { image, end }) = newest
+                && self.agent.membership.broker_epoch() < end.to_wire()
+            {
                 if let Err(fault) = self.publish(image).await {
                     return fault;
                 }
                 self.agent.membership.status().applied_end = end;
-                self.agent.update(|it| it.lifecycle.note_applied(end));
+                self.agent.update(|state| state.lifecycle.note_applied(end));
             }
             images.changed().await.expect("the agent has a sender");
         }
@@ -71,7 +75,7 @@ impl<'a> Publisher<'a> {
     /// Returns when the first image is applied, and all replicas are open or failed.
     pub async fn recovered(&self) {
         while self.shown.lock().await.is_none() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -80,26 +84,31 @@ impl<'a> Publisher<'a> {
         loop {
             let shown = self.shown.lock().await.clone();
             let epoch = self.agent.membership.broker_epoch();
-            let own = shown.as_ref().and_then(|it| it.broker(self.shared.node));
+            let registration = shown.as_ref().and_then(|image| image.broker(self.shared.node));
             let is_running = self.agent.state().lifecycle.state() == State::Running;
-            if is_running && own.is_some_and(|it| it.epoch == epoch && !it.is_fenced) {
+            if is_running
+                && registration.is_some_and(|broker| broker.epoch == epoch && !broker.is_fenced)
+            {
                 return;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
-    /// Carries out what the shards would ask a standalone controller for.
+    /// Handles the commands that the shards would send to a standalone controller. Changes of the
+    /// metadata are refused.
     pub async fn serve(&self, mut inbox: Inbox<ControllerCommand>) {
         let refusal =
             Refusal::new(ErrorCode::NotController, "the cluster's controllers decide this");
         while let Some(command) = inbox.receive().await {
-            // Whoever asked may have given up waiting. A response that is dropped is a refusal too.
+            // The sender may have given up waiting. Dropping `response` counts as a refusal too.
             match command {
                 ControllerCommand::Checkpoint { response } => {
-                    drop(response.send(self.checkpoint().await))
+                    let outcome = self.checkpoint().await;
+                    drop(response.send(outcome));
                 }
                 ControllerCommand::Hold { response } => {
+                    // No image is published until the sender drops `hold`.
                     let _shown = self.shown.lock().await;
                     let (hold, released) = oneshot::channel();
                     drop(response.send(hold));
@@ -124,7 +133,7 @@ impl<'a> Publisher<'a> {
 
     async fn publish(&self, image: Arc<Image>) -> Result<(), ClusterFault> {
         let mut shown = self.shown.lock().await;
-        if shown.as_ref().is_some_and(|it| Arc::ptr_eq(it, &image)) {
+        if shown.as_ref().is_some_and(|previous| Arc::ptr_eq(previous, &image)) {
             return Ok(());
         }
         let Shared { config, cluster_id, .. } = &**self.shared;
@@ -132,11 +141,14 @@ impl<'a> Publisher<'a> {
         let applicant = admission::applicant(config, &self.agent.config);
         applicant.check_staying(&admission::facts(cluster_id, &image))?;
         let cordoned = self.cordoned(&image);
-        self.agent.update(|it| it.cordoned = cordoned);
-        gather(self.send(&image, Phase::Prepare).await?, &image).await?;
+        self.agent.update(|state| state.cordoned = cordoned);
+
+        let preparing = self.send(&image, Phase::Prepare).await?;
+        await_shards(preparing, &image).await?;
         let showing = self.send(&image, Phase::Show).await?;
-        self.agent.update(|it| it.has_image = true);
-        gather(showing, &image).await?;
+        self.agent.update(|state| state.has_image = true);
+        await_shards(showing, &image).await?;
+
         if is_first {
             audit::announce(config.authorizer.as_ref(), image.acls());
             for shard in self.shards {
@@ -144,8 +156,8 @@ impl<'a> Publisher<'a> {
             }
             self.shared.progress.done(None);
         }
-        let is_active = image.broker(self.shared.node).is_some_and(|it| !it.is_fenced);
-        self.agent.update(|it| it.is_shown_active = is_active);
+        let is_active = image.broker(self.shared.node).is_some_and(|broker| !broker.is_fenced);
+        self.agent.update(|state| state.is_shown_active = is_active);
         super::shared_addresses::warn(shown.as_deref(), &image);
         if let Some(before) = shown.as_deref() {
             log_deleted_topics(before, &image);
@@ -154,6 +166,7 @@ impl<'a> Publisher<'a> {
         Ok(())
     }
 
+    /// Sends one phase of an image to all shards, and returns the receivers of their responses.
     async fn send(
         &self,
         image: &Arc<Image>,
@@ -161,18 +174,21 @@ impl<'a> Publisher<'a> {
     ) -> Result<Vec<oneshot::Receiver<Applied>>, ClusterFault> {
         let mut responses = Vec::with_capacity(self.shards.len());
         for shard in self.shards {
-            let (response, answered) = oneshot::channel();
+            let (response, receiver) = oneshot::channel();
             let command = ShardCommand::Publish { image: image.clone(), phase, response };
             shard.send(command).await.map_err(|_| ClusterFault::ShardStopped)?;
-            responses.push(answered);
+            responses.push(receiver);
         }
         Ok(responses)
     }
 
+    /// The directories that the node's settings cordon, or `None` if the cluster cannot cordon.
     fn cordoned(&self, image: &Image) -> Option<Vec<DirectoryId>> {
-        image.feature(METADATA_VERSION).filter(|level| CORDON_SINCE <= *level)?;
-        let (all, own) = image.settings().of_brokers(self.shared.node);
-        let is_cordoned = self.shared.config.changed(&all, &own).is_cordoned();
+        if image.feature(METADATA_VERSION)? < CORDON_SINCE {
+            return None;
+        }
+        let (cluster_wide, per_broker) = image.settings().of_brokers(self.shared.node);
+        let is_cordoned = self.shared.config.changed(&cluster_wide, &per_broker).is_cordoned();
         Some(if is_cordoned { self.agent.registration.directories.clone() } else { Vec::new() })
     }
 
@@ -180,28 +196,28 @@ impl<'a> Publisher<'a> {
         let shared = self.shared.clone();
         let shards = self.shards.to_vec();
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
-        let written = tasks::spawn_blocking(write).await.ok().flatten();
-        let stopping =
-            || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
-        written
-            .ok_or_else(stopping)?
-            .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))
+        let Ok(Some(written)) = tasks::spawn_blocking(write).await else {
+            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped"));
+        };
+        written.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
     }
 }
 
-/// The metadata does not say who has asked. Only the node that got the request knows that.
+/// Writes deletions to the audit log, without their author: only the node that got the request
+/// knows who has sent it.
 fn log_deleted_topics(before: &Image, image: &Image) {
     for topic in image.changes_since(before).deleted {
         logger::info!(target: audit::TARGET, "the cluster has deleted topic {}", topic.name);
     }
 }
 
-async fn gather(
+/// Waits until all shards have applied a phase, and logs the partitions that have failed.
+async fn await_shards(
     responses: Vec<oneshot::Receiver<Applied>>,
     image: &Image,
 ) -> Result<(), ClusterFault> {
-    for answered in responses {
-        let applied = answered.await.map_err(|_| ClusterFault::ShardStopped)?;
+    for receiver in responses {
+        let applied = receiver.await.map_err(|_| ClusterFault::ShardStopped)?;
         for (id, partition, reason) in applied.failed {
             match image.topic_by_id(id) {
                 Some(topic) => logger::error!("partition {}-{partition}: {reason}", topic.name),

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::broker::cluster::admission::Reasons;
-use crate::broker::cluster::agent::Agent;
+use crate::broker::cluster::admission::WaitReasons;
+use crate::broker::cluster::agent::{Agent, CallError};
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::files::marks::RUN_ID_BYTES;
 use crate::broker::metadata::features::SUPPORTED;
@@ -24,7 +24,7 @@ use crate::wire::cluster::{
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
 
-/// What the node registers with: one id, and one address for each listener.
+/// Builds the registration request, with a new incarnation id and one address for each listener.
 pub(super) fn request(
     config: &ServerConfig,
     endpoints: &[NodeEndpoint],
@@ -35,18 +35,20 @@ pub(super) fn request(
         name: listener.name.clone(),
         host: endpoint.host.clone(),
         port: endpoint.port,
+        // Kafka's ids are 0 for PLAINTEXT, 1 for SSL, 2 for SASL_PLAINTEXT and 3 for SASL_SSL.
         security_protocol: 2 * i16::from(listener.protocol.has_sasl)
             + i16::from(listener.protocol.has_tls),
     });
     let feature = |(name, min, max): (&str, _, _)| SupportedFeature { name: name.into(), min, max };
-    let bucket = config.remote().map(|it| feature((&tiering::feature_of(&it), 0, 1)));
+    // A feature of its own tells the other brokers which bucket this node uses.
+    let bucket = config.remote().map(|remote| feature((&tiering::feature_of(&remote), 0, 1)));
     BrokerRegistration {
         broker: config.node_id,
         cluster_id: cluster_id.to_owned(),
         incarnation: TopicId::random().0,
         listeners: listeners.collect(),
         features: SUPPORTED.map(feature).into_iter().chain(bucket).collect(),
-        rack: config.cluster.as_ref().and_then(|it| it.rack.clone()),
+        rack: config.cluster.as_ref().and_then(|cluster| cluster.rack.clone()),
         directories,
         previous_broker_epoch: EPOCH_NONE,
     }
@@ -57,8 +59,9 @@ pub(super) async fn run(agent: &Agent) {
     let mut sender = Sender {
         agent,
         client: ControllerClient::new(agent.membership.controllers.clone()),
-        incarnation: (0, TopicId::random().0),
-        reasons: Reasons::default(),
+        incarnation_number: 0,
+        incarnation_id: TopicId::random().0,
+        reasons: WaitReasons::default(),
         last_reason: String::new(),
         outage: Outage::default(),
     };
@@ -66,7 +69,7 @@ pub(super) async fn run(agent: &Agent) {
         let action = agent.state().lifecycle.poll(agent.now_ms());
         match action {
             Action::Register(registration) => sender.register(registration).await,
-            Action::Heartbeat(heartbeat) => sender.beat(heartbeat).await,
+            Action::Heartbeat(heartbeat) => sender.send_heartbeat(heartbeat).await,
             Action::WaitUntil(ms) => tokio::select! {
                 () = agent.sleep_until(ms) => {}
                 () = agent.lifecycle_wakeup.notified() => {}
@@ -74,46 +77,53 @@ pub(super) async fn run(agent: &Agent) {
             Action::End(end) => break end,
         }
     };
-    sender.report(end);
+    sender.report_end(end);
 }
 
 struct Sender<'a> {
     agent: &'a Agent,
     client: ControllerClient,
-    /// The number and the id of the last registration's incarnation.
-    incarnation: (u8, [u8; 16]),
-    reasons: Reasons,
-    /// Why the last registration was not accepted.
+    /// The lifecycle's number for the incarnation of the last registration.
+    incarnation_number: u8,
+    /// The random id that stands for `incarnation_number`.
+    incarnation_id: [u8; 16],
+    reasons: WaitReasons,
+    /// The reason why the last registration was not accepted.
     last_reason: String,
     outage: Outage,
 }
 
 impl Sender<'_> {
     async fn register(&mut self, Registration { incarnation, previous_epoch }: Registration) {
-        if self.incarnation.0 != incarnation {
-            self.incarnation = (incarnation, TopicId::random().0);
+        if self.incarnation_number != incarnation {
+            self.incarnation_number = incarnation;
+            self.incarnation_id = TopicId::random().0;
         }
-        let Agent { registration, membership, .. } = self.agent;
+        let registration = &self.agent.registration;
+        let membership = &self.agent.membership;
         let mut request = BrokerRegistration {
-            incarnation: self.incarnation.1,
+            incarnation: self.incarnation_id,
             previous_broker_epoch: previous_epoch,
             ..registration.clone()
         };
-        request.incarnation[..RUN_ID_BYTES]
-            .copy_from_slice(&registration.incarnation[..RUN_ID_BYTES]);
+        // All incarnations of one run of the process begin with that run's id.
+        let run_id = &registration.incarnation[..RUN_ID_BYTES];
+        request.incarnation[..RUN_ID_BYTES].copy_from_slice(run_id);
         let response = self.client.call(&request, membership.controllers.request_timeout()).await;
+
+        let is_id_taken = matches!(response, Ok(Err(ErrorCode::DuplicateBrokerRegistration)));
         // A running node is only waiting for the end of its own session.
-        let is_expected = matches!(response, Ok(Err(ErrorCode::DuplicateBrokerRegistration)))
-            && self.agent.state().is_serving;
+        let awaits_own_session = is_id_taken && self.agent.state().is_serving;
         // After every restart the id is taken until the session of the last run has ended.
-        let is_routine = response == Ok(Err(ErrorCode::DuplicateBrokerRegistration))
-            && self.agent.now_ms() < 2 * self.agent.config.session_timeout_ms;
+        let awaits_last_run =
+            is_id_taken && self.agent.now_ms() < 2 * self.agent.config.session_timeout_ms;
         let (outcome, reason) = match response {
             Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),
             Ok(Err(code)) => refusal(code, request.broker),
             Err(error) if error.is_permanent() => (RegistrationOutcome::Refused, error.to_string()),
             Err(error) => (RegistrationOutcome::Unknown, error.to_string()),
         };
+
         match outcome {
             RegistrationOutcome::Accepted(epoch) => {
                 let id = request.broker;
@@ -123,21 +133,22 @@ impl Sender<'_> {
                 membership.note_registration(epoch);
             }
             RegistrationOutcome::Refused => {}
-            RegistrationOutcome::Deferred if is_expected => {}
-            RegistrationOutcome::Deferred if is_routine => {
+            RegistrationOutcome::Deferred if awaits_own_session => {}
+            RegistrationOutcome::Deferred if awaits_last_run => {
                 if reason != self.last_reason {
                     logger::info!("waiting to join the cluster: {reason}");
                 }
             }
             RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
-                self.reasons.say(&reason)
+                self.reasons.log_once(&reason)
             }
         }
         self.last_reason = reason;
-        self.agent.update(|it| it.lifecycle.complete_registration(outcome, self.agent.now_ms()));
+        self.agent
+            .update(|state| state.lifecycle.complete_registration(outcome, self.agent.now_ms()));
     }
 
-    async fn beat(&mut self, heartbeat: Heartbeat) {
+    async fn send_heartbeat(&mut self, heartbeat: Heartbeat) {
         let agent = self.agent;
         let broker = agent.registration.broker;
         let request = BrokerHeartbeat {
@@ -149,8 +160,9 @@ impl Sender<'_> {
             offline_directories: Vec::new(),
             cordoned_directories: agent.state().cordoned.clone(),
         };
-        // A heartbeat that is given up closes its connection. If the next had to fit TLS and SASL
-        // into one interval as well, a controller that was slow once would be too slow for good.
+        // A heartbeat that times out closes its connection, so the limit includes the time to
+        // connect. If the next heartbeat had to fit TLS and SASL into one interval as well, a
+        // controller that was slow once would stay too slow for good.
         let interval = Duration::from_millis(agent.config.heartbeat_interval_ms);
         let limit = interval + self.client.time_to_connect();
         let response = self.client.call(&request, limit).await;
@@ -163,35 +175,38 @@ impl Sender<'_> {
             }
             Ok(Err(_)) | Err(_) => HeartbeatOutcome::Failed,
         };
-        let response = response.map_err(|error| error.to_string());
-        self.note(
-            response.and_then(|it| it.map_err(|code| format!("the controller answers {code}"))),
-        );
+        self.record_heartbeat(CallError::flatten(response));
+
         let newest = agent.images.borrow();
-        agent.update(|it| {
+        agent.update(|state| {
             if let Some(newest) = &*newest {
-                it.lifecycle.observe(newest.end, newest.image.broker(broker).map(|it| it.epoch));
+                let epoch = newest.image.broker(broker).map(|registered| registered.epoch);
+                state.lifecycle.observe(newest.end, epoch);
             }
-            it.lifecycle.complete_heartbeat(outcome, agent.now_ms());
+            state.lifecycle.complete_heartbeat(outcome, agent.now_ms());
         });
     }
 
     /// Keeps a heartbeat's response for monitoring, and logs failures.
-    fn note(&mut self, response: Result<HeartbeatResponse, String>) {
+    fn record_heartbeat(&mut self, response: Result<HeartbeatResponse, CallError>) {
         let mut status = self.agent.membership.status();
-        if let Err(reason) = &response {
-            self.outage.fail(&format!("a heartbeat has failed: {reason}"));
-        } else if self.outage.end() {
-            logger::info!("heartbeats are answered again");
+        match response {
+            Ok(response) => {
+                if self.outage.end() {
+                    logger::info!("heartbeats are answered again");
+                }
+                status.is_unfenced = !response.is_fenced;
+                status.heartbeat_at = Some(Instant::now());
+                status.heartbeat_failure = None;
+            }
+            Err(error) => {
+                self.outage.fail(&format!("a heartbeat has failed: {error}"));
+                status.heartbeat_failure = Some(error.to_string());
+            }
         }
-        if let Ok(response) = &response {
-            status.is_unfenced = !response.is_fenced;
-            status.heartbeat_at = Some(Instant::now());
-        }
-        status.heartbeat_failure = response.err();
     }
 
-    fn report(self, end: End) {
+    fn report_end(self, end: End) {
         let Sender { agent, last_reason: reason, .. } = self;
         let node = agent.registration.broker;
         let ms = agent.config.registration_timeout_ms;
@@ -209,7 +224,8 @@ impl Sender<'_> {
     }
 }
 
-/// Admission has looked for most of these, so they mean that the cluster has changed since.
+/// Classifies and explains the error code of a registration. The admission checks rule out most of
+/// these errors, so they mean that the cluster has changed since.
 fn refusal(code: ErrorCode, node: BrokerId) -> (RegistrationOutcome, String) {
     use RegistrationOutcome::{Deferred, Refused, Unknown};
     let (outcome, meaning) = match code {

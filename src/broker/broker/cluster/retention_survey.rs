@@ -1,5 +1,5 @@
-//! Asks the other brokers for their retention, records the responses, and has the shards follow
-//! them. [`RetentionSurvey`] has the rules.
+//! Asks the other brokers for their default retention, records the responses, and passes the result
+//! to the shards. [`RetentionSurvey`] has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::broker::files::retention_survey as file;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
-use crate::config::{Inherited, Retention, RetentionSurvey};
+use crate::config::{Inherited, Retention, RetentionSurvey, ServerConfig};
 use crate::format::kraft::BrokerRegistration;
 use crate::logger;
 use crate::shard::Mailbox;
@@ -30,10 +30,10 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(300);
 const INTERVAL_FACTOR: u32 = 4;
 
-/// The longest interval while answers are missing.
+/// The longest interval while responses are missing.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(15);
 
-/// A finding that may pass by itself is logged only when it has lasted so long.
+/// A problem that may pass by itself is logged only when it has lasted this long.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// One broker's response.
@@ -43,6 +43,20 @@ struct BrokerRetention {
     min_isr: Option<i32>,
 }
 
+/// The reason why a broker's retention is unknown.
+#[derive(Debug, thiserror::Error)]
+enum SurveyError {
+    #[error(transparent)]
+    NoResponse(#[from] single_call::CallError),
+    #[error("this broker's principal needs DESCRIBE_CONFIGS on the cluster")]
+    NotAuthorized,
+    #[error("it answers {0}")]
+    Refused(ErrorCode),
+    #[error("its answer is incomplete")]
+    Incomplete,
+}
+
+/// The state of the survey's task.
 struct Surveyor<'a> {
     agent: &'a Agent,
     shared: &'a Shared,
@@ -50,9 +64,10 @@ struct Surveyor<'a> {
     survey: RetentionSurvey,
     /// The content of the file.
     stored: RetentionSurvey,
+    /// The error of the last attempt to write the file.
     write_failure: Option<String>,
     /// The outcomes of the last round.
-    responses: BTreeMap<BrokerId, Result<BrokerRetention, String>>,
+    responses: BTreeMap<BrokerId, Result<BrokerRetention, SurveyError>>,
     /// The warnings that are in the log and still apply.
     warned: BTreeSet<String>,
 }
@@ -61,67 +76,99 @@ struct Surveyor<'a> {
 pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardCommand>]) {
     let root = shared.log_dir().path().to_owned();
     let stored = tasks::spawn_blocking(move || file::read(&root)).await.expect("it doesn't panic");
-    let survey = stored.clone();
-    let responses = BTreeMap::new();
-    let warned = BTreeSet::new();
-    let mut surveyor =
-        Surveyor { agent, shared, shards, survey, stored, write_failure: None, responses, warned };
+    let mut surveyor = Surveyor {
+        agent,
+        shared,
+        shards,
+        survey: stored.clone(),
+        stored,
+        write_failure: None,
+        responses: BTreeMap::new(),
+        warned: BTreeSet::new(),
+    };
     let mut images = agent.images.subscribe();
-    let mut last = None::<Arc<Image>>;
-    let mut due = Instant::now();
+    let mut last_image: Option<Arc<Image>> = None;
+    let mut next_round = Instant::now();
     let mut changed_at = Instant::now();
     let mut interval = INTERVAL_MIN;
     loop {
         let newest = images.borrow_and_update().clone();
         // An image from before the registration may lack brokers.
-        let current = newest.filter(|it| agent.membership.broker_epoch() < it.end.to_wire());
-        let Some(image) = current.map(|it| it.image) else {
+        let current =
+            newest.filter(|published| agent.membership.broker_epoch() < published.end.to_wire());
+        let Some(image) = current.map(|published| published.image) else {
             images.changed().await.expect("the agent has a sender");
             continue;
         };
-        let has_news = surveyor.expect_responses(&image);
-        if has_news || last.as_ref().is_none_or(|it| differ(it, &image)) {
-            // The others may have been given a longer retention while this node was stopped.
-            surveyor.publish(&image, last.is_none()).await;
-            due = Instant::now();
+
+        let has_new_brokers = surveyor.expect_responses(&image);
+        if has_new_brokers || last_image.as_ref().is_none_or(|last| brokers_differ(last, &image)) {
+            // Default retention pauses at the start, because the other brokers may have been
+            // given a longer retention while this node was stopped.
+            let is_starting = last_image.is_none();
+            let is_paused = is_starting || surveyor.awaits_responses(&image);
+            surveyor.publish(is_paused).await;
+            next_round = Instant::now();
             changed_at = Instant::now();
             interval = INTERVAL_MIN;
         }
-        if due <= Instant::now() {
+
+        if next_round <= Instant::now() {
             let is_settled = GRACE <= changed_at.elapsed();
-            surveyor.ask_all(&image).await;
-            surveyor.publish(&image, false).await;
-            surveyor.warn(&image, is_settled);
-            if is_settled {
-                agent.membership.overdue_responses.send_replace(surveyor.awaited(&image));
-            }
-            let is_complete =
-                surveyor.write_failure.is_none() && surveyor.responses.values().all(Result::is_ok);
-            interval = interval.min(if is_complete { INTERVAL_MAX } else { RETRY_INTERVAL_MAX });
-            due = Instant::now() + interval;
-            interval = interval * INTERVAL_FACTOR;
+            surveyor.run_round(&image, is_settled).await;
+            let interval_max =
+                if surveyor.has_succeeded() { INTERVAL_MAX } else { RETRY_INTERVAL_MAX };
+            interval = interval.min(interval_max);
+            next_round = Instant::now() + interval;
+            interval *= INTERVAL_FACTOR;
         }
-        last = Some(image);
-        let _ = tokio::time::timeout_at(due, images.changed()).await;
+        last_image = Some(image);
+        let _ = tokio::time::timeout_at(next_round, images.changed()).await;
     }
 }
 
 impl Surveyor<'_> {
-    /// Notes the brokers that have got their first replicas; says whether there are any.
+    /// Adds the brokers that have got their first replicas to the survey. Returns whether any
+    /// broker was added.
     fn expect_responses(&mut self, image: &Image) -> bool {
-        let has_replicas = |id: &BrokerId| {
-            image.topics().flat_map(|it| &it.registrations).any(|it| it.replicas().contains(id))
-        };
-        let others = image.brokers().map(|it| it.id).filter(|it| *it != self.shared.node);
-        let new = Vec::from_iter(others.filter(|it| !self.survey.has(*it)).filter(has_replicas));
-        new.iter().for_each(|it| self.survey.expect(*it));
-        new.iter().any(|it| self.survey.has(*it))
+        let mut new_brokers = Vec::new();
+        for broker in image.brokers() {
+            let id = broker.id;
+            if id != self.shared.node && !self.survey.has(id) && has_replicas(image, id) {
+                new_brokers.push(id);
+            }
+        }
+        for &id in &new_brokers {
+            self.survey.expect(id);
+        }
+        new_brokers.iter().any(|&id| self.survey.has(id))
+    }
+
+    /// Asks all brokers once. `is_settled` says that the last change is at least [`GRACE`] old.
+    async fn run_round(&mut self, image: &Image, is_settled: bool) {
+        self.ask_all(image).await;
+        let is_paused = self.awaits_responses(image);
+        self.publish(is_paused).await;
+        self.warn(image, is_settled);
+        if is_settled {
+            self.agent.membership.overdue_responses.send_replace(self.awaited(image));
+        }
+    }
+
+    /// Whether all running brokers have responded in the last round, and the file is written.
+    fn has_succeeded(&self) -> bool {
+        self.write_failure.is_none() && self.responses.values().all(Result::is_ok)
+    }
+
+    fn awaits_responses(&self, image: &Image) -> bool {
+        !self.awaited(image).is_empty()
     }
 
     async fn ask_all(&mut self, image: &Image) {
         let shared = self.shared;
-        let running = image.brokers().filter(|it| it.id != shared.node && !it.is_fenced);
-        let asking = running.map(|it| async move { (it.id, ask(shared, it).await) });
+        let running =
+            image.brokers().filter(|broker| broker.id != shared.node && !broker.is_fenced);
+        let asking = running.map(|broker| async move { (broker.id, ask(shared, broker).await) });
         self.responses = join_all(asking).await.into_iter().collect();
         for (id, response) in &self.responses {
             if let Ok(BrokerRetention { retention, survey, .. }) = response {
@@ -130,102 +177,150 @@ impl Surveyor<'_> {
         }
     }
 
+    /// The registered brokers whose retention is still unknown.
     fn awaited(&self, image: &Image) -> Vec<BrokerId> {
-        self.survey.awaited(self.shared.node, |it| image.broker(it).is_some())
+        self.survey.awaited(self.shared.node, |id| image.broker(id).is_some())
     }
 
-    /// Tells the shards, and writes the file. A full disk must not keep retention from freeing it,
-    /// so the shards don't wait for the file.
-    async fn publish(&mut self, image: &Image, is_starting: bool) {
-        let is_paused = is_starting || !self.awaited(image).is_empty();
+    /// Tells the shards, and then writes the file. A full disk must not keep retention from freeing
+    /// space, so the shards do not wait for the file. With `is_paused`, default retention deletes
+    /// nothing.
+    async fn publish(&mut self, is_paused: bool) {
         let inherited = Inherited { kept: self.survey.kept(), is_paused };
         let membership = &self.agent.membership;
         membership.retention_survey.send_replace(Some(self.survey.clone()));
-        if membership.inherited.send_replace(inherited.clone()) != inherited {
+        let previous = membership.inherited.send_replace(inherited.clone());
+        if previous != inherited {
             for shard in self.shards {
                 let command = ShardCommand::Look(Box::new(apply::follow_inherited));
                 // A shard that has stopped deletes nothing.
                 let _ = shard.send(command).await;
             }
         }
+
         if self.stored != self.survey {
             let root = self.shared.log_dir().path().to_owned();
             let survey = self.survey.clone();
             let written = tasks::spawn_blocking(move || file::write(&root, &survey)).await;
-            self.write_failure = written.expect("it doesn't panic").err().map(|it| it.to_string());
-            if self.write_failure.is_none() {
-                self.stored = self.survey.clone();
+            match written.expect("it doesn't panic") {
+                Ok(()) => {
+                    self.write_failure = None;
+                    self.stored = self.survey.clone();
+                }
+                Err(error) => self.write_failure = Some(error.to_string()),
             }
         }
     }
 
-    /// Logs each finding once for as long as it applies.
+    /// Logs each problem once for as long as it applies. Problems that may pass by themselves are
+    /// looked for only if `is_settled`.
     fn warn(&mut self, image: &Image, is_settled: bool) {
-        let (all, own) = image.settings().of_brokers(self.shared.node);
+        let (cluster_wide, per_broker) = image.settings().of_brokers(self.shared.node);
         let inherited = self.agent.membership.inherited.borrow().clone();
-        let config = self.shared.config.inheriting(&inherited).changed(&all, &own);
-        let mut lines = BTreeSet::new();
+        let config = self.shared.config.inheriting(&inherited).changed(&cluster_wide, &per_broker);
+
+        let mut warnings = BTreeSet::new();
         let restored = self.shared.config.kept_retention();
-        for kept in config.kept_retention().iter().filter(|it| !restored.contains(it)) {
-            lines.insert(format!(
+        for kept in config.kept_retention().iter().filter(|kept| !restored.contains(kept)) {
+            warnings.insert(format!(
                 "this broker's default retention would delete records that other brokers keep or \
                  have kept. Until the setting is given explicitly, this value applies: {kept}"
             ));
         }
+        if is_settled {
+            warnings.extend(self.unknown_retention_warnings(image, &config));
+            warnings.extend(self.min_isr_warnings(&config));
+        }
+        if let Some(error) = &self.write_failure {
+            warnings.insert(format!("other brokers' retention is not recorded: {error}"));
+        }
+
+        for warning in warnings.difference(&self.warned) {
+            logger::warn!("{warning}");
+        }
+        if is_settled {
+            self.warned.clear();
+        }
+        self.warned.append(&mut warnings);
+    }
+
+    /// One warning for each broker whose missing response keeps default retention paused.
+    fn unknown_retention_warnings(&self, image: &Image, config: &ServerConfig) -> Vec<String> {
+        let mut warnings = Vec::new();
         let unset = config.unset_retention().join(", ");
-        for id in self.awaited(image).into_iter().filter(|_| is_settled && !unset.is_empty()) {
-            let failure = self.responses.get(&id).and_then(|it| it.as_ref().err());
-            lines.insert(format!(
-                "the retention of broker {id} is unknown ({}). Until it answers, or these settings \
-                 are given explicitly, their defaults delete nothing: {unset}",
-                failure.map_or("it is not running", String::as_str)
+        if unset.is_empty() {
+            return warnings;
+        }
+        for id in self.awaited(image) {
+            let reason = match self.responses.get(&id) {
+                Some(Err(error)) => error.to_string(),
+                Some(Ok(_)) | None => "it is not running".to_owned(),
+            };
+            warnings.push(format!(
+                "the retention of broker {id} is unknown ({reason}). Until it answers, or these \
+                 settings are given explicitly, their defaults delete nothing: {unset}"
             ));
         }
-        let ours = config.value(RetentionSurvey::MIN_ISR).and_then(|it| it.parse::<i32>().ok());
-        for (id, response) in self.responses.iter().filter(|_| is_settled) {
-            let theirs = response.as_ref().ok().and_then(|it| it.min_isr);
-            if let Some((ours, theirs)) = ours.zip(theirs).filter(|it| it.0 != it.1) {
-                lines.insert(format!(
+        warnings
+    }
+
+    /// One warning for each broker that has another `min.insync.replicas` than this one.
+    fn min_isr_warnings(&self, config: &ServerConfig) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let ours =
+            config.value(RetentionSurvey::MIN_ISR).and_then(|value| value.parse::<i32>().ok());
+        let Some(ours) = ours else { return warnings };
+        for (id, response) in &self.responses {
+            if let Ok(response) = response
+                && let Some(theirs) = response.min_isr
+                && theirs != ours
+            {
+                warnings.push(format!(
                     "min.insync.replicas is {ours} here and {theirs} on broker {id}, so the \
                      promise of acks=all depends on the leader; give all brokers the same value"
                 ));
             }
         }
-        let failure = self.write_failure.iter();
-        lines.extend(failure.map(|it| format!("other brokers' retention is not recorded: {it}")));
-        for line in lines.difference(&self.warned) {
-            logger::warn!("{line}");
-        }
-        if is_settled {
-            self.warned.clear();
-        }
-        self.warned.append(&mut lines);
+        warnings
     }
 }
 
-fn differ(old: &Image, new: &Image) -> bool {
-    let has_new_settings = |id| old.settings().of_brokers(id) != new.settings().of_brokers(id);
-    !old.brokers().eq(new.brokers())
-        || (!Arc::ptr_eq(old.settings(), new.settings())
-            && new.brokers().map(|it| it.id).any(has_new_settings))
+fn has_replicas(image: &Image, broker: BrokerId) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| &topic.registrations);
+    partitions.any(|partition| partition.replicas().contains(&broker))
 }
 
-async fn ask(shared: &Shared, broker: &BrokerRegistration) -> Result<BrokerRetention, String> {
-    let names = Vec::from_iter(RetentionSurvey::names());
+/// Whether the brokers' registrations or their settings differ between two images.
+fn brokers_differ(old: &Image, new: &Image) -> bool {
+    if !old.brokers().eq(new.brokers()) {
+        return true;
+    }
+    if Arc::ptr_eq(old.settings(), new.settings()) {
+        return false;
+    }
+    new.brokers()
+        .any(|broker| old.settings().of_brokers(broker.id) != new.settings().of_brokers(broker.id))
+}
+
+async fn ask(shared: &Shared, broker: &BrokerRegistration) -> Result<BrokerRetention, SurveyError> {
+    let names: Vec<_> = RetentionSurvey::names().collect();
     let request = DescribeBroker { broker: broker.id, names: &names };
-    let settings =
-        single_call::call(shared, broker, &request).await?.map_err(|code| match code {
-            ErrorCode::ClusterAuthorizationFailed => {
-                "this broker's principal needs DESCRIBE_CONFIGS on the cluster".to_owned()
-            }
-            _ => format!("it answers {code}"),
-        })?;
-    let find = |name: &str| settings.iter().find(|it| it.name.as_str() == name);
-    let survey = find(RetentionSurvey::NAME).map(|it| it.value.as_deref().unwrap_or_default());
-    let survey = survey.map(serde_json::from_str::<RetentionSurvey>).transpose();
-    Ok(BrokerRetention {
-        retention: Retention::of_broker(|name| find(name)?.own_value.as_deref()),
-        survey: survey.map_err(|_| "its answer is incomplete")?,
-        min_isr: find(RetentionSurvey::MIN_ISR).and_then(|it| it.value.as_deref()?.parse().ok()),
-    })
+    let settings = match single_call::call(shared, broker, &request).await? {
+        Ok(settings) => settings,
+        Err(ErrorCode::ClusterAuthorizationFailed) => return Err(SurveyError::NotAuthorized),
+        Err(code) => return Err(SurveyError::Refused(code)),
+    };
+
+    let find = |name: &str| settings.iter().find(|setting| setting.name.as_str() == name);
+    let retention = Retention::of_broker(|name| find(name)?.own_value.as_deref());
+    let survey = match find(RetentionSurvey::NAME) {
+        Some(setting) => {
+            let json = setting.value.as_deref().unwrap_or_default();
+            Some(serde_json::from_str(json).map_err(|_| SurveyError::Incomplete)?)
+        }
+        None => None,
+    };
+    let min_isr = find(RetentionSurvey::MIN_ISR).and_then(|setting| setting.value.as_deref());
+    let min_isr = min_isr.and_then(|value| value.parse().ok());
+    Ok(BrokerRetention { retention, survey, min_isr })
 }

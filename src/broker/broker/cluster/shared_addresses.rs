@@ -1,5 +1,5 @@
 //! Warns of brokers that advertise the same address. The controller accepts that, and the only
-//! other sign is NOT_LEADER_OR_FOLLOWER at whoever reaches the wrong broker.
+//! other symptom is that clients which reach the wrong broker get NOT_LEADER_OR_FOLLOWER.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use crate::units::BrokerId;
 
 /// Logs the shared addresses that are new in `image`.
 pub(super) fn warn(before: Option<&Image>, image: &Image) {
-    let known = before.map(shared).unwrap_or_default();
-    for (address, ids) in shared(image) {
-        if known.get(&address).is_none_or(|it| !ids.is_subset(it)) {
-            let ids = Vec::from_iter(ids.iter().map(ToString::to_string)).join(" and ");
+    let known = before.map(shared_addresses).unwrap_or_default();
+    for (address, ids) in shared_addresses(image) {
+        if known.get(&address).is_none_or(|known_ids| !ids.is_subset(known_ids)) {
+            let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
             logger::warn!(
                 "brokers {ids} advertise the same address {}, so clients and followers reach the \
                  wrong broker; give each its own in advertised.listeners, and restart it",
@@ -23,10 +23,11 @@ pub(super) fn warn(before: Option<&Image>, image: &Image) {
     }
 }
 
-/// Fenced brokers don't count, because a new broker may have taken over the address of an old one.
-fn shared(image: &Image) -> BTreeMap<String, BTreeSet<BrokerId>> {
+/// The addresses that several brokers advertise, with those brokers. Fenced brokers do not count,
+/// because a new broker may have taken over the address of an old one.
+fn shared_addresses(image: &Image) -> BTreeMap<String, BTreeSet<BrokerId>> {
     let mut owners = BTreeMap::<String, BTreeSet<BrokerId>>::new();
-    for broker in image.brokers().filter(|it| !it.is_fenced) {
+    for broker in image.brokers().filter(|broker| !broker.is_fenced) {
         for endpoint in &broker.endpoints {
             let address = join_address(&endpoint.host.to_lowercase(), endpoint.port.into());
             owners.entry(address).or_default().insert(broker.id);

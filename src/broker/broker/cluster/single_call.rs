@@ -1,30 +1,42 @@
-//! A rare request to another broker, on a connection of its own.
+//! Sends a rare request to another broker, on a connection of its own.
 
 use std::time::Duration;
 
 use crate::broker::state::Shared;
-use crate::client::{ConnectionOptions, Peer, join_address};
+use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
 use crate::format::kraft::BrokerRegistration;
 use crate::wire::cluster::Call;
 
 /// With the time for connecting, this stays below the 30 s after which clients give up.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Sends a request to a broker's inter-broker listener. The error says why there is no response.
+/// The reason why a broker has not responded.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The broker has not registered the inter-broker listener, which has this name.
+    #[error("it lacks the listener {0}")]
+    NoListener(String),
+    /// The connection or the request has failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+/// Sends a request to a broker's inter-broker listener.
 pub async fn call<C: Call>(
     shared: &Shared,
     broker: &BrokerRegistration,
     request: &C,
-) -> Result<C::Response, String> {
-    let member = shared.config.cluster.as_ref().zip(shared.cluster.as_ref());
-    let (config, membership) = member.expect("only a member calls other brokers");
+) -> Result<C::Response, CallError> {
+    let config = shared.config.cluster.as_ref().expect("only a member calls other brokers");
+    let membership = shared.cluster.as_ref().expect("only a member calls other brokers");
     let listener = &config.inter_broker_listener;
-    let endpoint = broker.endpoint(listener);
-    let endpoint = endpoint.ok_or_else(|| format!("it lacks the listener {listener}"))?;
+    let Some(endpoint) = broker.endpoint(listener) else {
+        return Err(CallError::NoListener(listener.clone()));
+    };
+
     let address = join_address(&endpoint.host, endpoint.port.into());
     let client_id = format!("broker-{}-settings", shared.node);
     let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
-    let peer = Peer::open(&address, &options, &membership.to_brokers).await;
-    let peer = peer.map_err(|it| it.to_string())?;
-    peer.call(request, RESPONSE_WAIT_MAX).await.map_err(|it| it.to_string())
+    let peer = Peer::open(&address, &options, &membership.to_brokers).await?;
+    Ok(peer.call(request, RESPONSE_WAIT_MAX).await?)
 }

@@ -1,5 +1,5 @@
-//! Adds the remedy to a controller's refusal of a tiered topic. The controller goes by its own
-//! file, but its message blames "the broker".
+//! Adds the remedy to a controller's refusal of a tiered topic. The controller decides by its own
+//! configuration file, but its message blames "the broker".
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{CreateTopicsResponse, ResponseHeader};
@@ -10,19 +10,25 @@ const REMEDY: &str = "Set remote.log.storage.system.enable=true in each controll
                       restart it; controllers need no plugin. Start each uringlog broker with \
                       --remote s3://BUCKET/PREFIX.";
 
-/// A controller's error message, with the remedy if it is that refusal.
+/// Returns a controller's error message, with the remedy appended if it refuses a tiered topic.
 pub fn amend(message: &str) -> String {
     if message.contains(REFUSAL) { format!("{message} {REMEDY}") } else { message.to_owned() }
 }
 
-/// Amends a CreateTopics response with its header; `None` if it is to stay as it is.
+/// Amends a CreateTopics response, which includes its header. Returns `None` if the response is to
+/// stay as it is.
 pub fn amend_creation(response: &[u8], version: i16) -> Option<BytesMut> {
-    response.windows(REFUSAL.len()).find(|it| *it == REFUSAL.as_bytes())?;
+    let has_refusal = response.windows(REFUSAL.len()).any(|window| window == REFUSAL.as_bytes());
+    if !has_refusal {
+        return None;
+    }
+
     let mut body = Bytes::copy_from_slice(response);
     ResponseHeader::decode(&mut body, CreateTopicsResponse::header_version(version)).ok()?;
-    let mut amended = BytesMut::from(&response[..response.len() - body.len()]);
+    let header_bytes = response.len() - body.len();
+    let mut amended = BytesMut::from(&response[..header_bytes]);
     let mut decoded = CreateTopicsResponse::decode(&mut body, version).ok()?;
-    for message in decoded.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
+    for message in decoded.topics.iter_mut().filter_map(|topic| topic.error_message.as_mut()) {
         *message = amend(message).into();
     }
     decoded.encode(&mut amended, version).ok()?;

@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 
 pub use self::guard::place_guard;
 pub use self::replicas::{feature_of, shares_bucket};
-pub use self::restart::Restart;
+pub use self::restart::{Restart, RestartError};
 use self::watched::Watched;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;

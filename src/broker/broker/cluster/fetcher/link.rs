@@ -9,7 +9,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::{Driver, tasks};
 use crate::broker::state::outage::Outage;
-use crate::client::{ConnectionOptions, Peer};
+use crate::client::{ClientError, ConnectionOptions, Peer};
 use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
 use crate::logger;
@@ -23,7 +23,8 @@ use crate::wire::cluster::{
 };
 use crate::wire::error::ErrorCode;
 
-/// One run of a leader's process.
+/// The leader that a link connects to. It includes the broker epoch, so a leader that restarts is a
+/// new target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Target {
     leader: BrokerId,
@@ -32,52 +33,63 @@ pub(super) struct Target {
 }
 
 /// The handle of a link's task.
-pub(super) struct Link(Rc<Control>);
+pub(super) struct Link(Rc<LinkState>);
 
-/// What the handle and the task share.
-struct Control {
+/// The state that the handle and the task share.
+struct LinkState {
     target: Target,
     woken: Notify,
     closed: Notify,
 }
 
-/// What the task owns.
+/// The state that only the task uses.
 struct Requester {
     driver: Rc<Driver>,
-    link: Rc<Control>,
+    link: Rc<LinkState>,
     peer: Option<Peer>,
     outage: Outage,
 }
 
+/// The reason why a request to the leader has failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error(transparent)]
+    NoResponse(#[from] ClientError),
+    #[error("it answers with {}", .0.name())]
+    Refused(ErrorCode),
+}
+
 impl Target {
+    /// Returns `None` if the leader lacks the listener.
     pub fn of(leader: &BrokerRegistration, listener: &str) -> Option<Target> {
         let endpoint = leader.endpoint(listener)?;
         let address = HostPort { host: endpoint.host.clone(), port: endpoint.port }.to_string();
         Some(Target { leader: leader.id, broker_epoch: leader.epoch, address })
     }
 
-    pub async fn connect(&self, driver: &Driver) -> Result<Peer, String> {
+    pub async fn connect(&self, driver: &Driver) -> Result<Peer, ClientError> {
         let broker = &driver.broker;
         let client_id = format!("broker-{}-fetcher-{}", broker.shared.node, broker.shard);
         let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
-        let security = &driver.membership.to_brokers;
-        let peer = Peer::open(&self.address, &options, security).await;
-        peer.map_err(|error| error.to_string())
+        Peer::open(&self.address, &options, &driver.membership.to_brokers).await
     }
 }
 
 impl Link {
     pub fn open(driver: &Rc<Driver>, target: Target) -> Link {
-        let link = Rc::new(Control { target, woken: Notify::new(), closed: Notify::new() });
-        let driver = driver.clone();
-        let own = link.clone();
-        let requester =
-            Requester { driver, link: link.clone(), peer: None, outage: Outage::default() };
+        let link = Rc::new(LinkState { target, woken: Notify::new(), closed: Notify::new() });
+        let task_link = link.clone();
+        let requester = Requester {
+            driver: driver.clone(),
+            link: link.clone(),
+            peer: None,
+            outage: Outage::default(),
+        };
         runtime::spawn(async move {
             tokio::select! {
-                // Once it is closed, the follower must hear no more from it.
+                // Once the link is closed, the follower must get no more responses from it.
                 biased;
-                () = own.closed.notified() => {}
+                () = task_link.closed.notified() => {}
                 () = requester.run() => {}
             }
         });
@@ -103,7 +115,8 @@ impl LeaderLink for Link {
 
 impl Requester {
     async fn run(mut self) {
-        // Moving a timer to a later time is cheap. A new one in each round would wake the thread.
+        // All rounds share one timer. Moving it to a later time is cheap, whereas a new timer in
+        // each round would wake the thread.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let driver = self.driver.clone();
         let leader = self.link.target.leader;
@@ -119,14 +132,15 @@ impl Requester {
                 }
             };
             tasks::start_all(&driver);
-            self.tell(outcome);
+            self.log_outcome(outcome);
         }
     }
 
+    /// Waits until the link is woken, or until the given time.
     async fn wait(&self, until: Option<Timestamp>, mut timer: Pin<&mut Sleep>) {
         if let Some(until) = until {
-            let left_ms = u64::try_from(until.0 - self.driver.now().0).unwrap_or(0);
-            timer.as_mut().reset(Instant::now() + Duration::from_millis(left_ms));
+            let remaining_ms = u64::try_from(until.0 - self.driver.now().0).unwrap_or(0);
+            timer.as_mut().reset(Instant::now() + Duration::from_millis(remaining_ms));
         }
         tokio::select! {
             biased;
@@ -135,10 +149,14 @@ impl Requester {
         }
     }
 
-    async fn fetch(&mut self, fetch: &Fetch) -> Result<(), String> {
+    /// Sends a Fetch, and hands the response to the follower.
+    async fn fetch(&mut self, fetch: &Fetch) -> Result<(), RequestError> {
         let config = self.driver.config.fetch;
-        let wanted = fetch.partitions.iter().map(|it| wanted(*it, config.partition_bytes_max));
-        let partitions = Vec::from_iter(wanted);
+        let partitions: Vec<_> = fetch
+            .partitions
+            .iter()
+            .map(|&(key, ask)| wanted_partition(key, ask, config.partition_bytes_max))
+            .collect();
         let request = ReplicaFetch {
             metadata_version: Some(self.driver.metadata_version.get()),
             cluster_id: None,
@@ -153,6 +171,7 @@ impl Requester {
             forgotten: &fetch.forgotten,
         };
         let fetched = self.call(&request).await?;
+
         let driver = &*self.driver;
         let error = fetched.error;
         let session_id = fetched.session_id;
@@ -160,14 +179,13 @@ impl Requester {
         let response =
             LeaderResponse { request: fetch.id, error: error.to_wire(), session_id, rows };
         driver.follower.borrow_mut().fetched(response, driver.now(), driver);
-        // An error of an increment only means that the leader has dropped the session.
-        match error.is_none() || fetch.session_epoch != 0 {
-            true => Ok(()),
-            false => Err(format!("it answers with {}", error.name())),
-        }
+        // An error for an incremental fetch only means that the leader has dropped the session.
+        let is_incremental = fetch.session_epoch != 0;
+        if error.is_none() || is_incremental { Ok(()) } else { Err(RequestError::Refused(error)) }
     }
 
-    async fn look_up(&mut self, lookup: &Lookup) -> Result<(), String> {
+    /// Asks the leader for the start or the end of a log, and hands the response to the follower.
+    async fn look_up(&mut self, lookup: &Lookup) -> Result<(), RequestError> {
         let image = self.driver.broker.image();
         let (topic, partition) = lookup.key;
         let listed = match image.topic_by_id(topic) {
@@ -182,7 +200,7 @@ impl Requester {
                         Bound::Earliest => LogEdge::Start,
                     },
                 };
-                self.call(&request).await?.map(|it| it.offset)
+                self.call(&request).await?.map(|listed| listed.offset)
             }
             None => Err(ErrorCode::UnknownTopicId),
         };
@@ -192,8 +210,8 @@ impl Requester {
         Ok(())
     }
 
-    /// Tells the follower if the request is lost.
-    async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, String> {
+    /// Sends a request, and tells the follower if no response comes.
+    async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, ClientError> {
         let outcome = self.exchange(request).await;
         if outcome.is_err() {
             self.driver.follower.borrow_mut().lost(self.link.target.leader, self.driver.now());
@@ -201,28 +219,29 @@ impl Requester {
         outcome
     }
 
-    async fn exchange<C: Call>(&mut self, request: &C) -> Result<C::Response, String> {
+    /// Connects if necessary. The connection is kept only if the response arrives.
+    async fn exchange<C: Call>(&mut self, request: &C) -> Result<C::Response, ClientError> {
         let limit = Duration::from_millis(self.driver.config.fetch.socket_timeout_ms);
-        let peer = match self.peer.take().filter(|it| !it.is_closed()) {
+        let peer = match self.peer.take().filter(|peer| !peer.is_closed()) {
             Some(peer) => peer,
             None => Box::pin(self.link.target.connect(&self.driver)).await?,
         };
-        let response = peer.call(request, limit).await.map_err(|error| error.to_string())?;
+        let response = peer.call(request, limit).await?;
         self.peer = Some(peer);
         Ok(response)
     }
 
-    fn tell(&mut self, outcome: Result<(), String>) {
+    fn log_outcome(&mut self, outcome: Result<(), RequestError>) {
         let leader = self.link.target.leader;
-        if let Err(why) = outcome {
-            self.outage.fail(&format!("cannot fetch from broker {leader}: {why}"));
+        if let Err(error) = outcome {
+            self.outage.fail(&format!("cannot fetch from broker {leader}: {error}"));
         } else if self.outage.end() {
             logger::info!("fetching from broker {leader} again");
         }
     }
 }
 
-fn wanted(((topic, partition), ask): (Key, Ask), bytes_max: i32) -> WantedPartition {
+fn wanted_partition((topic, partition): Key, ask: Ask, bytes_max: i32) -> WantedPartition {
     WantedPartition {
         topic,
         partition,
@@ -236,6 +255,7 @@ fn wanted(((topic, partition), ask): (Key, Ask), bytes_max: i32) -> WantedPartit
     }
 }
 
+/// Translates one partition of a Fetch response for the follower.
 fn row(fetched: FetchedPartition) -> Row {
     Row {
         key: (fetched.topic, fetched.partition),

@@ -1,12 +1,12 @@
-//! Tells replicas without space where their leaders' logs start, so that DeleteRecords frees their
-//! disk too.
+//! Tells replicas that are read-only for lack of space where their leaders' logs start, so that
+//! DeleteRecords frees their disk too.
 //!
-//! Such a replica does not fetch, because a fetch could bring it back into the ISR. ListOffsets
-//! confirms nothing to the leader.
+//! Such a replica does not fetch, because a fetch could bring it back into the ISR. This task uses
+//! ListOffsets, which confirms nothing to the leader.
 //!
-//! A replica whose next record the leader has evicted is resumed with space from the reserve. Its
-//! fetch then brings no records, but a [restart from the bucket](super::remote), which frees its
-//! segments after the usual checks.
+//! The leader may have evicted a replica's next record, so that only the bucket has it. That
+//! replica is resumed with space from the disk reserve. Its fetch then brings no records, but a
+//! [restart from the bucket](super::remote), which frees its segments after the usual checks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,90 +31,111 @@ use crate::wire::cluster::{LogEdge, ReplicaListOffsets};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// A leader that does not answer delays the next round by so much.
+/// The longest time by which a silent leader delays the next round.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until the shard ends. A connection is kept only while a replica needs it.
 pub(super) async fn run(driver: Rc<Driver>) {
-    let mut peers = BTreeMap::new();
+    let mut connections = BTreeMap::new();
     loop {
         tokio::time::sleep(ASK_EVERY).await;
-        let asking = by_leader(&driver)
-            .into_iter()
-            .map(|(leader, keys)| ask(&driver, leader, peers.remove(&leader), keys));
-        peers = join_all(asking).await.into_iter().flatten().collect();
+        let mut requests = Vec::new();
+        for (leader, keys) in read_only_by_leader(&driver) {
+            let connection = connections.remove(&leader);
+            requests.push(follow_log_starts(&driver, leader, connection, keys));
+        }
+        connections = join_all(requests).await.into_iter().flatten().collect();
     }
 }
 
-/// The read-only replicas that another broker leads. Those of share state are left out, because
-/// they lack the snapshots that replace their records.
-fn by_leader(driver: &Driver) -> BTreeMap<BrokerId, Vec<Key>> {
+/// The read-only replicas that another broker leads. Replicas of the share state topic are left
+/// out, because they lack the snapshots that replace their records.
+fn read_only_by_leader(driver: &Driver) -> BTreeMap<BrokerId, Vec<Key>> {
     let broker = &driver.broker;
-    let mut all = BTreeMap::<_, Vec<_>>::new();
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     let image = broker.image();
-    for key in broker.engine.suspects().iter().map(|it| (it.topic, it.partition)) {
-        let leader = || image.topic_by_id(key.0)?.registration(key.1)?.leader();
-        let leader =
-            read_only(driver, key).filter(|_| !driver.is_share_state(key)).and_then(|_| leader());
-        if let Some(leader) = leader.filter(|it| *it != broker.shared.node) {
-            all.entry(leader).or_default().push(key);
+    for suspect in broker.engine.suspects() {
+        let key = (suspect.topic, suspect.partition);
+        if read_only(driver, key).is_none() || driver.is_share_state(key) {
+            continue;
+        }
+        let Some(topic) = image.topic_by_id(suspect.topic) else { continue };
+        let Some(registration) = topic.registration(suspect.partition) else { continue };
+        if let Some(leader) = registration.leader()
+            && leader != broker.shared.node
+        {
+            by_leader.entry(leader).or_default().push(key);
         }
     }
-    all
+    by_leader
 }
 
-/// Returns the connection unless it has failed. The next round tries again after any failure.
-async fn ask(
+/// Asks one leader for the log starts of these replicas, and applies them. Returns the connection
+/// unless it has failed. The next round tries again after any failure.
+async fn follow_log_starts(
     driver: &Driver,
     leader: BrokerId,
-    kept: Option<Peer>,
+    connection: Option<Peer>,
     keys: Vec<Key>,
 ) -> Option<(BrokerId, Peer)> {
     let image = driver.broker.image();
     let target = Target::of(image.broker(leader)?, &driver.config.inter_broker_listener)?;
-    let peer = match kept {
+    let peer = match connection {
         Some(peer) => peer,
         None => target.connect(driver).await.ok()?,
     };
+
     // Each resumed replica takes some of the reserve until its restart, so a round resumes one.
     let mut may_resume = shares_bucket(&driver.broker, leader);
     for key in keys {
-        let topic = image.topic_by_id(key.0)?;
+        let (topic_id, number) = key;
+        let topic = image.topic_by_id(topic_id)?;
         let request = ReplicaListOffsets {
             replica: driver.broker.shared.node,
             topic: topic.name.as_str(),
-            partition: key.1,
-            leader_epoch: topic.leader_epoch(key.1)?,
+            partition: number,
+            leader_epoch: topic.leader_epoch(number)?,
             edge: LogEdge::Start,
         };
-        let listed = peer.call(&request, RESPONSE_WAIT_MAX).await.ok()?.map(|it| it.offset);
-        let current = read_only(driver, key).filter(|it| it.leader_epoch() == request.leader_epoch);
-        if let (Ok(start), Some(partition)) = (listed, current) {
-            // The log start stops at the high watermark, and a leader deletes only below its own.
-            partition.follow_high_watermark(start.min(partition.stored_end()));
-            partition.follow_log_start(start);
+        let log_start = peer.call(&request, RESPONSE_WAIT_MAX).await.ok()?;
+        if let Ok(log_start) = &log_start
+            && let Some(partition) = read_only(driver, key)
+            && partition.leader_epoch() == request.leader_epoch
+        {
+            // A log start cannot pass the high watermark, so that is raised first. This is safe,
+            // because a leader deletes only records below its own high watermark.
+            partition.follow_high_watermark(log_start.offset.min(partition.stored_end()));
+            partition.follow_log_start(log_start.offset);
         }
+
         if may_resume && tiering_of(&driver.broker, topic) != Tiering::Off {
             let request = ReplicaListOffsets { edge: LogEdge::LocalStart, ..request };
             let local_start = peer.call(&request, RESPONSE_WAIT_MAX).await.ok()?;
-            if let (Ok(start), Ok(local_start)) = (listed, local_start) {
-                may_resume = !resume_within(driver, key, start..local_start.offset).await;
+            if let (Ok(log_start), Ok(local_start)) = (log_start, local_start) {
+                let evicted = log_start.offset..local_start.offset;
+                let is_resumed = resume_within(driver, key, evicted).await;
+                may_resume = !is_resumed;
             }
         }
     }
     Some((leader, peer))
 }
 
-/// Resumes the replica if it ends within the offsets that its leader has evicted.
+/// Resumes the replica if it ends within the offsets that its leader has evicted. Returns whether
+/// it was resumed.
 async fn resume_within(driver: &Driver, key: Key, evicted: Range<Offset>) -> bool {
-    let behind = read_only(driver, key).filter(|it| evicted.contains(&it.stored_end()));
-    let Some(partition) = behind else { return false };
+    let Some(partition) = read_only(driver, key) else { return false };
+    if !evicted.contains(&partition.stored_end()) {
+        return false;
+    }
     let reserve = &driver.broker.shared.log_dir().reserve;
     let mut loan = reserve.loan(Need::Freeing, "a restart from the bucket");
     partition.make_room(ByteCount(0), &mut loan).await
 }
 
-fn read_only(driver: &Driver, key: Key) -> Option<Partition> {
-    let open = driver.broker.open_partition(key.0, key.1);
-    open.filter(|it| matches!(it.state(), LogState::ReadOnly(_)))
+/// Returns the partition if it is open and read-only.
+fn read_only(driver: &Driver, (topic, number): Key) -> Option<Partition> {
+    let partition = driver.broker.open_partition(topic, number)?;
+    let is_read_only = matches!(partition.state(), LogState::ReadOnly(_));
+    is_read_only.then_some(partition)
 }

@@ -1,9 +1,9 @@
 //! Follows the leaders of a shard's replicas, by carrying out what [`crate::replica::follower`]
 //! decides.
 //!
-//! [`roles`] tells the follower what the image says. One task keeps a [`link`] to each leader. The
-//! links send requests and hand the responses over. What those mean for the logs is done by
-//! [`tasks`].
+//! The *follower* is that module's state machine, and [`roles`] tells it what the metadata image
+//! says. One task keeps a [`link`] to each leader. The links send requests and hand the responses
+//! to the follower. [`tasks`] carries out the resulting appends and truncations.
 
 mod keeping;
 
@@ -34,23 +34,24 @@ use crate::shard::runtime;
 use crate::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use link::{Link, Target};
 
-/// What the tasks of one shard's follower share.
+/// The state that the tasks of one shard's follower share.
 struct Driver {
     broker: Rc<BrokerShard>,
     membership: Arc<Membership>,
     config: ClusterConfig,
-    /// Borrowed for moments only.
+    /// The state machine. No borrow of it may last across an `.await`.
     follower: Rc<RefCell<Follower>>,
     links: RefCell<BTreeMap<BrokerId, Link>>,
     /// The last image's `metadata.version`, cached so that a fetch need not look it up.
     metadata_version: Cell<i16>,
-    /// Without a rate no round takes the throttle's lock, which all shards share.
-    has_rate: Cell<bool>,
+    /// Whether a follower throttle is set. Without one, no fetch takes the throttle's lock, which
+    /// all shards share.
+    has_throttle: Cell<bool>,
     /// The restarts from the bucket that have failed lately.
     failed_restarts: RefCell<BTreeMap<Key, remote::FailedAttempt>>,
 }
 
-/// Follows until the shard ends. In standalone mode it returns at once.
+/// Follows the leaders until the shard ends. In standalone mode it returns at once.
 pub async fn run(broker: Rc<BrokerShard>) {
     let Some(driver) = Driver::new(broker) else { return };
     if driver.broker.shard == 0 {
@@ -85,18 +86,18 @@ impl Driver {
             config,
             links: RefCell::default(),
             metadata_version: Cell::new(0),
-            has_rate: Cell::new(false),
+            has_throttle: Cell::new(false),
             failed_restarts: RefCell::default(),
         }))
     }
 
-    /// Follows the image, the settings and the follower's new facts.
+    /// Applies the current image and settings, and starts what the follower has decided.
     fn update(self: &Rc<Self>) {
         let image = self.broker.image();
-        let rate = self.broker.config().follower_throttle();
+        let follower_rate = self.broker.config().follower_throttle();
         self.metadata_version.set(image.feature("metadata.version").unwrap_or(0));
-        self.has_rate.set(rate.is_some());
-        self.membership.throttle().set_rate(rate, self.now());
+        self.has_throttle.set(follower_rate.is_some());
+        self.membership.throttle().set_rate(follower_rate, self.now());
         let leader_rate = self.broker.config().leader_throttle();
         self.membership.leader_throttle().set_rate(leader_rate, self.now());
         self.update_links(&image);
@@ -104,10 +105,15 @@ impl Driver {
     }
 
     fn update_links(self: &Rc<Self>, image: &Image) {
-        let target = |id| Target::of(image.broker(id)?, &self.config.inter_broker_listener);
+        let target_of = |id| Target::of(image.broker(id)?, &self.config.inter_broker_listener);
         let mut follower = self.follower.borrow_mut();
         let mut links = self.links.borrow_mut();
-        follower.update_links(&mut *links, target, |it| Link::open(self, it), self.now());
+        follower.update_links(
+            &mut *links,
+            target_of,
+            |target| Link::open(self, target),
+            self.now(),
+        );
     }
 
     /// Milliseconds since the broker started.
@@ -115,27 +121,36 @@ impl Driver {
         Timestamp(i64::try_from(self.broker.uptime_ms()).unwrap_or(i64::MAX))
     }
 
+    /// The time, the broker epoch and the throttle's state, for the follower's next decision.
     fn moment(&self) -> Moment {
         let now = self.now();
-        let throttle = self.has_rate.get().then(|| self.membership.throttle());
-        let throttled_until = throttle.and_then(|mut it| it.exceeded_until(now));
+        let throttled_until = if self.has_throttle.get() {
+            self.membership.throttle().exceeded_until(now)
+        } else {
+            None
+        };
         Moment { now, broker_epoch: self.membership.broker_epoch(), throttled_until }
     }
 
-    fn is_share_state(&self, (topic, _): Key) -> bool {
-        self.broker.image().topic(Kind::ShareState.topic_name()).is_some_and(|it| it.id == topic)
+    fn is_share_state(&self, (topic_id, _): Key) -> bool {
+        let image = self.broker.image();
+        image.topic(Kind::ShareState.topic_name()).is_some_and(|topic| topic.id == topic_id)
     }
 }
 
 impl Logs for Driver {
     fn ends(&self, key: Key) -> Option<Ends> {
-        let partition = self.broker.open_partition(key.0, key.1)?;
-        let ends = Ends::of(&partition.cell().log());
-        ends.filter(|_| !self.broker.replicas.is_failed(key))
+        let (topic, number) = key;
+        let partition = self.broker.open_partition(topic, number)?;
+        let ends = Ends::of(&partition.cell().log())?;
+        if self.broker.replicas.is_failed(key) { None } else { Some(ends) }
     }
 
     fn end_of_epoch(&self, key: Key, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
-        let partition = self.broker.open_partition(key.0, key.1);
-        partition.map_or((LeaderEpoch::NONE, None), |it| it.end_offset_for_epoch(epoch))
+        let (topic, number) = key;
+        match self.broker.open_partition(topic, number) {
+            Some(partition) => partition.end_offset_for_epoch(epoch),
+            None => (LeaderEpoch::NONE, None),
+        }
     }
 }

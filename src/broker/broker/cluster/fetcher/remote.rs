@@ -1,6 +1,7 @@
 //! Restarts a follower after the segments in the bucket, when its leader has answered with
 //! OFFSET_MOVED_TO_TIERED_STORAGE. The other partitions are fetched meanwhile.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,32 +9,67 @@ use std::time::{Duration, Instant};
 use super::Driver;
 use super::link::Target;
 use crate::backoff::Backoff;
-use crate::broker::tiering::{Restart, place_guard};
+use crate::broker::files::directory::DirectoryError;
+use crate::broker::tiering::{Restart, RestartError, place_guard};
+use crate::client::ClientError;
 use crate::disk::reserve::Need;
 use crate::format::remote::RemotePartition;
 use crate::internals::PartitionInternals;
 use crate::log::RemoteStart;
 use crate::logger;
 use crate::replica::follower::Key;
-use crate::shard::Partition;
+use crate::shard::{Partition, TruncateError};
 use crate::tiered::Tier;
 use crate::units::LeaderEpoch;
 use crate::wire::cluster::{EpochOffset, LogEdge, ReplicaListOffsets};
+use crate::wire::error::ErrorCode;
 
-/// An election or a healing waits for a restart at most so long, even if the store hangs.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The interval between checks whether an attempt is outdated. An election or a healing waits no
+/// longer for a restart, even if the object store hangs.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a failed attempt is as long as the attempt, up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// While the leader's offsets stay the same, the time between attempts doubles within these limits.
 const REPEAT_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), limit: REPEAT_AFTER_MAX };
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(300);
 
-/// A failed attempt. Another would download all manifests again, and probably fail alike.
+/// The reason why a follower cannot restart yet.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AttemptError {
+    #[error("its topic is gone")]
+    TopicGone,
+    #[error("it has no leader")]
+    NoLeader,
+    #[error(transparent)]
+    NoResponse(#[from] ClientError),
+    #[error("its leader answers ListOffsets with {}", .0.name())]
+    Refused(ErrorCode),
+    #[error(transparent)]
+    Bucket(#[from] RestartError),
+    #[error(transparent)]
+    Guard(#[from] DirectoryError),
+    #[error(transparent)]
+    Truncate(#[from] TruncateError),
+    /// The error of a [`FailedAttempt`], which is repeated until the pause after it is over.
+    #[error("{0}")]
+    Remembered(Rc<AttemptError>),
+}
+
+/// The leader's state before an attempt.
+#[derive(PartialEq)]
+struct LeaderState {
+    epoch: LeaderEpoch,
+    /// The log start, the last uploaded offset and the local start.
+    offsets: [EpochOffset; 3],
+}
+
+/// A failed attempt. While the leader's state stays the same, another attempt would download all
+/// manifests again, and probably fail in the same way.
 pub(super) struct FailedAttempt {
-    /// The leader's epoch, log start, last uploaded offset and local start before the attempt.
-    leader: (LeaderEpoch, [EpochOffset; 3]),
-    message: String,
-    at: Instant,
+    leader: LeaderState,
+    error: Rc<AttemptError>,
+    failed_at: Instant,
+    /// The time after `failed_at` in which the attempt is not repeated.
     pause: Duration,
 }
 
@@ -47,43 +83,48 @@ pub(super) struct Attempt<'a> {
 
 impl Attempt<'_> {
     /// Succeeds without a change if the leader or the replica's health changes first.
-    pub async fn run(self) -> Result<(), String> {
+    pub async fn run(self) -> Result<(), AttemptError> {
         let outdated = async {
             while self.is_current() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_EVERY).await;
             }
         };
         let start = tokio::select! {
             () = outdated => return Ok(()),
-            start = self.prepare_in_turn() => start,
+            start = self.prepare_with_permit() => start,
         };
         if !self.is_current() {
             return Ok(());
         }
         let start = start?;
+
         let reserve = &self.driver.broker.shared.log_dir().reserve;
         // The old segments free their space only once they are closed, after the new files exist.
         let mut loan = reserve.loan(Need::Freeing, "a restart from the bucket");
         if reserve.is_disk_full() {
             loan.extend();
         }
-        let end = self.partition.restart_after(start).await.map_err(|error| error.to_string())?;
+        let end = self.partition.restart_after(start).await?;
         let name = self.driver.broker.partition_name(self.key);
         logger::info!("{name} continues at offset {end}; the earlier records are in the bucket");
         Ok(())
     }
 
+    /// Whether the restart is still wanted.
     fn is_current(&self) -> bool {
         let broker = &self.driver.broker;
-        let (topic, number) = self.key;
-        let epoch = broker.image().topic_by_id(topic).and_then(|it| it.leader_epoch(number));
+        let (topic_id, number) = self.key;
+        let epoch =
+            broker.image().topic_by_id(topic_id).and_then(|topic| topic.leader_epoch(number));
         epoch == Some(self.leader_epoch)
             && !broker.shared.is_stopping.load(Ordering::Relaxed)
             && !broker.replicas.is_failed(self.key)
             && !self.partition.cell().is_removed()
     }
 
-    async fn prepare_in_turn(&self) -> Result<RemoteStart, String> {
+    /// Waits for a permit, since only a few restarts may read the bucket at a time. Pauses after a
+    /// failure.
+    async fn prepare_with_permit(&self) -> Result<RemoteStart, AttemptError> {
         let tier = self.driver.broker.shared.tier.as_ref();
         let tier = tier.expect("the follower shares its leader's bucket");
         let permit = tier.restarts.acquire().await;
@@ -96,68 +137,90 @@ impl Attempt<'_> {
         start
     }
 
-    /// Repeats the last failure, without a request to the store, until its pause is over.
-    async fn prepare_if_due(&self, tier: Arc<Tier>) -> Result<RemoteStart, String> {
+    /// Repeats the last failure, without a request to the object store, until its pause is over.
+    async fn prepare_if_due(&self, tier: Arc<Tier>) -> Result<RemoteStart, AttemptError> {
         let edges = [LogEdge::Start, LogEdge::LastUploaded, LogEdge::LocalStart];
-        let leader = (self.leader_epoch, self.ask_leader(edges).await?);
+        let offsets = self.ask_leader(edges).await?;
+        let leader = LeaderState { epoch: self.leader_epoch, offsets };
         let failures = &self.driver.failed_restarts;
-        let pause = match failures.borrow().get(&self.key).filter(|it| it.leader == leader) {
-            Some(last) if last.at.elapsed() < last.pause => return Err(last.message.clone()),
-            Some(last) => REPEAT_BACKOFF.after(last.pause),
-            None => REPEAT_BACKOFF.first,
+        let pause = match failures.borrow().get(&self.key) {
+            Some(last) if last.leader == leader => {
+                if last.failed_at.elapsed() < last.pause {
+                    return Err(AttemptError::Remembered(last.error.clone()));
+                }
+                REPEAT_BACKOFF.after(last.pause)
+            }
+            Some(_) | None => REPEAT_BACKOFF.first,
         };
-        let start = self.prepare(tier).await;
+
+        let outcome = self.prepare(tier).await;
+
+        // Forget this partition's earlier failure, and the old failures of all others.
         let mut failures = failures.borrow_mut();
-        failures.retain(|key, it| *key != self.key && it.at.elapsed() < 2 * REPEAT_AFTER_MAX);
-        start.inspect_err(|message| {
-            let message = message.clone();
-            let at = Instant::now();
-            failures.insert(self.key, FailedAttempt { leader, message, at, pause });
-        })
+        failures.retain(|key, failure| {
+            *key != self.key && failure.failed_at.elapsed() < 2 * REPEAT_AFTER_MAX
+        });
+        let error = match outcome {
+            Ok(start) => return Ok(start),
+            Err(error) => Rc::new(error),
+        };
+        let failed_at = Instant::now();
+        failures.insert(self.key, FailedAttempt { leader, error: error.clone(), failed_at, pause });
+        Err(AttemptError::Remembered(error))
     }
 
-    async fn prepare(&self, tier: Arc<Tier>) -> Result<RemoteStart, String> {
+    /// Finds the segments in the bucket after which the log is to continue.
+    async fn prepare(&self, tier: Arc<Tier>) -> Result<RemoteStart, AttemptError> {
         let broker = &self.driver.broker;
         let (topic_id, partition) = self.key;
-        let topic = broker.image().topic_by_id(topic_id).ok_or("its topic is gone")?.name.clone();
+        let topic = broker.image().topic_by_id(topic_id).map(|topic| topic.name.clone());
+        let topic = topic.ok_or(AttemptError::TopicGone)?;
         let name = RemotePartition { topic, topic_id, partition };
         let mut restart = Restart::new(tier, name, &self.partition.cell().log());
-        let [start, last] = self.ask_leader([LogEdge::Start, LogEdge::LastUploaded]).await?;
-        restart.advance_log_start(start.offset);
-        let uploads = restart.search(last.offset, last.epoch).await;
-        let uploads = uploads.map_err(|error| error.to_string())?;
+
+        let [log_start, last_uploaded] =
+            self.ask_leader([LogEdge::Start, LogEdge::LastUploaded]).await?;
+        restart.advance_log_start(log_start.offset);
+        let uploads = restart.search(last_uploaded.offset, last_uploaded.epoch).await?;
+
         // The search may have taken long, and retention may have deleted objects meanwhile.
-        let [start, local_start] = self.ask_leader([LogEdge::Start, LogEdge::LocalStart]).await?;
-        restart.advance_log_start(start.offset);
-        let start = restart.finish(uploads, local_start.offset).await;
-        let start = start.map_err(|error| error.to_string())?;
-        place_guard(broker).await.map_err(|error| error.to_string())?;
+        let [log_start, local_start] =
+            self.ask_leader([LogEdge::Start, LogEdge::LocalStart]).await?;
+        restart.advance_log_start(log_start.offset);
+        let start = restart.finish(uploads, local_start.offset).await?;
+        place_guard(broker).await?;
         Ok(start)
     }
 
-    /// Asks the leader on a connection of its own, where no fetch is waiting.
+    /// Asks the leader for these offsets on a separate connection, where no fetch is waiting.
     async fn ask_leader<const N: usize>(
         &self,
         edges: [LogEdge; N],
-    ) -> Result<[EpochOffset; N], String> {
-        let Attempt { driver, key: (topic, partition), leader_epoch, .. } = *self;
+    ) -> Result<[EpochOffset; N], AttemptError> {
+        let driver = self.driver;
+        let (topic_id, partition) = self.key;
         let image = driver.broker.image();
-        let replica = driver.broker.shared.node;
-        let topic = image.topic_by_id(topic).ok_or("its topic is gone")?;
-        let leader = topic.registration(partition).and_then(|it| image.broker(it.leader()?));
-        let target = leader.and_then(|it| Target::of(it, &driver.config.inter_broker_listener));
-        let peer = target.ok_or("it has no leader")?.connect(driver).await?;
+        let topic = image.topic_by_id(topic_id).ok_or(AttemptError::TopicGone)?;
+        let leader_id =
+            topic.registration(partition).and_then(|registration| registration.leader());
+        let leader = leader_id.and_then(|id| image.broker(id)).ok_or(AttemptError::NoLeader)?;
+        let listener = &driver.config.inter_broker_listener;
+        let target = Target::of(leader, listener).ok_or(AttemptError::NoLeader)?;
+        let peer = target.connect(driver).await?;
+
         let limit = Duration::from_millis(driver.config.fetch.socket_timeout_ms);
-        let ask = async |edge| {
-            let topic = topic.name.as_str();
-            let request = ReplicaListOffsets { replica, topic, partition, leader_epoch, edge };
-            let listed = peer.call(&request, limit).await.map_err(|error| error.to_string())?;
-            listed.map_err(|code| format!("its leader answers ListOffsets with {}", code.name()))
-        };
         let mut offsets = Vec::new();
         for edge in edges {
-            offsets.push(ask(edge).await?);
+            let request = ReplicaListOffsets {
+                replica: driver.broker.shared.node,
+                topic: topic.name.as_str(),
+                partition,
+                leader_epoch: self.leader_epoch,
+                edge,
+            };
+            let response = peer.call(&request, limit).await?;
+            offsets.push(response.map_err(AttemptError::Refused)?);
         }
-        Ok(std::array::from_fn(|it| offsets[it]))
+        Ok(std::array::from_fn(|index| offsets[index]))
     }
 }

@@ -1,4 +1,4 @@
-//! From committed batches and snapshots to the images that are published.
+//! Turns committed batches and snapshots into the images that are published.
 
 use std::sync::Arc;
 
@@ -16,11 +16,12 @@ use crate::units::Offset;
 pub struct Published {
     /// The image. It keeps its `Arc`, with a stale `log_end`, if only NoOp records have come.
     pub image: Arc<Image>,
-    /// The offset after the last record that counts. It stands still inside a transaction.
+    /// The offset after the last record that has taken effect. It stands still inside a metadata
+    /// transaction.
     pub end: Offset,
 }
 
-/// What has been applied so far.
+/// The metadata that has been applied so far.
 pub struct Applier {
     replay: Replay,
     end: LogEnd,
@@ -34,8 +35,8 @@ impl Default for Applier {
 }
 
 impl Applier {
-    /// Whatever the snapshot lacks is gone. Topics that it leaves as they were keep their `Arc`,
-    /// by which shards tell that they have nothing to do. It takes long for a large cluster.
+    /// Replaces all metadata by a snapshot, which takes long for a large cluster. Unchanged topics
+    /// keep their `Arc`, by which shards tell that they have nothing to do.
     ///
     /// # Errors
     /// When a record can't be read or applied.
@@ -50,9 +51,10 @@ impl Applier {
     /// # Errors
     /// When it can't be read or applied. The image is wrong from then on.
     pub fn apply(&mut self, batch: &RecordBatch) -> Result<(), ObserverError> {
-        let end = LogEnd::after(batch.header());
-        self.end =
-            end.ok_or_else(|| ObserverError::Inapplicable("a batch has no end".to_owned()))?;
+        let Some(end) = LogEnd::after(batch.header()) else {
+            return Err(ObserverError::Inapplicable("a batch has no end".to_owned()));
+        };
+        self.end = end;
         Ok(self.replay.take(batch)?)
     }
 
@@ -61,7 +63,8 @@ impl Applier {
     pub fn publish(&mut self) -> Option<Published> {
         let current = self.replay.image();
         current.feature(METADATA_VERSION)?;
-        self.published.take_if(|it| it.version != current.version);
+        // The last published image is reused unless the metadata has changed.
+        self.published.take_if(|published| published.version != current.version);
         let image = self.published.get_or_insert_with(|| Arc::new(current.clone())).clone();
         Some(Published { image, end: current.log_end })
     }
@@ -76,9 +79,13 @@ impl Applier {
         self.end
     }
 
-    /// What a snapshot would be made of; `None` inside a transaction, where none may end.
+    /// The id and the content of a snapshot at the current end. Returns `None` inside a
+    /// transaction, where no snapshot may end.
     pub fn state(&self) -> Option<(SnapshotId, State)> {
+        if self.replay.is_in_transaction() {
+            return None;
+        }
         let id = SnapshotId { end: self.end.offset, epoch: self.end.epoch };
-        (!self.replay.is_in_transaction()).then(|| (id, self.replay.state.clone()))
+        Some((id, self.replay.state.clone()))
     }
 }

@@ -1,11 +1,11 @@
-//! Why the cluster's metadata can't be had.
+//! The observer's errors.
 
 use crate::broker::control::metadata_log::MetadataError;
 use crate::broker::metadata::features::METADATA_VERSION_MAX;
 use crate::client::ControllerError;
 use crate::replica::observer::Fault;
 
-/// Each is said in one line.
+/// The reason why the cluster's metadata is not available. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum ObserverError {
     /// No controller serves this node.
@@ -31,7 +31,7 @@ pub enum ObserverError {
     Unreadable {
         /// The record's offset, or the end of its snapshot.
         offset: i64,
-        /// What is wrong with it.
+        /// The decoding error.
         why: String,
     },
     /// A committed record contradicts those before it.
@@ -57,16 +57,18 @@ impl ObserverError {
     }
 }
 
-/// The remedies in the texts of [`MetadataError`] are those of a standalone broker.
+/// The messages of [`MetadataError`] advise remedies for a standalone broker, so only the causes
+/// are kept.
 impl From<MetadataError> for ObserverError {
     fn from(error: MetadataError) -> ObserverError {
-        ObserverError::Inapplicable(match error {
+        let cause = match error {
             MetadataError::Record { offset, error } => {
                 return ObserverError::Unreadable { offset, why: error.to_string() };
             }
             MetadataError::Batch { offset, error } => format!("at offset {offset}: {error}"),
             MetadataError::Image { offset, error } => format!("at offset {offset}: {error}"),
             other => other.to_string(),
-        })
+        };
+        ObserverError::Inapplicable(cause)
     }
 }

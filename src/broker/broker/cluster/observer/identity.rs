@@ -1,4 +1,4 @@
-//! Which cluster the controllers belong to, and which node ids they have.
+//! Asks the controllers for their cluster's id and for their node ids.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,18 +10,20 @@ use crate::units::BrokerId;
 use crate::wire::cluster::{DescribeControllers, DescribeVoters};
 use crate::wire::error::ErrorCode;
 
-/// How long a controller that has just been elected may take to load its metadata.
+/// The time that a controller which has just been elected may take to load its metadata.
 const LOADING_MAX: Duration = Duration::from_secs(10);
 
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Returns the cluster's id and its voters, of which there are none if the controllers don't say.
+/// Returns the cluster's id and its voters. The set of voters is empty if the controllers do not
+/// name them.
 ///
-/// Both requests need more rights than a broker does. Without them the `known` id has to do, which
-/// every Fetch has the controller check, and the metadata log names the controllers that have run.
+/// Both requests need more rights than a broker otherwise does. Without those rights, `known_id` is
+/// used, which the controller checks in every Fetch. The metadata log then names the controllers
+/// that have run.
 pub(super) async fn ask(
     controllers: &Arc<Controllers>,
-    known: Option<String>,
+    known_id: Option<String>,
     limit: Duration,
 ) -> Result<(String, BTreeSet<BrokerId>), ObserverError> {
     let mut client = ControllerClient::new(controllers.clone());
@@ -35,10 +37,10 @@ pub(super) async fn ask(
                 break facts.cluster_id;
             }
             Err(ErrorCode::ClusterAuthorizationFailed) => {
-                break known.ok_or(ObserverError::NoClusterId)?;
+                break known_id.ok_or(ObserverError::NoClusterId)?;
             }
             Err(code) => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_AFTER).await;
                 if controllers.active().is_none() {
                     return Err(no_election());
                 }
@@ -48,10 +50,11 @@ pub(super) async fn ask(
             }
         }
     };
+
     let voters = client.call(&DescribeVoters, limit.max(controllers.request_timeout())).await?;
     // A controller without a leader names no voters either.
     if voters.is_empty() && controllers.active().is_none() {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_AFTER).await;
         return Err(no_election());
     }
     Ok((cluster_id, voters.into_iter().collect()))
@@ -64,13 +67,13 @@ fn no_election() -> ObserverError {
 
 /// A controller that has no metadata yet answers like one whose `metadata.version` is below 3.7.
 fn not_ready(code: ErrorCode) -> ObserverError {
-    let why = match code {
+    let explanation = match code {
         ErrorCode::UnsupportedVersion => {
             "either no majority of the controllers runs, or the cluster is too old: then upgrade \
              its metadata.version to 3.9-IV0 or later with kafka-features"
         }
         _ => "the controllers are not ready",
     };
-    let text = format!("DescribeCluster gets {code}: {why}");
+    let text = format!("DescribeCluster gets {code}: {explanation}");
     ControllerError::new(ControllerFault::NoneActive, text).into()
 }

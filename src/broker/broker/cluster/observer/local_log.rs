@@ -1,7 +1,8 @@
-//! Reads the metadata log that an earlier run has left, this broker's or Apache Kafka's. Blocks.
+//! Reads the metadata log that an earlier run of this broker or of Apache Kafka has left.
+//! Everything here blocks.
 //!
 //! Nothing is changed or repaired. Reading ends at the first damage, because the controllers have
-//! all of it.
+//! the whole log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,40 +33,49 @@ pub struct LocalCopy {
 /// A local log that has been read.
 pub(super) struct LocalLog {
     pub copy: LocalCopy,
-    /// Everything before the last sound batch.
+    /// The metadata before the last sound batch.
     pub applier: Applier,
     /// The header of that batch, by which the log is compared with the leader's. `None` if there
     /// is no batch after the newest snapshot.
     pub last: Option<BatchHeader>,
 }
 
-/// `None` if the log is missing or can't be applied.
+/// Returns `None` if the log is missing or cannot be applied.
 pub(super) fn read(directory: &Path) -> Option<LocalLog> {
     let mut applier = Applier::default();
-    if let Some(newest) = snapshot_files::newest(directory, 1, Offset::MAX).ok()?.0.pop() {
+    let mut snapshots = snapshot_files::newest(directory, 1, Offset::MAX).ok()?;
+    if let Some(newest) = snapshots.sound.pop() {
         applier = applier.replaced_by(newest.id, newest.snapshot).ok()?;
     }
+
     let start = applier.end().offset;
     let files = LogFiles::list(directory).ok()?;
     let open = |path| {
-        let log = fs::with_path(path, |it| LogFile::open(&it)).ok()?;
+        let log = fs::with_path(path, |path| LogFile::open(&path)).ok()?;
         Some(SegmentReader::new(log, BATCH_BYTES_MAX))
     };
-    let readers =
-        files.segments_from(start).unwrap_or_default().iter().map_while(|(_, path)| open(path));
-    let batches = readers.flat_map(|mut it| std::iter::from_fn(move || it.next_batch().ok()?));
+    let segments = files.segments_from(start).unwrap_or_default();
+    let readers = segments.iter().map_while(|(_, path)| open(path));
+    let batches =
+        readers.flat_map(|mut reader| std::iter::from_fn(move || reader.next_batch().ok()?));
+    let batches_after_snapshot =
+        batches.skip_while(|batch| batch.header().last_offset() < Some(start));
+
+    // Each batch is applied when its successor has been read, so the last batch is never applied.
     let mut next = Some(start);
     let mut last = None;
-    for batch in batches.skip_while(|it| it.header().last_offset() < Some(start)) {
+    for batch in batches_after_snapshot {
         if batch.header().base() != next {
             break;
         }
-        next = batch.header().last_offset().map(|it| it + 1);
-        if let Some(earlier) = last.replace(batch) {
-            applier.apply(&earlier).ok()?;
+        next = batch.header().last_offset().map(|last_offset| last_offset + 1);
+        if let Some(previous) = last.replace(batch) {
+            applier.apply(&previous).ok()?;
         }
     }
+
+    // Only Apache Kafka writes this file.
     let is_committed = !fs::exists(directory.join("quorum-state"));
     let copy = LocalCopy { image: Arc::new(applier.image().clone()), end: next?, is_committed };
-    Some(LocalLog { copy, applier, last: last.map(|it| *it.header()) })
+    Some(LocalLog { copy, applier, last: last.map(|batch| *batch.header()) })
 }

@@ -32,10 +32,10 @@ use crate::units::ByteCount;
 /// Kafka's default of `metadata.log.max.record.bytes.between.snapshots`.
 const SNAPSHOT_AFTER_BYTES: ByteCount = ByteCount(20 << 20);
 
-/// Commands that may wait for the thread; each has the batches of one response.
+/// The maximum number of commands that wait for the thread. Each has the batches of one response.
 const QUEUE_MAX: usize = 32;
 
-/// After a failure, or an attempt that found the queue full.
+/// The pause before the next snapshot, after a write has failed or the queue was full.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 enum Command {
@@ -43,36 +43,56 @@ enum Command {
     Append(Vec<u8>),
 }
 
+/// The thread that writes the files, and its queue.
+struct Writer {
+    commands: SyncSender<Command>,
+    thread: JoinHandle<()>,
+}
+
+/// The observer's handle of the local log.
 pub(super) struct Store {
-    /// `None` if the thread could not be started.
-    writer: Option<(SyncSender<Command>, JoinHandle<()>)>,
+    /// This is `None` if the thread could not be started.
+    writer: Option<Writer>,
+    /// The thread sets this flag when a write fails.
     has_failed: Arc<AtomicBool>,
-    snapshot_after: (ByteCount, Duration),
-    /// Bytes of the segment; `None` while it lacks batches that have been applied.
+    /// A snapshot is due when the segment has this size.
+    snapshot_bytes: ByteCount,
+    /// A snapshot is also due after this time, unless the segment is empty.
+    snapshot_interval: Duration,
+    /// The size of the segment. It is `None` while the segment lacks batches that were applied.
     segment_bytes: Option<ByteCount>,
+    /// The batches that have not been handed to the thread yet.
     unsent: Vec<u8>,
-    snapshot_at: Instant,
-    not_before: Instant,
+    last_snapshot_at: Instant,
+    /// The earliest time for the next snapshot after a failure.
+    retry_at: Instant,
 }
 
 impl Store {
     pub(super) fn start(directory: PathBuf, config: MetadataLogConfig) -> Store {
         let has_failed = Arc::new(AtomicBool::new(false));
-        let (commands, received) = mpsc::sync_channel(QUEUE_MAX);
-        let failure = has_failed.clone();
-        let thread = thread::Builder::new().name("metadata-log".to_owned());
-        let thread = thread.spawn(move || write_all(&directory, &received, &failure));
-        let warn = |error: &io::Error| logger::warn!("the metadata log stays in memory: {error}");
+        let (commands, receiver) = mpsc::sync_channel(QUEUE_MAX);
+        let failure_flag = has_failed.clone();
+        let builder = thread::Builder::new().name("metadata-log".to_owned());
+        let writer = match builder.spawn(move || run_writer(&directory, &receiver, &failure_flag)) {
+            Ok(thread) => Some(Writer { commands, thread }),
+            Err(error) => {
+                logger::warn!("the metadata log stays in memory: {error}");
+                None
+            }
+        };
+
         let bytes = config.snapshot_bytes.unwrap_or(SNAPSHOT_AFTER_BYTES).min(config.segment_bytes);
         let interval_ms = config.snapshot_interval_ms.unwrap_or(u64::MAX).min(config.segment_ms);
         Store {
-            writer: thread.inspect_err(warn).ok().map(|thread| (commands, thread)),
+            writer,
             has_failed,
-            snapshot_after: (bytes, Duration::from_millis(interval_ms)),
+            snapshot_bytes: bytes,
+            snapshot_interval: Duration::from_millis(interval_ms),
             segment_bytes: None,
             unsent: Vec::new(),
-            snapshot_at: Instant::now(),
-            not_before: Instant::now(),
+            last_snapshot_at: Instant::now(),
+            retry_at: Instant::now(),
         }
     }
 
@@ -87,7 +107,7 @@ impl Store {
     /// Hands the appended batches to the thread.
     pub(super) fn flush(&mut self) {
         if self.has_failed.swap(false, Ordering::Relaxed) {
-            self.give_up();
+            self.back_off();
         }
         let unsent = std::mem::take(&mut self.unsent);
         if !unsent.is_empty() {
@@ -95,56 +115,72 @@ impl Store {
         }
     }
 
-    /// The image no longer follows from the files.
-    pub(super) fn lose_track(&mut self) {
+    /// Notes that the files no longer lead to the image. Nothing is appended until the next
+    /// snapshot.
+    pub(super) fn invalidate_segment(&mut self) {
         self.segment_bytes = None;
         self.unsent = Vec::new();
     }
 
-    /// `applier` must have only committed records.
+    /// Sends a snapshot to the thread if one is due. `applier` must have only committed records.
     pub(super) fn snapshot_if_due(&mut self, applier: &Applier) {
-        let (bytes_max, interval) = self.snapshot_after;
-        let is_due = self.segment_bytes.map_or(self.not_before <= Instant::now(), |bytes| {
-            bytes_max <= bytes || (ByteCount(0) < bytes && interval <= self.snapshot_at.elapsed())
-        });
-        if let Some((id, state)) = is_due.then(|| applier.state()).flatten() {
-            self.segment_bytes = Some(ByteCount(0));
-            self.unsent = Vec::new();
-            self.snapshot_at = Instant::now();
-            self.send(Command::Snapshot(id, Box::new(state)));
+        if !self.is_snapshot_due() {
+            return;
         }
+        let Some((id, state)) = applier.state() else { return };
+        self.segment_bytes = Some(ByteCount(0));
+        self.unsent = Vec::new();
+        self.last_snapshot_at = Instant::now();
+        self.send(Command::Snapshot(id, Box::new(state)));
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let Some(bytes) = self.segment_bytes else { return self.retry_at <= Instant::now() };
+        if self.snapshot_bytes <= bytes {
+            return true;
+        }
+        ByteCount(0) < bytes && self.snapshot_interval <= self.last_snapshot_at.elapsed()
     }
 
     fn send(&mut self, command: Command) {
-        if self.writer.as_ref().is_none_or(|it| it.0.try_send(command).is_err()) {
-            self.give_up();
+        let is_queued = match &self.writer {
+            Some(writer) => writer.commands.try_send(command).is_ok(),
+            None => false,
+        };
+        if !is_queued {
+            self.back_off();
         }
     }
 
-    fn give_up(&mut self) {
-        self.lose_track();
-        self.not_before = Instant::now() + RETRY_AFTER;
+    fn back_off(&mut self) {
+        self.invalidate_segment();
+        self.retry_at = Instant::now() + RETRY_AFTER;
     }
 }
 
-/// Nothing may be written once the data directory is unlocked.
+/// Waits for the thread, because nothing may be written once the data directory is unlocked.
 impl Drop for Store {
     fn drop(&mut self) {
-        if let Some((commands, thread)) = self.writer.take() {
+        if let Some(Writer { commands, thread }) = self.writer.take() {
             drop(commands);
             drop(thread.join());
         }
     }
 }
 
-fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &AtomicBool) {
-    let mut segment = None::<File>;
-    let mut is_said = false;
+/// The writer's thread. After a failure it skips all appends until the next snapshot.
+fn run_writer(directory: &Path, commands: &Receiver<Command>, has_failed: &AtomicBool) {
+    let mut segment: Option<File> = None;
+    let mut has_warned = false;
     for command in commands {
         let outcome = match (command, segment.take()) {
             (Command::Snapshot(id, state), _) => replace_all(directory, id, &state),
             (Command::Append(bytes), Some(mut file)) => {
-                file.write_all(&bytes).map(|()| file).inspect(|_| is_said = false)
+                let written = file.write_all(&bytes);
+                if written.is_ok() {
+                    has_warned = false;
+                }
+                written.map(|()| file)
             }
             (Command::Append(_), None) => continue,
         };
@@ -152,7 +188,8 @@ fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &Atomic
             Ok(file) => segment = Some(file),
             Err(error) => {
                 has_failed.store(true, Ordering::Relaxed);
-                if !std::mem::replace(&mut is_said, true) {
+                if !has_warned {
+                    has_warned = true;
                     let path = directory.display();
                     logger::warn!("{path}: {error}; the metadata stays in memory until that ends");
                 }
@@ -161,41 +198,47 @@ fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &Atomic
     }
 }
 
-/// Segments go from the end and before the snapshots, so a kill leaves a log without a hole.
+/// Replaces the folder's content by a snapshot and an empty segment, and returns that segment. The
+/// old segments are removed from the last to the first, and before the old snapshots, so a kill
+/// leaves a log without a hole.
 fn replace_all(directory: &Path, id: SnapshotId, state: &State) -> io::Result<File> {
-    let segment = |base| directory.join(SegmentFile::new(base, FileKind::Log).to_string());
     fs::create_dir_all(directory)?;
     for (_, path) in LogFiles::list(directory)?.segments.iter().rev() {
         fs::remove_file(path)?;
     }
     remove_files_of_segments(directory)?;
     snapshot_files::remove_leftovers(directory)?;
-    keep_topic_id(directory)?;
+    ensure_topic_id_file(directory)?;
     snapshot_files::write(directory, &[id], &state.snapshot())?;
-    snapshot_files::remove(directory, |it| it != id)?;
-    fs::create(segment(id.end))
+    snapshot_files::remove(directory, |other| other != id)?;
+    fs::create(directory.join(SegmentFile::new(id.end, FileKind::Log).to_string()))
 }
 
-/// What Apache Kafka keeps about its segments would be wrong for the new one. It rebuilds all that.
+/// Removes the indexes and checkpoints that Apache Kafka keeps about its segments. They would be
+/// wrong for the new segment, and Kafka rebuilds them.
 fn remove_files_of_segments(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_kafkas = [EPOCHS_NAME, "quorum-state"].contains(&name.as_str());
-        if is_kafkas || SegmentFile::parse(&name).is_some() {
+        let is_kafka_state = [EPOCHS_NAME, "quorum-state"].contains(&name.as_str());
+        if is_kafka_state || SegmentFile::parse(&name).is_some() {
             fs::remove_file(directory.join(name))?;
         }
     }
     Ok(())
 }
 
-/// Apache Kafka refuses to start on an empty or torn one.
-fn keep_topic_id(directory: &Path) -> io::Result<()> {
+/// Writes `partition.metadata` unless it is correct. A failed write removes the file, because
+/// Apache Kafka refuses to start if it is empty or torn.
+fn ensure_topic_id_file(directory: &Path) -> io::Result<()> {
     let path = directory.join(partition_metadata::FILE_NAME);
     let text = partition_metadata::print(CLUSTER_METADATA_ID);
-    if fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
+    if fs::read(&path).is_ok_and(|stored| stored == text.as_bytes()) {
         return Ok(());
     }
     let mut file = fs::create(&path)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written.inspect_err(|_| drop(fs::remove_file(&path)))
+    if written.is_err() {
+        drop(fs::remove_file(&path));
+    }
+    written
 }

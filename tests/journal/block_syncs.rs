@@ -63,7 +63,7 @@ fn file_length(world: &World) -> u64 {
 
 fn unsynced_records(world: &World) -> u64 {
     let log = world.log(0).expect("it is open");
-    log.cursors().log_end - log.on_file_end()
+    log.cursors().log_end - log.files_synced_end()
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl World {
     }
 
     fn used(&self) -> u64 {
-        self.journal().fill().0.0
+        self.journal().used().0
     }
 }
 

@@ -44,7 +44,7 @@ fn synced_ends(world: &mut World, batches: u32, looks_every: u32) -> Vec<Offset>
             world.pace();
             world.run_dry();
         }
-        world.log_mut(0).on_file_end()
+        world.log_mut(0).files_synced_end()
     });
     appended.collect()
 }
@@ -71,7 +71,7 @@ fn a_log_that_leaves_the_device_tier_rides_no_further() {
     world.log_mut(0).reconfigure(config);
     world.pace();
     world.run_dry();
-    assert_eq!(world.log_mut(0).on_file_end(), Offset(4));
+    assert_eq!(world.log_mut(0).files_synced_end(), Offset(4));
 }
 
 #[test]
@@ -85,5 +85,5 @@ fn a_point_gets_its_sync_when_none_has_come_within_the_interval() {
         world.take_checkpoints();
         assert_eq!(world.counts.points, points);
     }
-    assert_eq!(world.log_mut(0).on_file_end(), Offset(4));
+    assert_eq!(world.log_mut(0).files_synced_end(), Offset(4));
 }

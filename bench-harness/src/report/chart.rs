@@ -251,8 +251,8 @@ fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
     let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     if axis.scale == Scale::Seconds {
         let first = values.iter().copied().fold(f64::INFINITY, f64::min);
-        let is_fine = first.is_finite() && first < most;
-        return if is_fine { (first, most) } else { (0.0, 1.0) };
+        let is_harmless = first.is_finite() && first < most;
+        return if is_harmless { (first, most) } else { (0.0, 1.0) };
     }
     if axis.scale == Scale::Percentile {
         return (1.0, most.max(10.0) * 1.1);

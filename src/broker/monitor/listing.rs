@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use twox_hash::XxHash3_64;
 
-use crate::internals::text::steers;
+use crate::internals::text::is_unprintable;
 use crate::sorting::DynSort;
 
 /// As long as a topic's name may be; a group's may have 32 KiB.
@@ -40,7 +40,7 @@ pub fn highest<T, R: Ord>(
 /// and a hash keeps it apart from others: two equal series spoil a scrape.
 pub fn bounded(name: &str) -> Cow<'_, str> {
     // Both formats have a place for these two.
-    let is_odd = |it: char| steers(it) && !matches!(it, '\n' | '\t');
+    let is_odd = |it: char| is_unprintable(it) && !matches!(it, '\n' | '\t');
     let looks_cut = name.rsplit_once('~').is_some_and(|(_, end)| end.len() == HASH_DIGITS);
     if name.len() <= NAME_BYTES_MAX && !name.contains(is_odd) && !looks_cut {
         return name.into();
@@ -74,6 +74,6 @@ mod tests {
         let names = [&long, &format!("{long}!"), "\0", "\\0", &bounded("\0"), "\u{9b}\u{202e}\r"];
         let shown = BTreeSet::from(names.map(bounded));
         assert_eq!(shown.len(), names.len());
-        assert!(shown.iter().all(|it| it.len() <= NAME_BYTES_MAX && !it.contains(steers)));
+        assert!(shown.iter().all(|it| it.len() <= NAME_BYTES_MAX && !it.contains(is_unprintable)));
     }
 }

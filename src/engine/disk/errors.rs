@@ -75,7 +75,7 @@ pub fn input_output() -> DiskError {
 }
 
 /// Whether the step counts as done despite `errno`, because the state that it aims at exists.
-pub fn is_fine(step: &Step, errno: i32) -> bool {
+pub fn is_harmless(step: &Step, errno: i32) -> bool {
     let errno = Errno::from_raw_os_error(errno);
     match step {
         Step::CreateDirectory { .. } => errno == Errno::EXIST,

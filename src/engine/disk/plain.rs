@@ -107,9 +107,9 @@ enum StepOutcome {
 
 /// The failure of a step, which may have transferred some of its bytes.
 #[derive(Clone, Copy, Debug)]
-struct StepError {
-    bytes_done: u64,
-    error: DiskError,
+pub(crate) struct StepError {
+    pub bytes_done: u64,
+    pub error: DiskError,
 }
 
 impl StepError {
@@ -128,13 +128,6 @@ impl StepError {
 impl From<DiskError> for StepError {
     fn from(error: DiskError) -> StepError {
         StepError { bytes_done: 0, error }
-    }
-}
-
-/// Converts the error of [`read_at`] or [`write_at`].
-impl From<(u64, DiskError)> for StepError {
-    fn from((bytes_done, error): (u64, DiskError)) -> StepError {
-        StepError { bytes_done, error }
     }
 }
 
@@ -400,14 +393,17 @@ impl PlainDisk {
         let Some(extents) = self.extents else { return Ok(()) };
         let bytes_done = parts_bytes(parts).min(bytes_max);
         let written = at.0..at.0 + bytes_done;
-        let write_again = || write_at(descriptor, at, parts, bytes_max).map_err(|(_, error)| error);
+        let write_again =
+            || write_at(descriptor, at, parts, bytes_max).map_err(|failure| failure.error);
         unwritten::replace_stale_pages(descriptor, written, extents, write_again)
             .map_err(|error| StepError { bytes_done, error })
     }
 
     fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), StepError> {
         let descriptor = self.descriptor(file)?;
-        let Err((bytes_done, error)) = read_at(descriptor, at, bytes) else { return Ok(()) };
+        let Err(StepError { bytes_done, error }) = read_at(descriptor, at, bytes) else {
+            return Ok(());
+        };
 
         // During a recovery, `EIO` may come from a block whose first write has failed.
         if let Some(extents) = self.extents
@@ -456,18 +452,20 @@ pub(crate) fn write_at(
     at: Position,
     parts: &[impl AsRef<[u8]>],
     bytes_max: u64,
-) -> Result<(), (u64, DiskError)> {
+) -> Result<(), StepError> {
     let total = parts_bytes(parts).min(bytes_max);
     let mut done = 0;
     while done < total {
         let slices = slices_from(parts, done, total - done);
         let position = at + ByteCount(done);
         match rustix::io::pwritev(descriptor, &slices, position.0) {
-            Ok(0) => return Err((done, errors::input_output())),
+            Ok(0) => return Err(StepError { bytes_done: done, error: errors::input_output() }),
             Ok(written) => done += u64_of(written),
             // The caller doesn't retry a step that has written bytes, so this loop has to.
             Err(Errno::INTR) if done != 0 => {}
-            Err(errno) => return Err((done, errors::of_errno(errno))),
+            Err(errno) => {
+                return Err(StepError { bytes_done: done, error: errors::of_errno(errno) });
+            }
         }
     }
     Ok(())
@@ -481,15 +479,19 @@ pub(crate) fn read_at(
     descriptor: &OwnedFd,
     at: Position,
     bytes: &mut [u8],
-) -> Result<(), (u64, DiskError)> {
+) -> Result<(), StepError> {
     let mut done = 0;
     while done < bytes.len() {
         let position = at + ByteCount(u64_of(done));
         match rustix::io::pread(descriptor, &mut bytes[done..], position.0) {
-            Ok(0) => return Err((u64_of(done), DiskError::UnexpectedEnd)),
+            Ok(0) => {
+                return Err(StepError { bytes_done: u64_of(done), error: DiskError::UnexpectedEnd });
+            }
             Ok(count) => done += count,
             Err(Errno::INTR) => {}
-            Err(errno) => return Err((u64_of(done), errors::of_errno(errno))),
+            Err(errno) => {
+                return Err(StepError { bytes_done: u64_of(done), error: errors::of_errno(errno) });
+            }
         }
     }
     Ok(())
@@ -690,11 +692,11 @@ pub fn set_modified(path: &Path, modified_ms: i64) -> rustix::io::Result<()> {
 }
 
 /// Turns the result of a step's system call into the result of the step. Some errors count as
-/// success: see [`errors::is_fine`].
+/// success: see [`errors::is_harmless`].
 fn step_result(step: &Step, syscall_result: rustix::io::Result<()>) -> Result<(), DiskError> {
     match syscall_result {
         Ok(()) => Ok(()),
-        Err(errno) if errors::is_fine(step, errno.raw_os_error()) => Ok(()),
+        Err(errno) if errors::is_harmless(step, errno.raw_os_error()) => Ok(()),
         Err(errno) => Err(errors::of_errno(errno)),
     }
 }

@@ -468,6 +468,16 @@ impl EntryHeader {
     }
 }
 
+/// The fields of a record's header before any check. Only [`Record::parse`] knows whether they are
+/// true.
+#[derive(Clone, Copy, Debug)]
+pub struct HeaderClaim {
+    /// The generation of the journal that wrote the record.
+    pub generation: Generation,
+    /// The record's length in bytes.
+    pub length: u64,
+}
+
 /// A valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
@@ -480,7 +490,7 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Returns the record at the start of `bytes`, if it is intact and belongs to `generation`.
     pub fn parse(bytes: &'a [u8], generation: Generation) -> Option<Record<'a>> {
-        let (claimed_generation, length) = Record::claim(bytes)?;
+        let HeaderClaim { generation: claimed_generation, length } = Record::claim(bytes)?;
         if claimed_generation != generation {
             return None;
         }
@@ -507,15 +517,14 @@ impl<'a> Record<'a> {
         Some(record)
     }
 
-    /// Returns the generation and the length that the record header at the start of `bytes` claims,
-    /// if the magic is right. Only [`Record::parse`] checks whether they are true.
-    pub fn claim(bytes: &[u8]) -> Option<(Generation, u64)> {
+    /// Reads the record header at the start of `bytes`, if its magic is right.
+    pub fn claim(bytes: &[u8]) -> Option<HeaderClaim> {
         let header = bytes.get(..RECORD_HEADER_BYTES)?;
         if u32_at(header, record_field::MAGIC) != RECORD_MAGIC {
             return None;
         }
         let length = u64::from(u32_at(header, record_field::LENGTH));
-        Some((record_generation(header), length))
+        Some(HeaderClaim { generation: record_generation(header), length })
     }
 
     /// Whether `bytes` begin with a record's magic and this generation, except for at most one bit.
@@ -542,7 +551,7 @@ impl<'a> Record<'a> {
 
     /// Returns the bit whose flip would make the checksum right, counted from the record's start.
     fn locate_flipped_bit(bytes: &[u8]) -> Option<usize> {
-        let (_, length) = Record::claim(bytes)?;
+        let length = Record::claim(bytes)?.length;
         let checked_bytes = bytes.get(RECORD_CHECKED_FROM..usize_of(length))?;
         let bit = flipped_bit::locate(checked_bytes, u32_at(bytes, record_field::CRC))?;
         Some(8 * RECORD_CHECKED_FROM + bit)

@@ -14,6 +14,6 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Whether a character is unsafe to print: a control character, a line or paragraph separator, or a
 /// character that changes the direction of the text.
-pub fn steers(character: char) -> bool {
+pub fn is_unprintable(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

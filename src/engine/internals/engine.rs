@@ -21,7 +21,7 @@ pub trait EngineInternals {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;
-    fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
+    fn open_on_worker<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
         spec: PartitionSpec,
         workers: &Workers,
@@ -66,13 +66,13 @@ impl EngineInternals for Engine {
     }
 
     #[inline]
-    fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
+    fn open_on_worker<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
         spec: PartitionSpec,
         workers: &Workers,
         work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
     ) -> impl Future<Output = Result<(Partition, T), E>> {
-        Engine::bring(self, spec, workers, work)
+        Engine::open_on_worker(self, spec, workers, work)
     }
 
     #[inline]

@@ -65,7 +65,7 @@ impl PartitionLog {
     /// the last block sync. Returns `None` if no block sync tells.
     pub(super) fn first_needed_record(&self) -> Option<u64> {
         let boundary = self.block_syncs.synced?;
-        let is_on_file = boundary.end.next <= self.on_file_end();
+        let is_on_file = boundary.end.next <= self.files_synced_end();
         is_on_file.then_some(boundary.next_record)
     }
 

@@ -190,7 +190,7 @@ impl PartitionLog {
         // it must also be committed.
         let stored = if self.is_device_mode() { durable } else { self.end };
         let visible = self.store(stored);
-        self.show(visible);
+        self.make_readable(visible);
 
         // The recovery point covers only files that are synced with their indexes. The journal
         // does not count, because Kafka does not read it.
@@ -206,7 +206,7 @@ impl PartitionLog {
 
     /// Makes the batches before `visible` readable: raises the high watermark, and with it the
     /// position at which reads stop.
-    pub(super) fn show(&mut self, visible: Target) {
+    pub(super) fn make_readable(&mut self, visible: Target) {
         let previous = self.readable;
         let high_watermark = self.cursors.high_watermark;
         if visible.next > high_watermark {

@@ -541,7 +541,7 @@ impl PartitionLog {
 
     /// The time at which `flush.ms` calls for a sync, if the log has records that are not durable.
     fn flush_ms_due_at(&self) -> Option<Timestamp> {
-        if self.cursors.next <= self.secured() {
+        if self.cursors.next <= self.durable_offset() {
             return None;
         }
         let flush_ms = i64::try_from(self.config.flush_ms).ok()?;
@@ -695,7 +695,7 @@ impl PartitionLog {
 
         self.housekeeping.wants_segment_sync = false;
         self.block_syncs.needs_remainder = false;
-        if self.end.next <= self.on_file_end() {
+        if self.end.next <= self.files_synced_end() {
             return None;
         }
         let (target, steps) = self.segment_sync_steps();

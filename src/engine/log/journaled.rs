@@ -108,7 +108,7 @@ impl PartitionLog {
     ///
     /// With `writes_behind` the batches stay in the write cache, and there is no plan. Otherwise
     /// the returned plan writes them to the segment, without a sync. The batches count as appended
-    /// when that plan has completed and [`PartitionLog::record_over`] has been called.
+    /// when that plan has completed and [`PartitionLog::complete_record`] has been called.
     pub(super) fn plan_journaled(
         &mut self,
         record: &mut OpenRecord<'_>,
@@ -164,7 +164,7 @@ impl PartitionLog {
 
     /// Takes the result of the record that covers the plan in flight. `is_durable` says whether
     /// the record is on the device. Returns the high watermark if it has moved.
-    pub fn record_over(&mut self, is_durable: bool) -> Option<Offset> {
+    pub fn complete_record(&mut self, is_durable: bool) -> Option<Offset> {
         let old_high_watermark = self.cursors.high_watermark;
         let in_flight = self.in_flight.as_mut()?;
         let record = in_flight.record.as_mut()?;
@@ -178,12 +178,12 @@ impl PartitionLog {
     }
 
     /// The offset up to which the log's own files are known to be synced.
-    pub fn on_file_end(&self) -> Offset {
+    pub fn files_synced_end(&self) -> Offset {
         self.file_target().next
     }
 
     /// The offset up to which the log is durable, through its last sync or through the journal.
-    pub(super) fn secured(&self) -> Offset {
+    pub(super) fn durable_offset(&self) -> Offset {
         self.synced.next.max(self.journaled.end.next)
     }
 
@@ -202,7 +202,7 @@ impl PartitionLog {
     /// truncation, once the segment files are synced. An abort entry cancels only whole data
     /// entries, and one of them may span the truncation point, so all of them are cancelled.
     pub(super) fn abort_all_entries(&mut self) {
-        assert!(self.cursors.next <= self.on_file_end(), "nothing depends on the journal");
+        assert!(self.cursors.next <= self.files_synced_end(), "nothing depends on the journal");
         self.journaled.abort_from = self.journaled.has_live_data().then_some(Offset(0));
     }
 

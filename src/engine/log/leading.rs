@@ -96,7 +96,7 @@ impl PartitionLog {
         }
         let visible = replication.commit_to_limit();
         let old_high_watermark = self.cursors.high_watermark;
-        self.show(visible);
+        self.make_readable(visible);
         self.high_watermark_if_moved(old_high_watermark)
     }
 

@@ -402,8 +402,9 @@ impl PartitionLog {
         if self.retry.is_some() {
             return true;
         }
-        let needs_sync =
-            self.is_device_mode() && self.in_flight.is_none() && self.secured() < self.cursors.next;
+        let needs_sync = self.is_device_mode()
+            && self.in_flight.is_none()
+            && self.durable_offset() < self.cursors.next;
         self.state == LogState::Serving && (self.is_dirty() || needs_sync)
     }
 

@@ -57,7 +57,7 @@ impl PartitionLog {
 
     /// Whether `flush.messages` or `flush.ms`, counted from the last sync, asks for a sync.
     pub(super) fn is_sync_due(&self, now: Timestamp) -> bool {
-        let unsynced_records = self.cursors.next - self.secured();
+        let unsynced_records = self.cursors.next - self.durable_offset();
         if unsynced_records == 0 {
             return false;
         }

@@ -193,7 +193,7 @@ impl PartitionLog {
         let visible_end = replication.visible_end();
 
         let old_high_watermark = self.cursors.high_watermark;
-        self.show(visible_end);
+        self.make_readable(visible_end);
         let new_high_watermark = self.cursors.high_watermark;
         (new_high_watermark > old_high_watermark).then_some(new_high_watermark)
     }

@@ -63,6 +63,15 @@ struct SearchedSegment<'a> {
     time_index: &'a [u8],
 }
 
+/// The entry of a time index from which a scan starts.
+pub(crate) struct StartEntry {
+    pub timestamp: Timestamp,
+    pub offset: Offset,
+    /// A position before the first batch with that timestamp. It comes from the preceding entry.
+    /// The entries are in order, so it is early enough if either one of the two is wrong.
+    pub verify_from: Position,
+}
+
 impl PartitionLog {
     /// Searches for the first record, in offset order, with a timestamp at or above `target`.
     ///
@@ -95,12 +104,8 @@ impl PartitionLog {
     }
 
     /// Lets the caller verify the time index entry that determined the start of a scan in a sealed
-    /// segment. Returns the entry's timestamp, the entry's offset, and a position before the first
-    /// batch with that timestamp.
-    ///
-    /// The position comes from the preceding entry. The entries are in order, so the position is
-    /// early enough if either one of the two is wrong.
-    pub(crate) fn time_entry_of(&self, scan: &Scan) -> Option<(Timestamp, Offset, Position)> {
+    /// segment.
+    pub(crate) fn time_entry_of(&self, scan: &Scan) -> Option<StartEntry> {
         let base = scan.segment;
         let number = self.sealed_number_of_base(base)?;
         let (_, indexes) = self.sealed[number].readable()?;
@@ -115,7 +120,11 @@ impl PartitionLog {
             // The scan starts from the log start offset, and does not depend on the entry.
             return None;
         }
-        Some((Timestamp(entry.timestamp), entry_offset, verify_from))
+        Some(StartEntry {
+            timestamp: Timestamp(entry.timestamp),
+            offset: entry_offset,
+            verify_from,
+        })
     }
 
     /// Searches for the first record with the largest timestamp among the readable records. A

@@ -110,7 +110,7 @@ impl PartitionLog {
         if self.is_in_flight() || self.has_staged() || self.cleaning.is_swapping() || is_loading {
             return Ok(false);
         }
-        if self.on_file_end() < self.cursors.log_end {
+        if self.files_synced_end() < self.cursors.log_end {
             self.sync_segments();
             return Ok(false);
         }

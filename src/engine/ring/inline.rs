@@ -19,9 +19,9 @@ use rustc_hash::FxHashMap;
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
-use crate::disk::plain::{file_system_type, parts_bytes, write_at};
+use crate::disk::plain::{StepError, file_system_type, parts_bytes, write_at};
 use crate::disk::pool::Pool;
-use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
+use crate::disk::{FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
 use crate::ring::offload::JobOutcome;
 use crate::ring::probe;
@@ -227,7 +227,7 @@ impl RingDisk {
     fn write_plan(&self, plan: &Plan) -> Result<(), StepFailure> {
         for (index, step) in plan.steps.iter().enumerate() {
             let mut retries = 0;
-            while let Err((bytes_done, error)) = self.try_write(step) {
+            while let Err(StepError { bytes_done, error }) = self.try_write(step) {
                 if !errors::is_retried(step, bytes_done, error, retries) {
                     return Err(errors::failure(index, step, bytes_done, error));
                 }
@@ -238,16 +238,16 @@ impl RingDisk {
     }
 
     /// Fails as [`write_at`] does, with the number of bytes that were written and the error.
-    fn try_write(&self, step: &Step) -> Result<(), (u64, DiskError)> {
+    fn try_write(&self, step: &Step) -> Result<(), StepError> {
         let Step::Write { file, at, parts } = step else { unreachable!("only writes run inline") };
-        let descriptor = self.descriptor_of(*file).ok_or((0, errors::not_open()))?;
+        let descriptor = self.descriptor_of(*file).ok_or(errors::not_open())?;
         let fault = self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write);
         match fault {
             WriteFault::None => write_at(descriptor, *at, parts, u64::MAX),
             WriteFault::Short { bytes, errno } => {
                 write_at(descriptor, *at, parts, bytes)?;
                 let bytes_done = parts_bytes(parts).min(bytes);
-                Err((bytes_done, errors::classify(errno)))
+                Err(StepError { bytes_done, error: errors::classify(errno) })
             }
         }
     }

@@ -83,7 +83,7 @@ fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutc
         slot.buffered_step = Some(member.step);
         return Some(ChainOutcome::Again);
     }
-    if errors::is_fine(step, errno) {
+    if errors::is_harmless(step, errno) {
         complete_step(slot);
         return None;
     }

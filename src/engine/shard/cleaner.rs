@@ -361,7 +361,7 @@ impl Core {
     /// After any other error it gives the log up.
     fn handle_clean_error(&self, cell: &PartitionCell, error: &CleanError) {
         let partition = cell.directory.display();
-        if error.is_passing() {
+        if error.is_transient() {
             self.stats.cleaner_aborted.add(1);
             self.begin_cleaner_backoff();
             logger::warn!(%partition, %error, "not cleaned; to be tried again");

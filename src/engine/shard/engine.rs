@@ -50,6 +50,7 @@ use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
+use crate::shard::turn::RecordSubmission;
 use crate::shard::write_behind::{self, WriteBehind};
 use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
@@ -165,9 +166,8 @@ pub struct Core {
     pub(crate) logs: Rc<SharedLogs>,
     /// Notified when a turn gets its first work.
     pub(crate) turn_begun: Notify,
-    /// The time at which the journal record in flight was submitted, and the number of logs in that
-    /// record that have no plan of their own.
-    pub(super) record_submitted: Cell<Option<(Instant, u64)>>,
+    /// The journal record in flight, if it has logs without a plan of their own.
+    pub(super) record_submitted: Cell<Option<RecordSubmission>>,
     /// The clock for background syncs. It is `None` until the engine's owner schedules them.
     pub(super) uptime: Cell<Option<super::syncs::Uptime>>,
     /// Notified when the write cache gets its first unwritten bytes.

@@ -149,7 +149,8 @@ impl Core {
     pub(crate) fn journal_stats(&self) -> Option<JournalStats> {
         let logs = self.logs.borrow();
         let journal = logs.journal()?;
-        let (used, capacity) = journal.fill();
+        let used = journal.used();
+        let capacity = journal.capacity();
         let is_serving = journal.state() == JournalState::Serving;
         Some(JournalStats { counters: journal.counters(), used, capacity, is_serving })
     }

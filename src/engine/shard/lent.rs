@@ -38,7 +38,7 @@ pub async fn read(
         let rest_at = at + byte_count(cached_bytes);
         match plain::read_at(&file, rest_at, &mut buffer[cached_bytes..]) {
             Ok(()) => Ok(buffer),
-            Err((_bytes_read, error)) => Err(error),
+            Err(failure) => Err(failure.error),
         }
     };
     tasks::spawn_blocking(read_rest).await.expect("a read doesn't panic")

@@ -36,7 +36,7 @@ impl Engine {
     ///
     /// # Errors
     /// The error of `work`, [`EngineError::Disk`] or [`EngineError::Stopped`].
-    pub(crate) async fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
+    pub(crate) async fn open_on_worker<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
         spec: PartitionSpec,
         workers: &Workers,
@@ -86,35 +86,30 @@ impl Partition {
 
 /// Wraps a disk, and fails every [`Disk::run`] once the flag is set. This is safe because a
 /// recovery may be interrupted after any step.
-pub struct Interruptible<'a>(pub &'a mut PlainDisk, pub &'a AtomicBool);
-
-impl Interruptible<'_> {
-    fn disk(&mut self) -> &mut PlainDisk {
-        self.0
-    }
-
-    fn is_interrupted(&self) -> bool {
-        self.1.load(Ordering::Relaxed)
-    }
+pub struct Interruptible<'a> {
+    /// The disk that does the work.
+    pub disk: &'a mut PlainDisk,
+    /// The flag that another thread sets to end the work.
+    pub is_interrupted: &'a AtomicBool,
 }
 
 impl Disk for Interruptible<'_> {
     fn submit(&mut self, plan: Plan) {
-        self.disk().submit(plan);
+        self.disk.submit(plan);
     }
 
     fn enter(&mut self) {}
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
-        self.disk().reap(wait)
+        self.disk.reap(wait)
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
-        self.disk().list(directory)
+        self.disk.list(directory)
     }
 
     fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
-        self.disk().length(directory, name)
+        self.disk.length(directory, name)
     }
 
     fn sample(
@@ -123,12 +118,12 @@ impl Disk for Interruptible<'_> {
         places: &[(String, Position)],
         length: usize,
     ) -> Vec<Option<Box<[u8]>>> {
-        self.disk().sample(directory, places, length)
+        self.disk.sample(directory, places, length)
     }
 
     fn run(&mut self, plan: Plan) -> Finished {
-        if !self.is_interrupted() {
-            return self.disk().run(plan);
+        if !self.is_interrupted.load(Ordering::Relaxed) {
+            return self.disk.run(plan);
         }
         let error = DiskError::Transient(Errno::CANCELED.raw_os_error());
         Finished { plan, result: Err(StepFailure { step: 0, partial: false, error }) }

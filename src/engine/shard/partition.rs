@@ -188,7 +188,7 @@ impl PartitionCell {
     }
 
     /// Notes that a plan for the staged batches is submitted, and records how long they waited.
-    pub(crate) fn planned(&self, submitted_at: Instant, has_sync: bool, stats: &Stats) {
+    pub(crate) fn note_submission(&self, submitted_at: Instant, has_sync: bool, stats: &Stats) {
         let is_durable = has_sync || self.log().is_journaled();
         self.submitted.set(Some(Submission { time: submitted_at, is_durable }));
         if let Some(staged_at) = self.staged_at.take() {
@@ -202,7 +202,7 @@ impl PartitionCell {
     /// If the batches had no plan of their own, their wait for the turn is recorded only now, which
     /// saves an access to the cell at the submission. For batches that were staged later, the wait
     /// counts from the record's submission.
-    pub(crate) fn recorded(
+    pub(crate) fn note_journal_record(
         &self,
         log: &PartitionLog,
         submitted_at: Option<Instant>,
@@ -247,7 +247,7 @@ impl PartitionCell {
 
     /// Handles the completion of one of the log's plans: wakes the tasks that waited for it, and
     /// ends the term if the log has stopped serving.
-    pub(crate) fn moved(&self, completed: &Completed, stats: &Stats) {
+    pub(crate) fn note_completion(&self, completed: &Completed, stats: &Stats) {
         self.release(&self.log(), completed.high_watermark, stats);
         if completed.swapped.is_some() || completed.stopped.is_some() {
             // Readers wait while compaction renames the files of their segments.
@@ -462,7 +462,7 @@ impl Partition {
         limit: ReadLimit,
         awaited_offset: impl Fn(&PartitionLog) -> Option<Offset>,
     ) {
-        let place = self.cell.waiting.borrow_mut().place();
+        let place = self.cell.waiting.borrow_mut().new_place();
         let reader = WaitingReader { cell: &self.cell, place };
         poll_fn(|context| {
             let log = reader.cell.log();
@@ -471,7 +471,7 @@ impl Partition {
                 return Poll::Ready(());
             }
             let Some(beyond) = awaited_offset(&log) else { return Poll::Ready(()) };
-            waiting.for_more(place, limit, beyond, context.waker());
+            waiting.wake_beyond(place, limit, beyond, context.waker());
             Poll::Pending
         })
         .await;

@@ -176,7 +176,7 @@ impl ReadSlice {
             }
             Origin::Lent(loan) => match plain::read_at(&loan.file, self.at, &mut buffer) {
                 Ok(()) => Ok(buffer),
-                Err((_, error)) => Err(ReadError::Disk(error)),
+                Err(failure) => Err(ReadError::Disk(failure.error)),
             },
         }
     }

@@ -211,7 +211,7 @@ impl Partition {
         cell.headroom.set(None);
         self.distrust();
         cell.end_term(AppendError::Offline { reason: "it was truncated".to_owned() });
-        cell.moved(&Completed::default(), &core.stats);
+        cell.note_completion(&Completed::default(), &core.stats);
         core.enter_and_reap();
         Ok(())
     }
@@ -290,7 +290,7 @@ impl Partition {
     fn take_offline(&self, reason: OfflineReason) -> TruncateError {
         let stopped = self.cell.log_mut().fail_truncation(reason.cause);
         let completed = Completed { stopped: Some(stopped), ..Completed::default() };
-        self.cell.moved(&completed, &self.core.stats);
+        self.cell.note_completion(&completed, &self.core.stats);
         TruncateError::Failed(reason.message)
     }
 }

@@ -38,7 +38,7 @@ pub async fn flusher(core: Rc<Core>) {
         let journal_only_logs = core.logs.borrow().cached();
         core.stats.plans.add(journal_only_logs);
         if journal_only_logs > 0 {
-            core.record_submitted.set(Some((submitted_at, journal_only_logs)));
+            core.record_submitted.set(Some(RecordSubmission { submitted_at, journal_only_logs }));
         }
 
         for plan in plans.drain(..) {
@@ -46,7 +46,7 @@ pub async fn flusher(core: Rc<Core>) {
                 && let Some(partition) = core.cell(plan.tag.owner)
             {
                 let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-                partition.planned(submitted_at, has_sync, &core.stats);
+                partition.note_submission(submitted_at, has_sync, &core.stats);
             }
             core.submit(plan);
         }
@@ -69,6 +69,14 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
         }
         core.enter_and_reap();
     }
+}
+
+/// The submission of a journal record, which the statistics need at its completion.
+#[derive(Clone, Copy)]
+pub(super) struct RecordSubmission {
+    submitted_at: Instant,
+    /// The number of logs in the record that have no plan of their own.
+    journal_only_logs: u64,
 }
 
 impl Core {
@@ -102,7 +110,7 @@ impl Core {
         let changed_logs = self.in_turn(|logs| logs.complete(finished, now()));
         for (number, completed) in changed_logs {
             let partition = self.cell(number).expect("every log has its cell");
-            partition.moved(&completed, &self.stats);
+            partition.note_completion(&completed, &self.stats);
             if completed.stopped.is_some() {
                 self.note_unsynced(&partition);
             }
@@ -115,16 +123,16 @@ impl Core {
     /// Completes the write of a journal record, and wakes the waiters of every log in the record.
     fn complete_record(&self, finished: Finished) {
         let submission = self.record_submitted.take();
-        if let Some((submitted_at, journal_only_logs)) = submission {
+        if let Some(RecordSubmission { submitted_at, journal_only_logs }) = submission {
             self.stats.sync.record_many(submitted_at.elapsed(), journal_only_logs);
         }
-        let submitted_at = submission.map(|(submitted_at, _)| submitted_at);
+        let submitted_at = submission.map(|submission| submission.submitted_at);
 
         let partitions = self.partitions.borrow();
         self.in_turn(|logs| {
             logs.complete_record(finished, now(), |log, high_watermark| {
                 let partition = &partitions[&log.number()];
-                partition.recorded(log, submitted_at, &self.stats);
+                partition.note_journal_record(log, submitted_at, &self.stats);
                 partition.release(log, high_watermark, &self.stats);
             });
         });

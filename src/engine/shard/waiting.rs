@@ -94,14 +94,14 @@ impl Waiting {
     }
 
     /// Returns a new place for a reader.
-    pub fn place(&mut self) -> u64 {
+    pub fn new_place(&mut self) -> u64 {
         self.last_place += 1;
         self.last_place
     }
 
     /// Wakes a reader once `limit` exceeds the offset `beyond`. This replaces an earlier request
     /// with the same place.
-    pub fn for_more(
+    pub fn wake_beyond(
         &mut self,
         place: u64,
         limit: ReadLimit,
@@ -281,10 +281,10 @@ mod tests {
         let (reader, reader_waker) = counted();
         waiting.for_ack(Offset(5), &ack_waker);
         waiting.for_ack(Offset(3), &ack_waker);
-        let place = waiting.place();
-        let gone = waiting.place();
+        let place = waiting.new_place();
+        let gone = waiting.new_place();
         for place in [place, place, gone] {
-            waiting.for_more(place, ReadLimit::HighWatermark, Offset(3), &reader_waker);
+            waiting.wake_beyond(place, ReadLimit::HighWatermark, Offset(3), &reader_waker);
         }
         waiting.forget(gone);
         waiting.release(Offset(3));

@@ -87,7 +87,7 @@ impl Watch {
     pub fn add(&mut self, partition: Partition, seen_end: Offset) {
         let summary = partition.summary();
         let cell = partition.cell;
-        let place = cell.waiting.borrow_mut().place();
+        let place = cell.waiting.borrow_mut().new_place();
         let mut watched = WatchedPartition { cell, place, seen_end, has_moved: false };
 
         if let Some(summary) = summary
@@ -96,7 +96,7 @@ impl Watch {
             // The summary shows that the end has not moved, which saves a look at the log.
             let wakeup = Wakeup::Watch(self.signal.clone());
             let mut waiting = watched.cell.waiting.borrow_mut();
-            waiting.for_more(place, ReadLimit::HighWatermark, summary.high_watermark, wakeup);
+            waiting.wake_beyond(place, ReadLimit::HighWatermark, summary.high_watermark, wakeup);
         } else {
             let keeps_waiting = watched.register(self.end, &self.signal);
             if !keeps_waiting {
@@ -162,7 +162,7 @@ impl WatchedPartition {
             ReaderEnd::LastStable => (ReadLimit::HighWatermark, log.cursors().high_watermark),
             ReaderEnd::Stored => (ReadLimit::Stored, self.seen_end),
         };
-        waiting.for_more(self.place, limit, beyond, Wakeup::Watch(signal.clone()));
+        waiting.wake_beyond(self.place, limit, beyond, Wakeup::Watch(signal.clone()));
         true
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn start(log: &Log, config: &StoredConfig, prior_state: PriorState) -
             let checkpoints = shard.checkpoints.clone();
             let recovery = Recovery { checkpoints, prior_state, log_start };
             let recover = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
-            engine.bring(spec, &engine.core.workers, recover).await
+            engine.open_on_worker(spec, &engine.core.workers, recover).await
         };
         let (partition, quarantined) = result.map_err(Error::from_engine)?;
         shard.add(handle, partition, was_compacted, quarantined);

@@ -159,7 +159,7 @@ fn a_write_that_fails_ends_the_round_and_changes_nothing() {
             let RoundEnd::Failed(error @ CleanError::Disk(_)) = report.end else {
                 panic!("{report:?}")
             };
-            assert_eq!(error.is_passing(), errno == ENOSPC, "{error}");
+            assert_eq!(error.is_transient(), errno == ENOSPC, "{error}");
             assert_eq!(topic.store.log.state(), LogState::Serving);
             let names = topic.names();
             assert!(!names.iter().any(|name| name.ends_with(".cleaned")), "{names:?}");

@@ -104,7 +104,7 @@ pub(super) async fn load<T: Send + 'static>(
         Some(makers) if past == Past::New => makers,
         Some(_) | None => &broker.engine.core().workers,
     };
-    broker.engine.bring(spec, workers, |disk, spec| work(loader, disk, spec)).await
+    broker.engine.open_on_worker(spec, workers, |disk, spec| work(loader, disk, spec)).await
 }
 
 /// Makes up for what a partition has missed while it was not open, such as a change of its configs.
@@ -208,7 +208,7 @@ impl LogLoader {
         work: impl FnOnce(&mut dyn Disk) -> T,
     ) -> T {
         if self.may_stop() {
-            work(&mut Interruptible(disk, &self.shared.is_stopping))
+            work(&mut Interruptible { disk, is_interrupted: &self.shared.is_stopping })
         } else {
             work(disk)
         }

@@ -185,7 +185,8 @@ impl MetadataLog {
             let open = move |disk: &mut PlainDisk, spec| {
                 open_up_to(disk, spec, opening, synced, snapshot_end)
             };
-            let (partition, report) = engine.bring(spec, &engine.core().workers, open).await?;
+            let (partition, report) =
+                engine.open_on_worker(spec, &engine.core().workers, open).await?;
             log_recovery(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
             let last_epoch = partition.epoch_of(partition.cursors().next);

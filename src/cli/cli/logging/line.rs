@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::cli::output::printable;
-use crate::internals::text::steers;
+use crate::internals::text::is_unprintable;
 
 /// The size limit of a message or a field, escapes included. journald splits lines at 48 KiB, and
 /// the remainder would be an entry of its own.
@@ -86,7 +86,7 @@ impl Event {
         let mut line = String::from("{");
         // JSON asks for escapes below U+0020 only; terminals and readers of lines heed more.
         for character in Vec::from_iter(pairs.chain(fields)).join(",").chars() {
-            match steers(character) {
+            match is_unprintable(character) {
                 true => line += &format!("\\u{:04x}", u32::from(character)),
                 false => line.push(character),
             }
@@ -138,7 +138,7 @@ fn bounded(text: &str) -> String {
 fn fitting(characters: impl Iterator<Item = char>) -> usize {
     let mut written = 0;
     let fits = |it: &char| {
-        let is_escaped = steers(*it) || matches!(it, '"' | '\\');
+        let is_escaped = is_unprintable(*it) || matches!(it, '"' | '\\');
         written += if is_escaped { ESCAPE_BYTES_MAX } else { it.len_utf8() };
         written <= TEXT_BYTES_MAX / 2
     };
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(parsed["message"], odd);
         for (is_json, has_priority) in [(false, false), (false, true), (true, false)] {
             let line = line(&(odd.repeat(2_000) + "why"), is_json, has_priority);
-            assert_eq!(line.find(steers), Some(line.len() - 1));
+            assert_eq!(line.find(is_unprintable), Some(line.len() - 1));
             assert!(line.len() < 2 * TEXT_BYTES_MAX + 200 && line.contains("why"), "{line}");
         }
     }

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub use self::table::{Cell, Column, Table, Tone, left, right};
 use super::command::CommandError;
 pub use crate::inspect::words::plural;
-use crate::internals::text::steers;
+use crate::internals::text::is_unprintable;
 
 /// `--color`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -85,7 +85,7 @@ pub fn width(stream: &Term) -> Option<usize> {
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        match steers(character) {
+        match is_unprintable(character) {
             true => shown.extend(character.escape_default()),
             false => shown.push(character),
         }

@@ -70,8 +70,9 @@ impl Journals {
         let mut at = RECORDS_START;
         let mut tail = 0;
         while at + block <= length {
-            let claim = Record::claim(file.bytes(at, block)?).filter(|it| it.0 == generation);
-            let claimed = claim.map_or(0, |it| it.1);
+            let claim = Record::claim(file.bytes(at, block)?)
+                .filter(|claim| claim.generation == generation);
+            let claimed = claim.map_or(0, |claim| claim.length);
             let claimed = if claimed <= RECORD_BYTES_MAX.min(length - at) { claimed } else { 0 };
             let Some(record) = Record::parse(file.bytes(at, claimed)?, generation) else {
                 at += block;

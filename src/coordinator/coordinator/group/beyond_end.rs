@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::internals::text::steers;
+use crate::internals::text::is_unprintable;
 
 /// A committed offset that lies beyond the end of its partition's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,7 +76,7 @@ pub fn shell_word(text: &str) -> String {
     if !text.is_empty() && text.chars().all(needs_no_quotes) {
         return text.to_owned();
     }
-    if !text.contains(steers) {
+    if !text.contains(is_unprintable) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
 

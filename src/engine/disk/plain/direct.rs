@@ -43,14 +43,14 @@ pub(super) fn write(
                 direct_bytes.fetch_add(parts_bytes(parts), Ordering::Relaxed);
                 return Ok(());
             }
-            Err((_, error)) if error == refusal => {}
-            Err((bytes_done, error)) => {
-                direct_bytes.fetch_add(bytes_done, Ordering::Relaxed);
-                return Err(StepError { bytes_done, error });
+            Err(failure) if failure.error == refusal => {}
+            Err(failure) => {
+                direct_bytes.fetch_add(failure.bytes_done, Ordering::Relaxed);
+                return Err(failure);
             }
         }
     }
-    write_at(file, at, parts, u64::MAX).map_err(StepError::from)
+    write_at(file, at, parts, u64::MAX)
 }
 
 /// Opens `place` with `O_DIRECT`. Returns `None` if that fails, or yields another file than `file`.

@@ -67,7 +67,7 @@ pub(super) fn replace_stale_pages(
         // The zeros at the end are left out, because they may be the hole of a preallocated file.
         let data_end = contents.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         write_at(file, Position(start), &[&contents[..data_end]], u64::MAX)
-            .map_err(|(_, error)| error)?;
+            .map_err(|failure| failure.error)?;
     }
 
     write_again()?;
@@ -96,7 +96,7 @@ pub(super) fn read(
         let left_in_block = BLOCK_BYTES - usize_of(start - whole_blocks(start));
         let length = left_in_block.min(bytes.len() - done);
         let piece = &mut bytes[done..done + length];
-        if let Err((_, error)) = read_at(file, Position(start), piece) {
+        if let Err(StepError { error, .. }) = read_at(file, Position(start), piece) {
             let is_unwritten = error == errors::input_output()
                 && (extents.is_unwritten)(file, start..start + u64_of(length));
             if !is_unwritten {

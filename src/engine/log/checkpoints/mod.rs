@@ -145,7 +145,7 @@ impl PartitionLog {
 
     /// Records that the log is synced only up to `synced_end`. Recovery has left the later bytes,
     /// and the names of the files, in the page cache.
-    pub(super) fn has_only_synced(&mut self, synced_end: Target) {
+    pub(super) fn set_synced_end(&mut self, synced_end: Target) {
         // If that segment is no longer the active one, it was repaired, and a repair syncs.
         if synced_end.segment == self.active.base {
             self.synced = synced_end;
@@ -165,7 +165,7 @@ impl PartitionLog {
             return None;
         }
 
-        let needs_sync = self.on_file_end() < self.cursors.log_end;
+        let needs_sync = self.files_synced_end() < self.cursors.log_end;
         let Some(baseline) = self.checkpoints.baseline else {
             return Some(Lag { bytes: self.active.size, has_changed: true, needs_sync });
         };
@@ -204,7 +204,7 @@ impl PartitionLog {
 
     /// Whether a noted point waits for a sync of its records.
     pub(super) fn has_unsynced_checkpoint(&self) -> bool {
-        self.has_checkpoint_after(self.on_file_end())
+        self.has_checkpoint_after(self.files_synced_end())
     }
 
     /// Whether a point is noted after this offset.
@@ -273,7 +273,7 @@ impl PartitionLog {
             return CheckpointProgress::Writing;
         }
 
-        if self.on_file_end() < next {
+        if self.files_synced_end() < next {
             if !self.is_syncing_segments() {
                 self.sync_segments();
             }

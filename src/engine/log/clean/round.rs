@@ -71,7 +71,7 @@ pub enum CleanError {
 
 impl CleanError {
     /// Whether the error is temporary, so that the next round may succeed.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             CleanError::Disk(error) => matches!(
                 error,

@@ -338,7 +338,7 @@ impl PartitionLog {
             segment.trust.is_compared = result.is_err();
 
             segment.trust.rebuild_retry = None;
-            let is_transient = result.is_err_and(|error| CleanError::Disk(error).is_passing());
+            let is_transient = result.is_err_and(|error| CleanError::Disk(error).is_transient());
             if is_transient && let Some(&kind) = wrong.last() {
                 let pause_ms =
                     i64::try_from(segment.size.0 / RETRY_BYTES_PER_MS).unwrap_or(i64::MAX);

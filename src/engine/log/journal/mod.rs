@@ -109,7 +109,7 @@ pub struct Written {
     /// Whether the record has reached the device.
     pub is_durable: bool,
     /// The logs with a data entry in the record. Each needs a call of
-    /// [`PartitionLog::record_over`].
+    /// [`PartitionLog::complete_record`].
     pub members: Vec<u32>,
     /// The logs with an abort entry in the record. Each needs a call of
     /// [`PartitionLog::abort_completed`].
@@ -288,10 +288,14 @@ impl Journal {
         self.counters
     }
 
-    /// Returns `(used, capacity)`. The used bytes reach from the oldest needed record to the end of
-    /// the newest.
-    pub fn fill(&self) -> (ByteCount, ByteCount) {
-        (self.circle.used(), self.circle.capacity())
+    /// The bytes from the oldest needed record to the end of the newest.
+    pub fn used(&self) -> ByteCount {
+        self.circle.used()
+    }
+
+    /// The bytes that records can take.
+    pub fn capacity(&self) -> ByteCount {
+        self.circle.capacity()
     }
 
     /// Returns the sequence number of the first record that a replay would read.
@@ -541,7 +545,7 @@ impl Journal {
             // The batches of failed appends are aborted, so no record is kept for them.
             self.holders.truncate(owner, log.cursors().log_end);
         }
-        self.holders.segments_synced(owner, log.on_file_end());
+        self.holders.segments_synced(owner, log.files_synced_end());
         if let Some(sequence) = log.first_needed_record() {
             self.holders.release_before(owner, sequence);
         }

@@ -54,7 +54,7 @@ impl Logs {
                 self.prefetch(next_number);
             }
             let Some(entry) = self.entries.get_mut(number) else { continue };
-            let high_watermark = entry.log.record_over(record.is_durable);
+            let high_watermark = entry.log.complete_record(record.is_durable);
             on_log(&entry.log, high_watermark);
             match entry.log.state() {
                 // A record syncs no segment, so the journal has nothing new to learn about a log

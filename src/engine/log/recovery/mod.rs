@@ -501,7 +501,7 @@ impl Recovery<'_> {
             log.opened_at(proven.point.clone());
         }
         if let Some(from) = deferred {
-            log.has_only_synced(from);
+            log.set_synced_end(from);
         }
         if self.start.is_id_damaged {
             let finding = "had a wrong byte, and is written anew".to_owned();

@@ -109,14 +109,13 @@ impl Partition {
     /// right if its batch is the first one with its timestamp, and the search then begins at that
     /// batch. Otherwise it begins at the start of the segment.
     pub(super) async fn search_start(&self, scan: &TimestampScan) -> Result<Position, ReadError> {
-        let entry = self.cell.log().time_entry_of(scan);
-        let Some((entry_timestamp, entry_offset, before_entry)) = entry else {
+        let Some(entry) = self.cell.log().time_entry_of(scan) else {
             return Ok(scan.from);
         };
 
         let segment = scan.segment;
         let skip_damage = |at| self.cell.log().position_past_corruption(segment, at);
-        let from = skip_damage(before_entry);
+        let from = skip_damage(entry.verify_from);
         let known_start = self.cell.log().sound_from(segment, from).at;
         let mut walk = self.begin_walk(segment, scan.file, from..scan.to, known_start).await?;
         loop {
@@ -129,14 +128,14 @@ impl Partition {
                 Err(error) => return Err(error),
             };
 
-            let is_before_entry = header.last_offset() < Some(entry_offset);
+            let is_before_entry = header.last_offset() < Some(entry.offset);
             if is_before_entry {
-                if header.max_timestamp < entry_timestamp {
+                if header.max_timestamp < entry.timestamp {
                     continue;
                 }
             } else {
-                let is_entry_batch_lost = Some(entry_offset) < header.base();
-                if header.max_timestamp == entry_timestamp || is_entry_batch_lost {
+                let is_entry_batch_lost = Some(entry.offset) < header.base();
+                if header.max_timestamp == entry.timestamp || is_entry_batch_lost {
                     return Ok(at);
                 }
             }

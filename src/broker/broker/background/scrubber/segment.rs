@@ -37,7 +37,7 @@ pub fn check(
     };
     let (mut file, length) = match opened {
         Ok(opened) => opened,
-        Err(error) if is_passing(error) => return,
+        Err(error) if is_transient_error(error) => return,
         Err(_) => return found(LossKind::Unreadable, start, end),
     };
     let file_end = Position(length.min(size).0);
@@ -70,7 +70,7 @@ fn pass_errors(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Opt
     let mut kind = LossKind::Damaged;
     let mut skip = SKIP_BYTES;
     while let Err(error) = outcome {
-        if matches!(error, OpenError::Disk { error, .. } if is_passing(error)) {
+        if matches!(error, OpenError::Disk { error, .. } if is_transient_error(error)) {
             return None;
         }
         outcome = scrub.search_from(scrub.reached.at + ByteCount(skip));
@@ -80,7 +80,7 @@ fn pass_errors(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Opt
     Some(kind)
 }
 
-fn is_passing(error: DiskError) -> bool {
+fn is_transient_error(error: DiskError) -> bool {
     matches!(error, DiskError::Transient(_) | DiskError::TooManyFiles(_))
 }
 

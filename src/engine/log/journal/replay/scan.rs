@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use super::parts::Origins;
 use crate::disk::{FileId, errors};
 use crate::format::journal::{
-    AbortEntry, BLOCK_BYTES, Data, Entry, Generation, PartitionName, RECORD_HEADER_BYTES,
-    RECORDS_START, Record, RecordHeader, Superblock,
+    AbortEntry, BLOCK_BYTES, Data, Entry, Generation, HeaderClaim, PartitionName,
+    RECORD_HEADER_BYTES, RECORDS_START, Record, RecordHeader, Superblock,
 };
 use crate::format::stored;
 use crate::log::journal::RECORD_BYTES_MAX;
@@ -97,7 +97,7 @@ pub(super) fn scan(
     while at < window.length {
         let header = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
         let resembles_record = Record::is_nearly_of(header, current);
-        if let Some((generation, record_bytes)) = Record::claim(header)
+        if let Some(HeaderClaim { generation, length: record_bytes }) = Record::claim(header)
             && is_relevant(generation)
         {
             let bytes = window.get(files, at, record_bytes, WINDOW_BYTES)?;

@@ -1,4 +1,4 @@
-//! Which shard gets a connection.
+//! Accepts connections, and chooses a shard for each.
 //!
 //! One thread accepts for all, and dispatches to the shard that has the fewest. SO_REUSEPORT would
 //! choose by a hash: two connections would often share a shard while others idle, a shard that
@@ -29,26 +29,26 @@ use crate::shard::Watchdog;
 /// A shard that is silent for longer gets no connection while another one can take it.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Pause after a failed accept: out of descriptors, most likely.
+/// The pause after a failed accept. The most likely cause is a lack of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Lines about connections that are not taken.
+/// The limit on log lines about refused connections.
 const WARNINGS_PER_SECOND_MAX: u32 = 10;
 
-/// Connections beyond their address's rate that are held before they are closed, so that their
-/// clients don't come again at once. Further ones are closed without that.
+/// So many connections beyond their address's rate stay open for a while before they are closed,
+/// which keeps their clients from reconnecting at once. Further ones are closed without a delay.
 const HELD_MAX: usize = 64;
 
-/// Asked for in each direction of a socket pair, which unlike TCP doesn't grow its buffers.
+/// The send buffer at each end of a socket pair, which unlike TCP doesn't grow its buffers.
 const PAIR_BUFFER_BYTES: usize = 1 << 20;
 
 /// A listening socket.
 pub struct ListenSocket {
-    /// Bound and listening.
+    /// The socket, which is already bound.
     pub listener: TcpListener,
-    /// The shard that its connections begin on; `None`: whichever has the fewest.
+    /// The shard on which its connections begin. `None` means the one with the fewest.
     pub shard: Option<usize>,
-    /// What it asks of clients.
+    /// The listener's rules for TLS and logins.
     pub policy: Arc<ListenerPolicy>,
 }
 
@@ -56,12 +56,12 @@ pub struct ListenSocket {
 pub(super) struct Arrival {
     pub stream: TcpStream,
     pub peer: SocketAddr,
-    /// Bytes of its next frames that were received already.
+    /// The bytes of the next frames that have already been received.
     pub head: Vec<u8>,
     pub tls: Option<Box<TlsSession>>,
     pub peer_state: PeerState,
     pub permit: Permit,
-    /// What the service remembers of it; `None` when it is new.
+    /// The service's state of the connection. A new connection has none.
     pub service_state: Option<Box<dyn Any + Send>>,
 }
 
@@ -69,10 +69,10 @@ impl Arrival {
     pub fn new(
         stream: TcpStream,
         peer: SocketAddr,
-        by: Arc<ListenerPolicy>,
+        policy: Arc<ListenerPolicy>,
         permit: Permit,
     ) -> Arrival {
-        let peer_state = PeerState::new(by);
+        let peer_state = PeerState::new(policy);
         Arrival {
             stream,
             peer,
@@ -85,24 +85,40 @@ impl Arrival {
     }
 }
 
-/// The way to the network side of every shard; cheap to clone, usable from any thread.
+/// Passes connections to the shards. It is cheap to clone, and works on any thread.
 #[derive(Clone)]
 pub struct Dispatcher {
     queues: Arc<[ShardQueue]>,
-    /// Connections that never came to a shard, and that none has counted yet.
+    /// The refused connections that no shard has added to its statistics yet.
     pub(super) refused: Arc<AtomicU64>,
-    /// When the current second of warnings began, and how many it has had.
-    warned: Arc<Mutex<(Instant, u32)>>,
+    warnings: Arc<Mutex<WarningRate>>,
+}
+
+/// The warnings of the current second.
+struct WarningRate {
+    second_began: Instant,
+    count: u32,
+}
+
+/// Why a client inside the server's process gets no connection.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// A limit on connections is reached.
+    #[error("{0}")]
+    Limit(Excess),
+    /// The socket pair cannot be made.
+    #[error(transparent)]
+    Socket(#[from] io::Error),
 }
 
 struct ShardQueue {
-    /// Bounded by `max.connections`.
+    /// The channel needs no bound, because `max.connections` limits the arrivals.
     arrivals: mpsc::UnboundedSender<Arrival>,
     connections: AtomicUsize,
     watchdog: Watchdog,
 }
 
-/// Where one shard's connections come from.
+/// The receiving end of one shard's queue of connections.
 pub struct Arrivals {
     pub(super) shard: usize,
     pub(super) dispatcher: Dispatcher,
@@ -110,17 +126,26 @@ pub struct Arrivals {
 }
 
 impl Dispatcher {
-    /// For the shards with these watchdogs.
+    /// Makes a queue for each shard, given by its watchdog, and returns their receiving ends too.
     pub fn new(watchdogs: &[Watchdog]) -> (Dispatcher, Vec<Arrivals>) {
-        let queue = |watchdog: &Watchdog| {
+        let mut queues = Vec::new();
+        let mut receivers = Vec::new();
+        for watchdog in watchdogs {
             let (arrivals, receiver) = mpsc::unbounded_channel();
-            (ShardQueue { arrivals, connections: 0.into(), watchdog: watchdog.clone() }, receiver)
+            queues.push(ShardQueue { arrivals, connections: 0.into(), watchdog: watchdog.clone() });
+            receivers.push(receiver);
+        }
+        let warnings = WarningRate { second_began: Instant::now(), count: 0 };
+        let dispatcher = Dispatcher {
+            queues: queues.into(),
+            refused: Arc::default(),
+            warnings: Arc::new(Mutex::new(warnings)),
         };
-        let (queues, receivers): (Vec<_>, Vec<_>) = watchdogs.iter().map(queue).unzip();
-        let warned = Arc::new(Mutex::new((Instant::now(), 0)));
-        let dispatcher = Dispatcher { queues: queues.into(), refused: Arc::default(), warned };
-        let end = |(shard, receiver)| Arrivals { shard, dispatcher: dispatcher.clone(), receiver };
-        let ends = receivers.into_iter().enumerate().map(end).collect();
+
+        let mut ends = Vec::new();
+        for (shard, receiver) in receivers.into_iter().enumerate() {
+            ends.push(Arrivals { shard, dispatcher: dispatcher.clone(), receiver });
+        }
         (dispatcher, ends)
     }
 
@@ -135,14 +160,17 @@ impl Dispatcher {
         peer: SocketAddr,
         policy: Arc<ListenerPolicy>,
         limits: &ConnectionLimits,
-    ) -> Result<UnixStream, String> {
-        let permit = limits.admit(policy.number, peer.ip(), Instant::now()).map_err(|excess| {
-            self.refuse(format_args!("{peer}: refused: {excess}"));
-            excess.to_string()
-        })?;
-        let (ours, theirs) = UnixStream::pair().map_err(|it| it.to_string())?;
+    ) -> Result<UnixStream, ConnectError> {
+        let permit = match limits.admit(policy.number, peer.ip(), Instant::now()) {
+            Ok(permit) => permit,
+            Err(excess) => {
+                self.refuse(format_args!("{peer}: refused: {excess}"));
+                return Err(ConnectError::Limit(excess));
+            }
+        };
+        let (ours, theirs) = UnixStream::pair()?;
         for end in [&ours, &theirs] {
-            // A smaller one only costs wake-ups.
+            // If the kernel refuses, the smaller buffer only costs more wake-ups.
             let _ = rustix::net::sockopt::set_socket_send_buffer_size(end, PAIR_BUFFER_BYTES);
         }
         let mut arrival = Arrival::new(OwnedFd::from(ours).into(), peer, policy, permit);
@@ -156,10 +184,14 @@ impl Dispatcher {
         !queue.arrivals.is_closed() && queue.watchdog.silence() < SILENCE_MAX
     }
 
-    /// The connection counts for this shard until [`Dispatcher::left`].
+    /// Passes a connection to a shard, for which it counts until [`Dispatcher::left`].
     pub(super) fn dispatch(&self, shard: usize, arrival: Arrival) {
         self.queues[shard].connections.fetch_add(1, Ordering::Relaxed);
-        if self.sockets(shard).is_refusing() || self.queues[shard].arrivals.send(arrival).is_err() {
+        if self.sockets(shard).is_refusing() {
+            return self.left(shard);
+        }
+        let sent = self.queues[shard].arrivals.send(arrival);
+        if sent.is_err() {
             self.left(shard);
         }
     }
@@ -176,25 +208,31 @@ impl Dispatcher {
         self.queues[shard].connections.load(Ordering::Relaxed)
     }
 
-    /// Counts a connection that is not taken, and tells of it.
+    /// Counts and logs a refused connection.
     pub(super) fn refuse(&self, line: std::fmt::Arguments<'_>) {
         self.refused.fetch_add(1, Ordering::Relaxed);
         self.warn(line);
     }
 
     fn warn(&self, line: std::fmt::Arguments<'_>) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
-        if Duration::from_secs(1) <= warned.0.elapsed() {
-            *warned = (Instant::now(), 0);
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if Duration::from_secs(1) <= warnings.second_began.elapsed() {
+            *warnings = WarningRate { second_began: Instant::now(), count: 0 };
         }
-        if warned.1 < WARNINGS_PER_SECOND_MAX {
-            warned.1 += 1;
+        if warnings.count < WARNINGS_PER_SECOND_MAX {
+            warnings.count += 1;
             logger::warn!(target: LOGGER, "{line}");
         }
     }
 
-    pub(super) fn choose(&self, wanted: Option<usize>) -> usize {
-        let rank = |it: &usize| (!self.is_alive(*it), wanted != Some(*it), self.connections(*it));
+    /// Chooses among the shards that are alive: the preferred one, or else the one with the fewest
+    /// connections.
+    pub(super) fn choose(&self, preferred: Option<usize>) -> usize {
+        let rank = |&shard: &usize| {
+            let is_silent = !self.is_alive(shard);
+            let is_other = preferred != Some(shard);
+            (is_silent, is_other, self.connections(shard))
+        };
         (0..self.queues.len()).min_by_key(rank).expect("there is a shard")
     }
 }
@@ -215,15 +253,16 @@ impl Acceptor {
         dispatcher: Dispatcher,
         limits: ConnectionLimits,
     ) -> io::Result<Acceptor> {
-        sockets.iter().try_for_each(|socket| socket.listener.set_nonblocking(true))?;
+        for socket in &sockets {
+            socket.listener.set_nonblocking(true)?;
+        }
         let (stopped, stop) = io::pipe()?;
         let has_tls = sockets.iter().any(|socket| socket.policy.tls.is_some());
-        let handshakes = has_tls.then(|| handshake::start(dispatcher.clone())).transpose()?;
+        let handshakes = if has_tls { Some(handshake::start(dispatcher.clone())?) } else { None };
         let accept_loop = AcceptLoop { dispatcher, limits, handshakes, held: Vec::new() };
-        let thread = std::thread::Builder::new().name("accept".to_owned());
-        Ok(Acceptor {
-            running: Some((stop, thread.spawn(move || accept_loop.run(&sockets, &stopped))?)),
-        })
+        let builder = std::thread::Builder::new().name("accept".to_owned());
+        let thread = builder.spawn(move || accept_loop.run(&sockets, &stopped))?;
+        Ok(Acceptor { running: Some((stop, thread)) })
     }
 }
 
@@ -231,7 +270,7 @@ impl Drop for Acceptor {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.running.take() {
             drop(stop);
-            // A panic has been told where it happened.
+            // If the thread has panicked, it has already reported that.
             let _ = thread.join();
         }
     }
@@ -241,33 +280,50 @@ struct AcceptLoop {
     dispatcher: Dispatcher,
     limits: ConnectionLimits,
     handshakes: Option<Handshakes>,
-    /// Each is closed at its time.
-    held: Vec<(Instant, TcpStream)>,
+    held: Vec<HeldConnection>,
+}
+
+/// A refused connection that stays open for a while. See [`HELD_MAX`].
+struct HeldConnection {
+    until: Instant,
+    /// Dropping the stream closes the connection.
+    _stream: TcpStream,
 }
 
 impl AcceptLoop {
     fn run(mut self, sockets: &[ListenSocket], stopped: &io::PipeReader) {
         loop {
             let now = Instant::now();
-            self.held.retain(|(until, _)| now < *until);
-            // Beyond a listener's rate, clients wait in the kernel's queue.
-            let pauses = sockets.iter().map(|it| (it, self.limits.pause(it.policy.number, now)));
-            let (open, paused): (Vec<_>, Vec<_>) = pauses.partition(|it| it.1.is_zero());
-            let waits = paused.iter().map(|it| it.1).chain(self.held.iter().map(|it| it.0 - now));
-            let wait = waits.min().and_then(|it| Timespec::try_from(it).ok());
-            let listeners = open.iter().map(|it| PollFd::new(&it.0.listener, PollFlags::IN));
-            let mut watched =
-                Vec::from_iter(listeners.chain([PollFd::new(stopped, PollFlags::IN)]));
-            if poll(&mut watched, wait.as_ref()).is_err() {
+            self.held.retain(|connection| now < connection.until);
+            let mut waits: Vec<_> = self.held.iter().map(|held| held.until - now).collect();
+
+            // A listener beyond its rate is not polled, so its clients wait in the kernel's queue.
+            let mut open = Vec::new();
+            for socket in sockets {
+                let pause = self.limits.pause(socket.policy.number, now);
+                if pause.is_zero() {
+                    open.push(socket);
+                } else {
+                    waits.push(pause);
+                }
+            }
+
+            let mut watched: Vec<_> =
+                open.iter().map(|socket| PollFd::new(&socket.listener, PollFlags::IN)).collect();
+            watched.push(PollFd::new(stopped, PollFlags::IN));
+            let timeout = waits.into_iter().min().and_then(|wait| Timespec::try_from(wait).ok());
+            if poll(&mut watched, timeout.as_ref()).is_err() {
                 std::thread::sleep(ACCEPT_RETRY);
             }
-            if !watched[open.len()].revents().is_empty() {
+
+            let is_stopped = !watched[open.len()].revents().is_empty();
+            if is_stopped {
                 return;
             }
-            for ((socket, _), _) in
-                open.iter().zip(&watched).filter(|it| !it.1.revents().is_empty())
-            {
-                self.accept(socket);
+            for (socket, polled) in open.iter().zip(&watched) {
+                if !polled.revents().is_empty() {
+                    self.accept(socket);
+                }
             }
         }
     }
@@ -285,15 +341,21 @@ impl AcceptLoop {
         let arrival = match self.limits.admit(socket.policy.number, peer.ip(), now) {
             Ok(permit) => Arrival::new(stream, peer, socket.policy.clone(), permit),
             Err(excess) => {
-                if let (Excess::Rate(wait), ..HELD_MAX) = (&excess, self.held.len()) {
-                    self.held.push((now + *wait, stream));
+                if let Excess::Rate(wait) = &excess
+                    && self.held.len() < HELD_MAX
+                {
+                    self.held.push(HeldConnection { until: now + *wait, _stream: stream });
                 }
                 return self.dispatcher.refuse(format_args!("{peer}: refused: {excess}"));
             }
         };
-        match self.handshakes.as_ref().filter(|_| socket.policy.tls.is_some()) {
-            Some(handshakes) => drop(handshakes.send((arrival, socket.shard))),
-            None => self.dispatcher.dispatch(self.dispatcher.choose(socket.shard), arrival),
+        if socket.policy.tls.is_some()
+            && let Some(handshakes) = &self.handshakes
+        {
+            drop(handshakes.send((arrival, socket.shard)));
+        } else {
+            let shard = self.dispatcher.choose(socket.shard);
+            self.dispatcher.dispatch(shard, arrival);
         }
     }
 }

@@ -1,15 +1,18 @@
 //! One budget of memory for all frames of a shard's connections.
 //!
-//! It counts bytes that arrived, not bytes that were announced: 200 connections that each
-//! announce 100 MB and send two bytes cost 400 bytes. Over the budget the shard stops reading,
-//! except for one connection at a time, so that some frame always becomes whole and its bytes
-//! come free again. Large frames have a turn of their own, which lasts until their bytes come free:
-//! so many that are whole and wait to be served can't pile up. Nor can pipelined frames before a
-//! stalled disk: while whole ones, the backlog, fill the budget, no further one gets a turn.
+//! The budget counts the bytes that have arrived, not those that a frame announces: 200 connections
+//! that each announce 100 MB and send two bytes cost 400 bytes.
 //!
-//! All connections that are receiving can each take a frame before the budget notices, which a
-//! server with little memory can't afford. There a frame *reserves* its length before it is read.
-//! A few slow senders can then hold all of the budget, so small frames also have their own turn.
+//! - Over the budget, the shard stops reading. Only the frame that holds a *permit* reads on, so
+//!   that some frame always becomes whole and frees its bytes again.
+//! - Large frames have a permit of their own, which they keep until their bytes are freed. Whole
+//!   frames that wait to be served can therefore not pile up.
+//! - Whole pipelined frames are the *backlog*. While it fills the budget, as it does when the disk
+//!   stalls, no further pipelined frame reads on.
+//!
+//! Each receiving connection can take one frame before the budget notices, which a server with
+//! little memory cannot afford. There a frame *reserves* its length before it is read. A few slow
+//! senders can then hold the whole budget, so small frames also have a permit of their own.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,12 +21,12 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::units::{ByteCount, u64_of};
 
-/// Frames above are large: no batch of the default size is.
+/// Frames above this size are large. A batch within the default limit is smaller.
 const LARGE_BYTES: usize = 2 << 20;
 /// Frames up to this size are small, as nearly all requests but Produce are.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// The budget; cheap to clone.
+/// A handle to the shard's budget. It is cheap to clone.
 #[derive(Clone)]
 pub struct Budget {
     inner: Rc<Inner>,
@@ -32,7 +35,7 @@ pub struct Budget {
 struct Inner {
     limit: u64,
     reserves: bool,
-    /// How many frames are waiting to be read.
+    /// The number of frames that wait for room.
     waiting: Cell<u64>,
     used: Cell<u64>,
     /// The one permit to read on while over the limit.
@@ -41,11 +44,11 @@ struct Inner {
     large: Semaphore,
     /// The permit of small frames, where frames reserve their length.
     small: Semaphore,
-    /// Told when bytes came free and the limit holds again.
+    /// Notified when bytes are freed and `used` is below the limit.
     freed: Notify,
     /// The part of `used` that whole pipelined frames have.
     backlog: Cell<u64>,
-    /// Told when that falls below the limit.
+    /// Notified when the backlog falls below the limit.
     drained: Notify,
 }
 
@@ -76,7 +79,7 @@ impl Budget {
         Budget { inner: Rc::new(inner) }
     }
 
-    /// A charge of nothing yet, for one frame of so many bytes.
+    /// Opens an empty charge for a frame that announces so many bytes.
     pub fn open(&self, bytes: usize) -> Charge<'_> {
         Charge {
             held: self.held(),
@@ -93,12 +96,12 @@ impl Budget {
         self.inner.reserves
     }
 
-    /// How many frames are waiting to be read.
+    /// The number of frames that wait for room.
     pub fn waiting(&self) -> u64 {
         self.inner.waiting.get()
     }
 
-    /// Bytes charged now.
+    /// The bytes that all frames hold.
     pub fn used(&self) -> ByteCount {
         ByteCount(self.inner.used.get())
     }
@@ -109,11 +112,11 @@ impl Budget {
     }
 
     fn held(&self) -> Held {
-        Held { budget: self.clone(), bytes: 0, has_turn: false, is_backlog: false }
+        Held { budget: self.clone(), bytes: 0, has_large_permit: false, is_backlog: false }
     }
 }
 
-/// What one frame holds of the budget while it is being received.
+/// The part of the budget that a frame holds while it is being received.
 pub struct Charge<'a> {
     held: Held,
     /// The part of `held` that has yet to arrive.
@@ -125,7 +128,7 @@ pub struct Charge<'a> {
 }
 
 impl Charge<'_> {
-    /// Whether the frame has to wait for its turn before it takes more bytes.
+    /// Whether the frame has to wait for room or a permit before it takes more bytes.
     pub fn must_wait(&self) -> bool {
         let inner = &self.budget.inner;
         self.reserved == 0 && inner.limit <= inner.used.get() && self.permit.borrow().is_none()
@@ -134,9 +137,10 @@ impl Charge<'_> {
     /// Waits until a frame of this kind may take more bytes from its socket.
     pub async fn wait(&self, is_pipelined: bool) {
         let _counted = Waiting::begin(&self.budget.inner.waiting);
-        match is_pipelined {
-            true => self.admit_pipelined().await,
-            false => self.admit().await,
+        if is_pipelined {
+            self.admit_pipelined().await;
+        } else {
+            self.admit().await;
         }
     }
 
@@ -148,18 +152,20 @@ impl Charge<'_> {
         self.reserved = reserved;
     }
 
-    /// Waits until this frame may take more bytes from its socket: it is its turn, or the limit
-    /// holds again. Whoever has the turn may be slow, and the others must not wait for it then.
+    /// Waits until this frame has the permit, or the budget has room again. The holder of the
+    /// permit may be slow, so the others must not wait for it once there is room.
     async fn admit(&self) {
         let inner = &self.budget.inner;
-        let turn = match self {
-            Charge { is_large: true, .. } => &inner.large,
-            Charge { is_small: true, .. } => &inner.small,
-            _ => &inner.overdraft,
+        let permits = if self.is_large {
+            &inner.large
+        } else if self.is_small {
+            &inner.small
+        } else {
+            &inner.overdraft
         };
         while self.must_wait() {
             tokio::select! {
-                permit = turn.acquire() => {
+                permit = permits.acquire() => {
                     let permit = permit.expect("the semaphore is never closed");
                     *self.permit.borrow_mut() = Some(permit);
                 }
@@ -187,13 +193,13 @@ impl Charge<'_> {
         self.held.bytes += u64_of(unreserved);
     }
 
-    /// The frame is whole: its bytes stay charged until the returned value is dropped.
+    /// Ends the charge of a whole frame. Its bytes count until the returned value is dropped.
     pub fn finish(mut self) -> Held {
         if self.is_large
             && let Some(permit) = self.permit.take()
         {
             permit.forget();
-            self.held.has_turn = true;
+            self.held.has_large_permit = true;
         }
         self.held
     }
@@ -204,48 +210,53 @@ pub(super) struct Waiting<'a>(&'a Cell<u64>);
 
 impl Waiting<'_> {
     pub fn begin(count: &Cell<u64>) -> Waiting<'_> {
-        count.update(|it| it + 1);
+        count.update(|frames| frames + 1);
         Waiting(count)
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.update(|it| it - 1);
+        self.0.update(|frames| frames - 1);
     }
 }
 
-/// Bytes of a received frame, given back when dropped.
+/// The bytes of a received frame. Dropping this returns them to the budget.
 pub struct Held {
     budget: Budget,
     bytes: u64,
-    /// It came over the limit, and no other large frame does before it is dropped.
-    has_turn: bool,
+    /// Whether the frame holds the permit of large frames, which it returns when it is dropped.
+    has_large_permit: bool,
     is_backlog: bool,
 }
 
 impl Held {
-    /// The frame is a pipelined one.
+    /// Counts this pipelined frame as part of the backlog.
     pub fn join_backlog(&mut self) {
         self.is_backlog = true;
-        self.budget.inner.backlog.update(|it| it + self.bytes);
+        self.budget.inner.backlog.update(|backlog| backlog + self.bytes);
     }
 
     /// Counts the memory that its request takes beside the frame, if frames reserve theirs.
     pub fn add_overhead(&mut self, bytes: usize) {
         let inner = &self.budget.inner;
-        let bytes = if inner.reserves { u64_of(bytes) } else { 0 };
+        if !inner.reserves {
+            return;
+        }
+        let bytes = u64_of(bytes);
         self.bytes += bytes;
-        inner.used.update(|it| it + bytes);
-        inner.backlog.update(|it| it + if self.is_backlog { bytes } else { 0 });
+        inner.used.update(|used| used + bytes);
+        if self.is_backlog {
+            inner.backlog.update(|backlog| backlog + bytes);
+        }
     }
 
-    /// Whether it has joined the backlog.
+    /// Whether the frame has joined the backlog.
     pub fn is_backlog(&self) -> bool {
         self.is_backlog
     }
 
-    /// How many.
+    /// The bytes that the frame holds.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -260,10 +271,11 @@ impl Drop for Held {
                 drained.notify_waiters();
             }
         }
-        if self.has_turn {
+        if self.has_large_permit {
             large.add_permits(1);
         }
-        used.set(used.get().checked_sub(self.bytes).expect("only what was added is given back"));
+        let left = used.get().checked_sub(self.bytes).expect("only what was added is given back");
+        used.set(left);
         if used.get() < *limit {
             freed.notify_waiters();
         }

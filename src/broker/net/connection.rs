@@ -1,9 +1,10 @@
-//! One connection: a task that receives and a task that answers, in order.
+//! One connection: a task that receives requests, and a task that sends their responses in order.
 //!
-//! Pipelined requests (Produce) are handed on as fast as they parse, or group commit would die;
-//! their responses are sent in the order of the requests. Every other request is a barrier: it is
-//! handed on when all responses before it have left, and the next one when its own has, as Kafka's
-//! muted channels do. Between two frames, when nothing is in flight, it may move to another shard.
+//! *Pipelined* requests (Produce) go to the service as fast as they are parsed, because group commit
+//! needs many of them at once. Every other request is a barrier, as in Kafka's muted channels: it
+//! starts when all earlier responses have left, and the next request starts when its own has.
+//!
+//! Between two frames, when nothing is in flight, the connection may move to another shard.
 //! [`super::closing`] describes how the server ends it.
 
 use std::cell::{Cell, RefCell};
@@ -31,43 +32,46 @@ use crate::net::{LOGGER, moving};
 use crate::shard::runtime;
 use crate::units::byte_count;
 
-/// Logins with frames up to this size never wait for strangers who send larger ones.
+/// Login frames up to this size count against the usual budget. Larger ones have a budget of their
+/// own, so that anonymous clients cannot delay ordinary logins with them.
 const USUAL_TOKEN_BYTES: usize = 16 << 10;
 
-/// Bytes of requests of one connection whose responses haven't left, or that left early; beyond
-/// that, too, the shard stops reading. Enough to keep a disk busy while the next plan is received;
-/// more would only leave the processor's caches before it is written.
+/// The shard stops reading from a connection whose unfinished requests have so many bytes. This is
+/// enough to keep a disk busy while the next plan is received. More would only be evicted from the
+/// processor's caches before it is written.
 const UNANSWERED_BYTES_MAX: u64 = 8 << 20;
 
-/// Requests of one connection that were answered before everything was done, as Produce is after
-/// its timeout; beyond that the shard stops reading.
+/// The shard also stops reading at so many *early* responses. Those have left while their request
+/// is still being worked on, as happens to a Produce request that times out.
 const EARLY_MAX: usize = 1024;
 
-/// The disk's completions are taken after a request that has taken so long. The runtime looks for
-/// them only after all ready connections, and the device would stand idle during a burst.
+/// After a request that has taken so long, the shard reaps the disk's completions. The runtime
+/// would first serve all ready connections, and the device would be idle during a burst.
 const LONG_CALL: Duration = Duration::from_micros(100);
 
+/// The state that the two tasks of a connection share.
 pub(crate) struct Connection {
     pub info: ConnectionInfo,
     pub(super) transport: Transport,
-    /// Gone when it has ended, or moved on.
+    /// The connection's place within the limits. It is `None` after the end or a move.
     pub(super) permit: Cell<Option<Permit>>,
+    /// The replies in the order of their requests.
     queue: RefCell<VecDeque<Pending>>,
-    /// Responses that have not left yet, the one being sent included.
+    /// The number of responses that have not left yet, including the one that is being sent.
     unsent: Cell<usize>,
-    /// Bytes of the requests that these belong to.
-    unsent_bytes: Cell<u64>,
-    /// Requests whose responses left early; their bytes are in `unsent_bytes`.
-    early: Cell<usize>,
-    /// Told when something is put into the queue, or nothing more will be.
-    arrived: Signal,
-    /// Told when a response has left.
-    departed: Signal,
-    /// No further request will come.
-    ended: Cell<bool>,
-    /// No further answer can be sent.
-    broken: Cell<bool>,
-    /// It goes on on another shard.
+    /// The bytes of all unfinished requests: those with unsent responses, and the early ones.
+    unfinished_bytes: Cell<u64>,
+    /// The number of requests that are still being worked on although their responses have left.
+    early_responses: Cell<usize>,
+    /// Raised when the queue gets a reply, or when it will get no more.
+    reply_queued: Signal,
+    /// Raised when a response has left or a request has finished.
+    room_made: Signal,
+    /// Whether the receiving task has ended.
+    has_stopped_receiving: Cell<bool>,
+    /// Whether no further response can be sent.
+    is_broken: Cell<bool>,
+    /// Whether the connection continues on another shard.
     pub(super) has_moved: Cell<bool>,
     last_progress: Cell<Instant>,
     in_frame: Cell<bool>,
@@ -79,20 +83,21 @@ pub(crate) struct Connection {
     is_sending: Cell<bool>,
     /// Whether the service has a request whose reply is not in the queue yet.
     is_calling: Cell<bool>,
-    /// Told when the task that receives is to end wherever it waits.
+    /// Raised to end the receiving task, wherever it waits.
     interrupted: Signal,
     closing: Closing,
 }
 
-/// Responses that leave with the one before them, at most.
+/// At most so many further responses join one that is being sent.
 const JOINED_MAX: usize = 255;
 
-/// What the requests of joined answers hold.
+/// The memory of the requests whose responses have joined another one.
 type Joined = SmallVec<[Held; 4]>;
 
+/// A request whose response has not left yet.
 struct Pending {
     reply: Reply,
-    // Given back when the response has left, and the rest is over.
+    /// The request's bytes, which return to the budget when the request has finished.
     held: Held,
 }
 
@@ -104,12 +109,12 @@ impl Connection {
             permit: Cell::new(Some(permit)),
             queue: RefCell::default(),
             unsent: Cell::new(0),
-            unsent_bytes: Cell::new(0),
-            early: Cell::new(0),
-            arrived: Signal::default(),
-            departed: Signal::default(),
-            ended: Cell::new(false),
-            broken: Cell::new(false),
+            unfinished_bytes: Cell::new(0),
+            early_responses: Cell::new(0),
+            reply_queued: Signal::default(),
+            room_made: Signal::default(),
+            has_stopped_receiving: Cell::new(false),
+            is_broken: Cell::new(false),
             has_moved: Cell::new(false),
             last_progress: Cell::new(Instant::now()),
             in_frame: Cell::new(false),
@@ -122,14 +127,15 @@ impl Connection {
         }
     }
 
-    /// Takes no further request, and ends the connection after the responses that are due. What has
-    /// come of a request is discarded.
+    /// Takes no further request, and ends the connection after the responses that are due. A request
+    /// that has only partly arrived is discarded.
     pub fn stop_reading(self: &Rc<Self>) {
         if !self.closing.begin() {
             return;
         }
         self.in_frame.set(false);
-        // A request that may have taken effect has to be answered; its task ends by itself then.
+        // A request that may have taken effect needs its response. The receiving task then ends by
+        // itself after the call.
         if !self.is_calling.get() {
             self.interrupted.raise();
         }
@@ -140,14 +146,14 @@ impl Connection {
         });
     }
 
-    /// The connection has come from another shard, where it may have produced.
+    /// Notes that the connection has come from another shard, where it may have produced.
     pub fn note_moved_here(&self) {
         self.closing.note_producing();
     }
 
     /// Whether the connection takes no further request.
     pub fn is_closing(&self) -> bool {
-        self.closing.has_begun() || self.broken.get()
+        self.closing.has_begun() || self.is_broken.get()
     }
 
     /// Whether the service is at work on a pipelined request.
@@ -165,7 +171,7 @@ impl Connection {
         buffers.apply(&self.transport.socket);
     }
 
-    /// When bytes last moved in either direction.
+    /// The time at which bytes last moved in either direction.
     pub fn last_progress(&self) -> Instant {
         self.last_progress.get()
     }
@@ -180,22 +186,21 @@ impl Connection {
         self.unsent.get() != 0
     }
 
-    /// Waits until all responses have left; says whether nothing is in flight then.
+    /// Waits until all responses have left. Returns whether nothing is in flight then.
     pub async fn comes_to_rest(&self) -> bool {
-        self.below(1).await && self.early.get() == 0
+        self.wait_for_room(1).await && self.early_responses.get() == 0
     }
 
-    /// Adds the responses that follow and are due by now, as long as they are bytes alone: one plan
-    /// makes many answers due at once, and they leave in one send.
+    /// Appends the following responses to `parts`, as long as they are ready and consist of bytes
+    /// alone. One plan makes many responses due at once, and so they leave in one send.
     fn join_due(&self, parts: &mut ResponseParts) -> Joined {
         let mut joined = Joined::new();
         while joined.len() < JOINED_MAX {
             let Some(Pending { reply, held }) = self.queue.borrow_mut().pop_front() else { break };
             match reply.by_now() {
                 Reply::Ready(Response::Parts(more)) if response::is_bytes(&more) => {
-                    parts.reserve(
-                        more.len() + self.queue.borrow().len().min(JOINED_MAX - joined.len()),
-                    );
+                    let still_joinable = self.queue.borrow().len().min(JOINED_MAX - joined.len());
+                    parts.reserve(more.len() + still_joinable);
                     parts.extend(more);
                     joined.push(held);
                 }
@@ -208,12 +213,12 @@ impl Connection {
         joined
     }
 
-    /// Ends the connection without the due answers: whatever waits on its socket completes.
+    /// Ends the connection without the responses that are due. Every wait on its socket completes.
     pub fn give_up(&self) {
-        self.broken.set(true);
+        self.is_broken.set(true);
         self.transport.shut_down();
-        self.arrived.raise();
-        self.departed.raise();
+        self.reply_queued.raise();
+        self.room_made.raise();
         if !self.is_calling.get() {
             self.interrupted.raise();
         }
@@ -221,44 +226,45 @@ impl Connection {
 
     fn push(&self, reply: Reply, held: Held) {
         self.unsent.set(self.unsent.get() + 1);
-        self.unsent_bytes.set(self.unsent_bytes.get() + held.bytes());
+        self.unfinished_bytes.set(self.unfinished_bytes.get() + held.bytes());
         self.queue.borrow_mut().push_back(Pending { reply, held });
-        self.arrived.raise();
+        self.reply_queued.raise();
     }
 
-    /// Waits until fewer than `limit` answers are unsent; `false` when the connection broke.
-    async fn below(&self, limit: usize) -> bool {
-        while !self.broken.get() && self.is_full(limit) {
-            self.departed.raised().await;
+    /// Waits until fewer than `limit` responses are unsent, and the connection is within its other
+    /// limits. Returns `false` if it has broken.
+    async fn wait_for_room(&self, limit: usize) -> bool {
+        while !self.is_broken.get() && self.is_full(limit) {
+            self.room_made.raised().await;
         }
-        !self.broken.get()
+        !self.is_broken.get()
     }
 
     fn is_full(&self, limit: usize) -> bool {
         limit <= self.unsent.get()
-            || UNANSWERED_BYTES_MAX <= self.unsent_bytes.get()
-            || EARLY_MAX <= self.early.get()
+            || UNANSWERED_BYTES_MAX <= self.unfinished_bytes.get()
+            || EARLY_MAX <= self.early_responses.get()
     }
 
-    fn sent(&self) {
+    fn note_sent(&self) {
         self.unsent.set(self.unsent.get() - 1);
         self.transport.coalescing.response_left(self.unsent.get());
-        self.departed.raise();
+        self.room_made.raise();
     }
 
     fn release(&self, held: Held) {
-        self.unsent_bytes.set(self.unsent_bytes.get() - held.bytes());
+        self.unfinished_bytes.set(self.unfinished_bytes.get() - held.bytes());
         drop(held);
-        self.departed.raise();
+        self.room_made.raise();
     }
 
-    /// The response has left; the request's bytes are given back when the rest is over, too.
+    /// Releases the bytes of a request with an early response when the `rest` of its work is done.
     fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
-        self.early.set(self.early.get() + 1);
+        self.early_responses.set(self.early_responses.get() + 1);
         let connection = self.clone();
         runtime::spawn(async move {
             rest.await;
-            connection.early.set(connection.early.get() - 1);
+            connection.early_responses.set(connection.early_responses.get() - 1);
             connection.release(held);
         });
     }
@@ -267,10 +273,15 @@ impl Connection {
 /// Serves one connection to its end.
 pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
     runtime::spawn(send_responses(server.clone(), connection.clone()));
-    runtime::spawn(requests(server, connection, head));
+    runtime::spawn(receive_requests(server, connection, head));
 }
 
-async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
+/// The receiving task. `head` has the bytes that were received before the connection came here.
+async fn receive_requests<S: Service>(
+    server: Rc<Server<S>>,
+    connection: Rc<Connection>,
+    head: Vec<u8>,
+) {
     // A receive that is dropped may swallow bytes, which would be discarded anyway.
     tokio::select! {
         biased;
@@ -278,8 +289,8 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
         () = receive(&server, &connection, head) => {}
     }
     connection.transport.end_receiving();
-    connection.ended.set(true);
-    connection.arrived.raise();
+    connection.has_stopped_receiving.set(true);
+    connection.reply_queued.raise();
 }
 
 async fn receive<S: Service>(server: &Server<S>, connection: &Rc<Connection>, head: Vec<u8>) {
@@ -290,10 +301,10 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Rc<Connection>, he
             return connection.stop_reading();
         }
         connection.info.unmuted().await;
-        // No limit counts the bytes that a connection takes along, which matters with little
-        // memory.
-        if !(server.budget.reserves() && reader.is_far_ahead())
-            && let Some((shard, stream)) = moving::better_shard(server, connection).await
+        // No limit counts the bytes that a moving connection takes along. A server with little
+        // memory therefore moves none that has read far ahead.
+        let must_stay = server.budget.reserves() && reader.is_far_ahead();
+        if !must_stay && let Some((shard, stream)) = moving::better_shard(server, connection).await
         {
             return moving::depart(server, connection, shard, stream, reader.into_head());
         }
@@ -307,13 +318,15 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Rc<Connection>, he
             }
         };
         connection.in_frame.set(false);
-        if !take(server, connection, frame, held).await {
+        let is_usable = call_service(server, connection, frame, held).await;
+        if !is_usable {
             break;
         }
     }
 }
 
-/// Before its login a client gets little memory, and for large frames not that of the others.
+/// Reads the next frame, or returns `None` if the client has closed the connection. Before its
+/// login a client may send only small frames.
 async fn next_frame<S: Service>(
     server: &Server<S>,
     connection: &Connection,
@@ -327,18 +340,22 @@ async fn next_frame<S: Service>(
     let mut budget = &server.budget;
     if let Admission::Pending(_) = connection.info.admission() {
         let policy = connection.info.policy();
-        if let Some(limit) = policy.login_bytes_max.filter(|it| *it < byte_count(length)) {
+        if let Some(limit) = policy.login_bytes_max
+            && limit < byte_count(length)
+        {
             tokio::time::sleep(policy.refusal_delay).await;
             return Err(FrameError::BeforeLogin { length, limit: limit.0 });
         }
-        budget = if length <= USUAL_TOKEN_BYTES { budget } else { &server.login_budget };
+        if USUAL_TOKEN_BYTES < length {
+            budget = &server.login_budget;
+        }
     }
     let is_pipelined = |head: &[u8]| server.service.is_pipelined(head);
     reader.frame(length, budget, is_pipelined, progress).await.map(Some)
 }
 
-/// Hands one frame to the service; `false` when the connection broke.
-async fn take<S: Service>(
+/// Hands one frame to the service, and queues its reply. Returns `false` if the connection broke.
+async fn call_service<S: Service>(
     server: &Server<S>,
     connection: &Rc<Connection>,
     frame: BytesMut,
@@ -346,16 +363,17 @@ async fn take<S: Service>(
 ) -> bool {
     let stats = &server.engine.core().stats;
     stats.requests.add(1);
-    let pipelined = server.service.is_pipelined(&frame)
+    let is_pipelined = server.service.is_pipelined(&frame)
         && !matches!(connection.info.admission(), Admission::Pending(_));
-    if pipelined {
+    if is_pipelined {
         held.join_backlog();
         connection.closing.note_producing();
     }
     if connection.is_working() {
         connection.closing.note_pipelining();
     }
-    if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
+    let unsent_limit = if is_pipelined { server.options.pipeline_max } else { 1 };
+    if !connection.wait_for_room(unsent_limit).await {
         return false;
     }
     connection.transport.memory.release_spliced();
@@ -365,7 +383,7 @@ async fn take<S: Service>(
     let reply = server.service.call(frame, &connection.info);
     held.add_overhead(connection.info.state.request_memory.take());
     let took = started.elapsed();
-    if pipelined {
+    if is_pipelined {
         stats.parse.record(took);
     }
     let reply = reply.unblocked().await;
@@ -378,83 +396,109 @@ async fn take<S: Service>(
     if LONG_CALL < took {
         server.engine.core().enter_and_reap();
     }
-    pipelined || connection.below(1).await
+    if is_pipelined {
+        return true;
+    }
+    // A barrier lasts until its own response has left.
+    connection.wait_for_room(1).await
 }
 
+/// The sending task. It also cleans up when the connection has ended.
 async fn send_responses<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
-    while !connection.broken.get() {
+    while !connection.is_broken.get() {
         let pending = connection.queue.borrow_mut().pop_front();
         let Some(pending) = pending else {
-            if connection.ended.get() {
+            if connection.has_stopped_receiving.get() {
                 break;
             }
-            connection.arrived.raised().await;
+            connection.reply_queued.raised().await;
             continue;
         };
-        let Pending { reply, held } = pending;
-        let mut joined = Joined::new();
-        if !held.is_backlog() {
-            connection.transport.memory.room_for_response().await;
-        }
-        connection.is_storing.set(held.is_backlog());
-        let response = reply.response().await;
-        connection.is_storing.set(false);
-        connection.is_acknowledging.set(held.is_backlog());
-        let (sent, rest) = match response {
-            Response::Parts(mut parts) => {
-                if response::is_bytes(&parts) {
-                    joined = connection.join_due(&mut parts);
-                }
-                (send(&server, &connection, parts).await, None)
-            }
-            Response::Early(parts, rest) => (send(&server, &connection, parts).await, Some(rest)),
-            Response::Nothing => (true, None),
-            Response::Close(reason) => {
-                server.service.rejected(connection.info.peer, &reason);
-                server.engine.core().stats.connections_refused.add(1);
-                // Later requests may have taken effect already, and are still answered.
-                connection.stop_reading();
-                (true, None)
-            }
-        };
-        connection.is_acknowledging.set(false);
-        match sent {
-            true => {}
-            false if held.is_backlog() => connection.give_up(),
-            // A file may have failed. No response follows this one, but earlier ones may be unread.
-            false => connection.stop_reading(),
-        }
-        match rest {
-            Some(rest) => connection.release_after(rest, held),
-            None => connection.release(held),
-        }
-        connection.sent();
-        for held in joined {
-            connection.release(held);
-            connection.sent();
-        }
+        respond(&server, &connection, pending).await;
     }
-    if connection.has_moved.get() {
-        return;
+    if !connection.has_moved.get() {
+        close(&server, &connection).await;
     }
+}
+
+/// Waits for the response to one request and sends it, together with those that can join it.
+async fn respond<S: Service>(server: &Server<S>, connection: &Rc<Connection>, pending: Pending) {
+    let Pending { reply, held } = pending;
+    let is_pipelined = held.is_backlog();
+    if !is_pipelined {
+        connection.transport.memory.room_for_response().await;
+    }
+    connection.is_storing.set(is_pipelined);
+    let response = reply.response().await;
+    connection.is_storing.set(false);
+
+    let mut joined = Joined::new();
+    let mut remaining_work = None;
+    connection.is_acknowledging.set(is_pipelined);
+    let is_sent = match response {
+        Response::Parts(mut parts) => {
+            if response::is_bytes(&parts) {
+                joined = connection.join_due(&mut parts);
+            }
+            send(server, connection, parts).await
+        }
+        Response::Early(parts, rest) => {
+            remaining_work = Some(rest);
+            send(server, connection, parts).await
+        }
+        Response::Nothing => true,
+        Response::Close(reason) => {
+            server.service.rejected(connection.info.peer, &reason);
+            server.engine.core().stats.connections_refused.add(1);
+            // Later requests may have taken effect already, and still get their responses.
+            connection.stop_reading();
+            true
+        }
+    };
+    connection.is_acknowledging.set(false);
+
+    if !is_sent && is_pipelined {
+        connection.give_up();
+    } else if !is_sent {
+        // The cause may be a file rather than the socket. No response follows this one, but the
+        // client may not have read the earlier ones yet.
+        connection.stop_reading();
+    }
+
+    match remaining_work {
+        Some(rest) => connection.release_after(rest, held),
+        None => connection.release(held),
+    }
+    connection.note_sent();
+    for held in joined {
+        connection.release(held);
+        connection.note_sent();
+    }
+}
+
+/// Closes the socket, and tells the service once the last requests have finished.
+async fn close<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
+    // Closing a socket with unread input resets it, and the client would lose its last responses.
     // A socket pair is never reset.
     let may_be_reset = connection.closing.has_begun() && !connection.info.policy().is_in_process;
-    if may_be_reset && !connection.broken.get() {
+    if may_be_reset && !connection.is_broken.get() {
         connection.closing.linger(&connection.transport, connection.last_progress()).await;
     }
-    server.forget(&connection);
+    server.forget(connection);
     server.engine.core().stats.connections_closed.add(1);
     connection.permit.take();
     connection.transport.shut_down();
     let queue = std::mem::take(&mut *connection.queue.borrow_mut());
-    unheard(queue).await;
+    finish_unanswered(queue).await;
     let token = connection.info.token().take();
-    token.into_iter().for_each(|it| server.service.ended(it));
+    if let Some(token) = token {
+        server.service.ended(token);
+    }
 }
 
-/// Nobody hears the responses of a broken connection, but what its requests asked for is in flight
-/// and counts until it is over.
-async fn unheard(queue: VecDeque<Pending>) {
+/// Waits for the requests of a broken connection. They get no responses, but their work goes on,
+/// and their bytes count until it is done.
+async fn finish_unanswered(queue: VecDeque<Pending>) {
     for Pending { reply, held } in queue {
         if let Response::Early(_, rest) = reply.response().await {
             rest.await;
@@ -463,7 +507,7 @@ async fn unheard(queue: VecDeque<Pending>) {
     }
 }
 
-/// Sends one response; `false` when the connection is to be closed.
+/// Sends one response. Returns `false` if that has failed, and the connection must be closed.
 async fn send<S: Service>(
     server: &Server<S>,
     connection: &Connection,

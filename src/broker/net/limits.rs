@@ -76,15 +76,18 @@ pub(super) struct Permit {
     scopes: [Scope; 3],
 }
 
+/// The limit that a new connection would exceed.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Excess {
+pub enum Excess {
+    /// The setting of this name allows only so many connections.
     #[error("{0} is reached ({1})")]
     Count(&'static str, u32),
+    /// The limit on open files allows only so many connections.
     #[error(
         "the limit on open files allows only {0} connections; raise LimitNOFILE= or ulimit -Hn"
     )]
     Descriptors(u32),
-    /// The next one may come after so long.
+    /// The address connects too often. Its next connection may come after so long.
     #[error("its address is beyond the quota connection_creation_rate")]
     Rate(Duration),
 }

@@ -1,4 +1,4 @@
-//! The network layer of a shard: it accepts connections, reads frames and sends answers in order.
+//! The network layer of a shard: it accepts connections, reads frames and sends responses in order.
 //! It knows no Kafka API; the broker passes its protocol to [`serve`] as a [`Service`].
 //!
 //! This module is not a stable interface.
@@ -41,13 +41,13 @@ mod moving;
 
 mod server;
 
-pub use accept::{Acceptor, Arrivals, Dispatcher, ListenSocket};
+pub use accept::{Acceptor, Arrivals, ConnectError, Dispatcher, ListenSocket};
 pub use info::ConnectionInfo;
-pub use limits::{ConnectionLimits, LimitRules, Scope};
+pub use limits::{ConnectionLimits, Excess, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
 pub use response::{Reply, Response, ResponsePart, ResponseParts, Rest};
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
 
-/// Operators know connections under the logger of their shards.
+/// The logger of this module. Operators configure it under this name, below that of the shards.
 const LOGGER: &str = "uringlog::shard::net";

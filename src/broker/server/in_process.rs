@@ -87,7 +87,11 @@ impl InProcess {
     ///
     /// # Errors
     /// A limit of connections is reached, or no descriptor is left.
-    pub fn connect(&self, principal: Arc<str>, peer: SocketAddr) -> Result<UnixStream, String> {
+    pub fn connect(
+        &self,
+        principal: Arc<str>,
+        peer: SocketAddr,
+    ) -> Result<UnixStream, crate::net::ConnectError> {
         let limits = &self.shared.listeners.limits;
         self.dispatcher.connect(principal, peer, self.policy.clone(), limits)
     }

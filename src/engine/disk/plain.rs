@@ -485,7 +485,10 @@ pub(crate) fn read_at(
         let position = at + ByteCount(u64_of(done));
         match rustix::io::pread(descriptor, &mut bytes[done..], position.0) {
             Ok(0) => {
-                return Err(StepError { bytes_done: u64_of(done), error: DiskError::UnexpectedEnd });
+                return Err(StepError {
+                    bytes_done: u64_of(done),
+                    error: DiskError::UnexpectedEnd,
+                });
             }
             Ok(count) => done += count,
             Err(Errno::INTR) => {}

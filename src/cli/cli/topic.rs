@@ -491,7 +491,8 @@ async fn trim<W: Write>(
         };
         let end = find(timestamp::LATEST).await?.offset;
         if first < offset {
-            in_range(offset, one.partition, first, end).map_err(CommandError::Usage)?;
+            in_range(offset, one.partition, first, end)
+                .map_err(|why| CommandError::Usage(why.to_string()))?;
         }
         cuts.push(Cut { at: one, offset, first, end });
     }

@@ -1,4 +1,4 @@
-//! Where a reader of records begins and where it stops.
+//! The bounds of a read: the offsets or times at which it begins and stops.
 
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -8,12 +8,41 @@ use crate::query::time::{Span, When, utc};
 /// The years 2001 to 2286 in seconds since 1970.
 const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
 
-/// Where to begin.
+/// The forms of a time, as error messages list them.
+const TIME_FORMS: &str = "2026-11-30T14:00, @MILLISECONDS or 15m (ago)";
+
+/// The error for a text that is not a valid bound. Each variant holds the text.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidBound {
+    /// The text is no [`From`].
+    #[error("{0:?} is no place to begin: earliest, latest, OFFSET, {TIME_FORMS}")]
+    From(String),
+    /// The text is no [`Start`].
+    #[error(
+        "{0:?} is no place to begin: earliest, latest, OFFSET, {TIME_FORMS}; -5 is the last five"
+    )]
+    Start(String),
+    /// The text is no [`Until`].
+    #[error("{0:?} is no place to stop: OFFSET, {TIME_FORMS}")]
+    Until(String),
+}
+
+/// The error for an offset that lies outside its partition.
+#[derive(Debug, thiserror::Error)]
+#[error("offset {offset} is out of range: partition {partition} has {earliest} to {latest}")]
+pub(crate) struct OutOfRange {
+    offset: i64,
+    partition: i32,
+    earliest: i64,
+    latest: i64,
+}
+
+/// The point in each partition at which a read begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum From {
     /// At the oldest record.
     Earliest,
-    /// Behind the newest record.
+    /// After the newest record.
     Latest,
     /// At an offset.
     Offset(i64),
@@ -22,16 +51,19 @@ pub enum From {
 }
 
 impl FromStr for From {
-    type Err = String;
+    type Err = InvalidBound;
 
-    /// `earliest`, `latest`, an offset, or a time.
-    fn from_str(text: &str) -> Result<From, String> {
-        let parsed = match text {
-            "earliest" | "beginning" | "start" => Some(From::Earliest),
-            "latest" | "end" => Some(From::Latest),
-            _ => offset(text).map(From::Offset).or_else(|| text.parse().ok().map(From::Time)),
-        };
-        parsed.ok_or_else(|| wrong(text, "begin: earliest, latest, OFFSET"))
+    /// Parses `earliest`, `latest`, an offset, or a time.
+    fn from_str(text: &str) -> Result<From, InvalidBound> {
+        match text {
+            "earliest" | "beginning" | "start" => return Ok(From::Earliest),
+            "latest" | "end" => return Ok(From::Latest),
+            _ => {}
+        }
+        if let Some(offset) = parse_offset(text) {
+            return Ok(From::Offset(offset));
+        }
+        text.parse().map(From::Time).map_err(|_| InvalidBound::From(text.to_owned()))
     }
 }
 
@@ -40,24 +72,27 @@ impl FromStr for From {
 pub enum Start {
     /// A place in each partition.
     At(From),
-    /// So many records before the end, all partitions together.
+    /// This number of records before the end, counted over all partitions.
     Last(usize),
 }
 
 impl FromStr for Start {
-    type Err = String;
+    type Err = InvalidBound;
 
-    fn from_str(text: &str) -> Result<Start, String> {
-        let back = text.strip_prefix('-').unwrap_or_default();
-        match (back.parse(), back.parse()) {
-            (Ok(count), _) => Ok(Start::Last(count)),
-            (_, Ok(Span(ms))) => Ok(Start::At(From::Time(When::Ago(ms)))),
-            _ => text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five"),
+    /// Parses a count such as `-5`, a time span such as `-15m`, or any [`From`].
+    fn from_str(text: &str) -> Result<Start, InvalidBound> {
+        let distance = text.strip_prefix('-').unwrap_or_default();
+        if let Ok(count) = distance.parse::<usize>() {
+            return Ok(Start::Last(count));
         }
+        if let Ok(Span(ms)) = distance.parse() {
+            return Ok(Start::At(From::Time(When::Ago(ms))));
+        }
+        text.parse().map(Start::At).map_err(|_| InvalidBound::Start(text.to_owned()))
     }
 }
 
-/// Where to stop.
+/// The point at which a read stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
     /// Before this offset.
@@ -67,47 +102,45 @@ pub enum Until {
 }
 
 impl FromStr for Until {
-    type Err = String;
+    type Err = InvalidBound;
 
-    /// An offset, or a time.
-    fn from_str(text: &str) -> Result<Until, String> {
-        let parsed = offset(text).map(Until::Offset).or_else(|| text.parse().ok().map(Until::Time));
-        parsed.ok_or_else(|| wrong(text, "stop: OFFSET"))
+    /// Parses an offset or a time.
+    fn from_str(text: &str) -> Result<Until, InvalidBound> {
+        if let Some(offset) = parse_offset(text) {
+            return Ok(Until::Offset(offset));
+        }
+        text.parse().map(Until::Time).map_err(|_| InvalidBound::Until(text.to_owned()))
     }
 }
 
-fn offset(text: &str) -> Option<i64> {
+fn parse_offset(text: &str) -> Option<i64> {
     text.parse::<i64>().ok().filter(|number| *number >= 0)
 }
 
-fn wrong(text: &str, forms: &str) -> String {
-    let times = "2026-11-30T14:00, @MILLISECONDS or 15m (ago)";
-    format!("{text:?} is no place to {forms}, {times}")
-}
-
-/// The offset, when the partition has it or ends there.
+/// Returns the offset if the partition has it or ends at it.
 ///
 /// # Errors
-/// A message with the offsets that it has.
+/// The offset is outside `earliest..=latest`.
 pub(crate) fn in_range(
     offset: i64,
     partition: i32,
     earliest: i64,
     latest: i64,
-) -> Result<i64, String> {
+) -> Result<i64, OutOfRange> {
     if (earliest..=latest).contains(&offset) {
         return Ok(offset);
     }
-    Err(format!(
-        "offset {offset} is out of range: partition {partition} has {earliest} to {latest}"
-    ))
+    Err(OutOfRange { offset, partition, earliest, latest })
 }
 
-/// The offset at which reading stops in a partition that now ends at `latest`, if it ever stops.
+/// Returns the offset at which reading stops in a partition that now ends at `latest`, or `None` if
+/// reading never stops. A reader that `follows` waits for new records.
 pub(crate) fn end_offset(until: Option<Until>, follows: bool, latest: i64) -> Option<i64> {
     match until {
-        Some(Until::Offset(offset)) => Some(if follows { offset } else { offset.min(latest) }),
-        Some(Until::Time(_)) | None => (!follows).then_some(latest),
+        Some(Until::Offset(offset)) if follows => Some(offset),
+        Some(Until::Offset(offset)) => Some(offset.min(latest)),
+        Some(Until::Time(_)) | None if follows => None,
+        Some(Until::Time(_)) | None => Some(latest),
     }
 }
 
@@ -119,15 +152,27 @@ pub(crate) fn is_in_period(time: i64, since: Option<i64>, before: Option<i64>) -
 
 /// A hint for the first bound whose time seems to be in the wrong unit.
 pub(crate) fn unit_hint(from: Option<From>, until: Option<Until>) -> Option<String> {
-    let begin = if let Some(From::Time(when)) = from { Some(when) } else { None };
-    let end = if let Some(Until::Time(when)) = until { Some(when) } else { None };
-    begin.into_iter().chain(end).find_map(When::unit_hint)
+    if let Some(From::Time(when)) = from
+        && let Some(hint) = when.unit_hint()
+    {
+        return Some(hint);
+    }
+    match until {
+        Some(Until::Time(when)) => when.unit_hint(),
+        Some(Until::Offset(_)) | None => None,
+    }
 }
 
 /// A hint for an offset beyond a partition's end that may have been meant as a time.
 pub(crate) fn offset_hint(offset: i64) -> Option<String> {
-    let in_ms = [offset.saturating_mul(1_000), offset];
-    let ms = in_ms.into_iter().find(|ms| SECONDS.contains(&(ms / 1_000)))?;
+    // The number may be a plausible time in seconds or in milliseconds.
+    let ms = if SECONDS.contains(&offset) {
+        offset * 1_000
+    } else if SECONDS.contains(&(offset / 1_000)) {
+        offset
+    } else {
+        return None;
+    };
     Some(format!("a bare number is an offset; for the time {} write @{ms}", utc(ms)))
 }
 
@@ -140,7 +185,7 @@ mod tests {
         assert_eq!(in_range(5, 0, 5, 9).expect("the first"), 5);
         assert_eq!(in_range(9, 0, 5, 9).expect("the end"), 9);
         for offset in [4, 10] {
-            let error = in_range(offset, 3, 5, 9).expect_err("outside");
+            let error = in_range(offset, 3, 5, 9).expect_err("outside").to_string();
             assert!(error.contains("partition 3 has 5 to 9"), "{error}");
         }
     }
@@ -175,7 +220,7 @@ mod tests {
         assert_eq!(parse("42").expect("fine"), Until::Offset(42));
         assert_eq!(parse("now").expect("fine"), Until::Time(When::Ago(0)));
         for bad in ["latest", "-1", ""] {
-            assert!(parse(bad).expect_err(bad).contains("no place to stop"));
+            assert!(parse(bad).expect_err(bad).to_string().contains("no place to stop"));
         }
     }
 }

@@ -20,27 +20,35 @@ pub(crate) struct Mark {
 /// The search for the last `count` records of one partition.
 pub(crate) struct Tail {
     count: usize,
+    /// The offsets before the ranges that were handed out so far.
     unread: Range<i64>,
+    /// The length of the next range.
     step: i64,
     /// The last records of the range that is being read.
-    earlier: VecDeque<Mark>,
-    /// The records after that range, in the order of offsets.
-    found: VecDeque<Mark>,
+    in_current_range: VecDeque<Mark>,
+    /// The records of the finished ranges, in the order of offsets. They follow the current range.
+    collected: VecDeque<Mark>,
 }
 
 impl Tail {
     pub(crate) fn new(offsets: Range<i64>, count: usize) -> Tail {
         let step = i64::try_from(count).unwrap_or(i64::MAX);
-        Tail { count, unread: offsets, step, earlier: VecDeque::new(), found: VecDeque::new() }
+        Tail {
+            count,
+            unread: offsets,
+            step,
+            in_current_range: VecDeque::new(),
+            collected: VecDeque::new(),
+        }
     }
 
     /// Ends the current range and returns the next one to read, or `None` if the search is over.
     pub(crate) fn step_back(&mut self) -> Option<Range<i64>> {
-        if !self.earlier.is_empty() {
-            self.earlier.append(&mut self.found);
-            self.found = std::mem::take(&mut self.earlier);
+        if !self.in_current_range.is_empty() {
+            self.in_current_range.append(&mut self.collected);
+            self.collected = std::mem::take(&mut self.in_current_range);
         }
-        if self.count <= self.found.len() || self.unread.is_empty() {
+        if self.count <= self.collected.len() || self.unread.is_empty() {
             return None;
         }
         let Range { start, end } = self.unread;
@@ -49,30 +57,39 @@ impl Tail {
         Some(self.unread.end..end)
     }
 
-    /// Adds the current range's next record. Returns `false` if it has replaced an older one.
+    /// Adds the current range's next record. Returns whether the number of kept records has grown.
+    /// Otherwise the record has replaced an older one.
     pub(crate) fn push(&mut self, mark: Mark) -> bool {
-        self.earlier.push_back(mark);
-        let has_room = self.earlier.len() + self.found.len() <= self.count;
+        self.in_current_range.push_back(mark);
+        let has_room = self.in_current_range.len() + self.collected.len() <= self.count;
         if !has_room {
-            self.earlier.pop_front();
+            self.in_current_range.pop_front();
         }
         has_room
     }
 }
 
-/// The offset at which each partition's share of the last `count` records begins, if it has one.
-/// All searches must be over.
+/// Returns for each partition the offset of its first record among the last `count` records, or
+/// `None` if it has none of them. All searches must be over.
 pub(crate) fn begins(mut tails: Vec<Tail>, count: usize) -> Vec<Option<i64>> {
-    let mut begins = vec![None; tails.len()];
-    // Partitions have no common order, so the one whose last record is the newest gives it up.
-    let last_of = |(at, tail): (usize, &mut Tail)| Some((tail.found.pop_back()?, at));
-    let mut newest: BinaryHeap<_> = tails.iter_mut().enumerate().filter_map(last_of).collect();
-    for _ in 0..count {
-        let Some((mark, at)) = newest.pop() else { break };
-        begins[at] = Some(mark.offset);
-        newest.extend(tails[at].found.pop_back().map(|mark| (mark, at)));
+    // Partitions have no common order, so their records are merged backwards by timestamp. The heap
+    // holds each partition's last record that has not been taken yet.
+    let mut candidates = BinaryHeap::new();
+    for (index, tail) in tails.iter_mut().enumerate() {
+        if let Some(mark) = tail.collected.pop_back() {
+            candidates.push((mark, index));
+        }
     }
-    begins
+
+    let mut first_offsets = vec![None; tails.len()];
+    for _ in 0..count {
+        let Some((newest, index)) = candidates.pop() else { break };
+        first_offsets[index] = Some(newest.offset);
+        if let Some(previous) = tails[index].collected.pop_back() {
+            candidates.push((previous, index));
+        }
+    }
+    first_offsets
 }
 
 #[cfg(test)]
@@ -84,7 +101,7 @@ mod tests {
         let search = |records: &&[i64]| {
             let mut tail = Tail::new(0..100, count);
             while let Some(range) = tail.step_back() {
-                for &offset in records.iter().filter(|it| range.contains(*it)) {
+                for &offset in records.iter().filter(|offset| range.contains(*offset)) {
                     tail.push(Mark { time: offset, offset });
                 }
             }

@@ -1,4 +1,4 @@
-//! How users ask for records: times and ranges as they write them, and a record as JSON.
+//! Parses the times and ranges by which users select records, and renders a record as JSON.
 //!
 //! `consume`, the REST port and the offline tools share this module. It is not a stable interface.
 

@@ -7,7 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use crate::format::record::RecordView;
 
-/// A record and where it stands.
+/// A record with its topic, partition and offset.
 #[derive(Clone, Copy, Debug)]
 pub struct Located<'a> {
     /// The topic's name.
@@ -23,29 +23,32 @@ pub struct Located<'a> {
 /// Writes the record and a line break.
 ///
 /// # Errors
-/// What writing fails with.
-pub fn write_line(out: &mut impl Write, one: &Located<'_>) -> io::Result<()> {
+/// Writing to `out` has failed.
+pub fn write_line(out: &mut impl Write, located: &Located<'_>) -> io::Result<()> {
     out.write_all(b"{\"headers\":[")?;
-    for (at, (name, value)) in one.record.headers.enumerate() {
-        out.write_all(if at == 0 { &b"{\"name\":"[..] } else { &b",{\"name\":"[..] })?;
+    for (index, (name, value)) in located.record.headers.enumerate() {
+        if 0 < index {
+            out.write_all(b",")?;
+        }
+        out.write_all(b"{\"name\":")?;
         write_bytes(out, Some(name))?;
         out.write_all(b",\"value\":")?;
         write_bytes(out, value)?;
         out.write_all(b"}")?;
     }
     out.write_all(b"],\"key\":")?;
-    write_bytes(out, one.record.key)?;
-    let offset = one.offset;
-    let partition = one.partition;
-    let time = one.record.timestamp.0;
+    write_bytes(out, located.record.key)?;
+    let offset = located.offset;
+    let partition = located.partition;
+    let time = located.record.timestamp.0;
     write!(out, ",\"offset\":{offset},\"partition\":{partition},\"timestamp\":{time},\"topic\":")?;
-    serde_json::to_writer(&mut *out, one.topic)?;
+    serde_json::to_writer(&mut *out, located.topic)?;
     out.write_all(b",\"value\":")?;
-    write_bytes(out, one.record.value)?;
+    write_bytes(out, located.record.value)?;
     out.write_all(b"}\n")
 }
 
-/// Text as it is; what isn't text as an object with its base64.
+/// Writes UTF-8 as a JSON string, and other bytes as `{"base64":"..."}`.
 fn write_bytes(out: &mut impl Write, bytes: Option<&[u8]>) -> io::Result<()> {
     let Some(bytes) = bytes else { return out.write_all(b"null") };
     match std::str::from_utf8(bytes) {
@@ -72,9 +75,9 @@ mod tests {
         let batch = builder.build();
         let mut records = RecordsIter::new(batch.header(), batch.payload());
         let record = records.next().expect("one").expect("well-formed");
-        let one = Located { topic: "t", partition: 3, offset: 42, record };
+        let located = Located { topic: "t", partition: 3, offset: 42, record };
         let mut line = Vec::new();
-        write_line(&mut line, &one).expect("memory takes it");
+        write_line(&mut line, &located).expect("memory takes it");
         let json: Value = serde_json::from_slice(&line).expect("JSON");
         let expected = json!({
             "topic": "t", "partition": 3, "offset": 42, "timestamp": 5,

@@ -22,9 +22,10 @@ pub(super) struct Activity(Arc<Mutex<State>>);
 
 pub(super) struct State {
     phase: Phase,
+    /// The time at which the phase began, or at which a blocked write last went through.
     since: Instant,
     /// The time since which writes to the socket have been blocked.
-    blocked: Option<Instant>,
+    write_blocked_since: Option<Instant>,
     /// Whether the last request's body has not been read to its end.
     pub has_unread_body: bool,
     /// Whether the next flush checks if the client has disconnected. An idle stream sets this.
@@ -43,10 +44,13 @@ pub(super) enum Phase {
 
 impl Activity {
     pub fn begin() -> Activity {
-        let phase = Phase::Head;
-        let since = Instant::now();
-        let state =
-            State { phase, since, blocked: None, has_unread_body: false, wants_probe: false };
+        let state = State {
+            phase: Phase::Head,
+            since: Instant::now(),
+            write_blocked_since: None,
+            has_unread_body: false,
+            wants_probe: false,
+        };
         Activity(Arc::new(Mutex::new(state)))
     }
 
@@ -63,20 +67,22 @@ impl State {
 
     /// Names the event that the connection waits for, if the wait has timed out.
     pub fn overdue(&self, limits: &Limits) -> Option<&'static str> {
-        let (since, limit, what) = match (self.blocked, self.phase) {
-            (Some(since), _) => (since, limits.send_timeout, "the client to read"),
-            (None, Phase::Head) => {
-                (self.since, HEAD_TIME_MAX.min(limits.receive_timeout), "a request's head")
-            }
-            (None, Phase::Idle) => (self.since, limits.idle_timeout, "the next request"),
-            (None, Phase::Busy) => return None,
+        if let Some(blocked_since) = self.write_blocked_since {
+            let has_timed_out = limits.send_timeout < blocked_since.elapsed();
+            return has_timed_out.then_some("the client to read");
+        }
+        let (timeout, event) = match self.phase {
+            Phase::Head => (HEAD_TIME_MAX.min(limits.receive_timeout), "a request's head"),
+            Phase::Idle => (limits.idle_timeout, "the next request"),
+            Phase::Busy => return None,
         };
-        (limit < since.elapsed()).then_some(what)
+        (timeout < self.since.elapsed()).then_some(event)
     }
 
     /// The time since which the connection could be closed without losing a response.
     pub fn idle_since(&self) -> Option<Instant> {
-        (self.phase != Phase::Busy && self.blocked.is_none()).then_some(self.since)
+        let is_idle = self.phase != Phase::Busy && self.write_blocked_since.is_none();
+        is_idle.then_some(self.since)
     }
 }
 
@@ -104,11 +110,13 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    fn note_sent<T>(&self, outcome: Poll<T>) -> Poll<T> {
+    /// Records whether a write is blocked, and passes its outcome on.
+    fn record_write<T>(&self, outcome: Poll<T>) -> Poll<T> {
         let mut state = self.activity.state();
         if outcome.is_pending() {
-            state.blocked.get_or_insert_with(Instant::now);
-        } else if state.blocked.take().is_some() {
+            state.write_blocked_since.get_or_insert_with(Instant::now);
+        } else if state.write_blocked_since.is_some() {
+            state.write_blocked_since = None;
             state.since = Instant::now();
         }
         outcome
@@ -117,9 +125,10 @@ impl Watched {
     /// Whether the client has shut down its side of the socket. hyper is told to ignore that, since
     /// a client such as `printf ... | nc` still waits for its response. Without this check, a
     /// stream that has no records to send would never notice a disconnect.
-    fn has_reader_left(&self) -> bool {
-        let mut watched = [PollFd::new(self.stream.socket(), PollFlags::RDHUP)];
-        poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready != 0)
+    fn has_client_hung_up(&self) -> bool {
+        let mut poll_fds = [PollFd::new(self.stream.socket(), PollFlags::RDHUP)];
+        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+        poll(&mut poll_fds, Some(&no_wait)).is_ok_and(|ready_count| ready_count != 0)
     }
 }
 
@@ -129,10 +138,12 @@ impl AsyncRead for Watched {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let has_new_bytes = filled_before < buffer.filled().len();
+
         let mut state = self.activity.state();
-        if before < buffer.filled().len() && state.phase == Phase::Idle {
+        if has_new_bytes && state.phase == Phase::Idle {
             state.enter(Phase::Head);
         }
         outcome
@@ -146,7 +157,7 @@ impl AsyncWrite for Watched {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.note_sent(outcome)
+        self.record_write(outcome)
     }
 
     fn poll_write_vectored(
@@ -155,7 +166,7 @@ impl AsyncWrite for Watched {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.note_sent(outcome)
+        self.record_write(outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -165,14 +176,14 @@ impl AsyncWrite for Watched {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let wants_probe = std::mem::take(&mut self.activity.state().wants_probe);
         let outcome = Pin::new(&mut self.stream).poll_flush(context);
-        if wants_probe && outcome.is_ready() && self.has_reader_left() {
+        if wants_probe && outcome.is_ready() && self.has_client_hung_up() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        self.note_sent(outcome)
+        self.record_write(outcome)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.stream).poll_shutdown(context);
-        self.note_sent(outcome)
+        self.record_write(outcome)
     }
 }

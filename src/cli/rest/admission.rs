@@ -29,9 +29,9 @@ pub(super) struct Peer {
     pub router: Router,
     pub address: SocketAddr,
     pub activity: Activity,
-    /// The connection's login, used unless requests need credentials; or the error with which all
-    /// its requests are refused.
-    pub identity: Result<Arc<Login>, RestError>,
+    /// The connection's login, which applies unless each request needs credentials. If this is an
+    /// error, all requests of the connection are refused with that error.
+    pub login: Result<Arc<Login>, RestError>,
 }
 
 /// A guard that counts one request as in progress.
@@ -50,88 +50,121 @@ impl Drop for InProgress<'_> {
     }
 }
 
+/// A response before the common headers are added.
+struct Routed {
+    response: Response<Body>,
+    /// The request's sender, or `None` if no route has handled the request or an error followed.
+    caller: Option<Caller>,
+}
+
+impl Routed {
+    fn without_caller(response: Response<Body>) -> Routed {
+        Routed { response, caller: None }
+    }
+}
+
 impl Peer {
+    /// Handles one request of the connection.
     pub async fn respond(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let Shared { browsers, logins, traffic, in_progress, .. } = &*self.gateway.shared;
-        // Before the stage is read, so that a stop either sees the request or has refused it.
+        // The request is counted before the server's phase is read. So a shutdown either waits for
+        // the request, or the request sees the shutdown and is refused.
         let _in_progress = InProgress::begin(in_progress);
         self.activity.state().enter(Phase::Busy);
+
         let (parts, body) = request.into_parts();
         let body = Body::new(RequestBody::new(body, self.activity.clone(), traffic.clone()));
         let origin = parts.headers.get(header::ORIGIN).cloned();
         let challenge_header = page::challenge_header(&parts.headers);
         let method = parts.method.clone();
         let uri = parts.uri.clone();
-        let (mut response, caller) =
-            self.route(parts, body).await.unwrap_or_else(|error| (error.into_response(), None));
+        let Routed { mut response, caller } = match self.route(parts, body).await {
+            Ok(routed) => routed,
+            Err(error) => Routed::without_caller(error.into_response()),
+        };
+
         let status = response.status();
-        let headers = response.headers_mut();
         traffic.count_request(status.as_u16());
         logger::debug!(peer = %self.address, %method, path = uri.path(), %status, "REST request");
-        browsers.mark(origin, headers);
+
+        let headers = response.headers_mut();
+        browsers.add_response_headers(origin, headers);
         if status == StatusCode::UNAUTHORIZED {
             for challenge in logins.challenges() {
                 headers.append(&challenge_header, challenge);
             }
         }
-        // The rest of a body would be taken for the next request.
-        if self.activity.state().has_unread_body || self.identity.is_err() {
+        // The unread rest of a body would be mistaken for the next request.
+        if self.activity.state().has_unread_body || self.login.is_err() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response.map(|body| ResponseBody::new(body, caller, self.activity.clone(), traffic.clone()))
     }
 
-    async fn route(
-        &self,
-        mut parts: Parts,
-        body: Body,
-    ) -> Result<(Response<Body>, Option<Caller>), RestError> {
+    /// Checks a request, and passes it to its route's handler.
+    async fn route(&self, mut parts: Parts, body: Body) -> Result<Routed, RestError> {
         let Shared { broker, browsers, logins, .. } = &*self.gateway.shared;
         protocol::check(&parts)?;
-        browsers.check(&parts).inspect_err(|why| {
-            logins.complain(|| format!("{}: refused at the REST port: {why}", self.address));
-        })?;
-        if let Some(response) = browser::preflight(&parts).or_else(|| page::file(&parts)) {
-            return Ok((response, None));
+        if let Err(why) = browsers.check(&parts) {
+            logins
+                .warn_rate_limited(|| format!("{}: refused at the REST port: {why}", self.address));
+            return Err(why);
         }
+
+        // CORS preflights and the files of the record browser need no login.
+        if let Some(response) = browser::preflight(&parts).or_else(|| page::file(&parts)) {
+            return Ok(Routed::without_caller(response));
+        }
+
         if let Some(uri) = without_final_slash(&parts.uri) {
             parts.uri = uri;
         }
         let caller = match self.admit(&parts).await {
             Ok(caller) => caller,
             Err(error) => {
-                let event = read::put_off(&parts.headers, &error).filter(|_| fetches(&parts));
-                return event.map(|it| (it, None)).ok_or(error);
+                if reads_records(&parts)
+                    && let Some(response) = read::error_as_event(&parts.headers, &error)
+                {
+                    return Ok(Routed::without_caller(response));
+                }
+                return Err(error);
             }
         };
+
         parts.extensions.insert(caller.clone());
         let routes = TowerToHyperService::new(self.router.clone());
         let Ok(response) = routes.call(Request::from_parts(parts, body)).await;
-        // A long poll may bring records from after the end of its login.
-        if caller.fetches {
+        // A long poll may return records that were written after the login had become invalid.
+        if caller.reads_records {
             caller.login.check(broker)?;
         }
-        Ok((response, Some(caller)))
+        Ok(Routed { response, caller: Some(caller) })
     }
 
+    /// Authenticates a request, and delays a write that is over its quota.
     async fn admit(&self, request: &Parts) -> Result<Caller, RestError> {
         let shared = &self.gateway.shared;
-        let mut login = self.identity.clone()?;
-        let stage = *shared.stage.borrow();
-        match stage {
+        let mut login = self.login.clone()?;
+        let server_phase = *shared.server_phase.borrow();
+        match server_phase {
             ServerPhase::Starting => return Err(RestError::unavailable("the server is starting")),
             ServerPhase::Stopping => return Err(RestError::unavailable("the server is stopping")),
             ServerPhase::Serving => {}
         }
-        if shared.logins.are_demanded() {
-            login = shared.logins.prove(&request.headers, self.address).await?;
+        if shared.logins.are_required() {
+            login = shared.logins.authenticate(&request.headers, self.address).await?;
         }
-        let fetches = fetches(request);
-        let to_brokers = shared.to_brokers.as_ref();
-        let identity =
-            to_brokers.and_then(|it| shared.logins.identity(&login, &request.headers, it));
-        let caller =
-            Caller { shared: shared.clone(), login, identity, peer: self.address, fetches };
+        let identity = match &shared.to_brokers {
+            Some(tls) => shared.logins.identity(&login, &request.headers, tls),
+            None => None,
+        };
+        let caller = Caller {
+            shared: shared.clone(),
+            login,
+            identity,
+            peer: self.address,
+            reads_records: reads_records(request),
+        };
         if !request.method.is_safe() {
             caller.await_quota().await?;
         }
@@ -142,11 +175,14 @@ impl Peer {
 /// Strips a trailing slash from the path, as Confluent's proxy does. A redirect would not work,
 /// because log shippers follow none.
 fn without_final_slash(uri: &Uri) -> Option<Uri> {
-    let path = uri.path().strip_suffix('/').filter(|it| !it.is_empty())?;
-    let query = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let path = uri.path().strip_suffix('/')?;
+    if path.is_empty() {
+        return None;
+    }
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     format!("{path}{query}").parse().ok()
 }
 
-fn fetches(request: &Parts) -> bool {
+fn reads_records(request: &Parts) -> bool {
     request.method.is_safe() && request.uri.path().ends_with("/records")
 }

@@ -20,6 +20,7 @@ use crate::units::u64_of;
 /// The interval at which an idle stream checks that its login is valid and its client connected.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
+/// A request body. It records in the connection's [`Activity`] whether it was read to its end.
 pub(super) struct RequestBody {
     body: Incoming,
     activity: Activity,
@@ -82,9 +83,13 @@ impl ResponseBody {
         activity: Activity,
         traffic: Arc<RestTraffic>,
     ) -> ResponseBody {
-        let caller = caller.filter(|_| body.size_hint().exact().is_none());
-        let stream =
-            caller.map(|caller| StreamCheck { caller, timer: Box::pin(sleep(CHECK_EVERY)) });
+        let is_streamed = body.size_hint().exact().is_none();
+        let stream = match caller {
+            Some(caller) if is_streamed => {
+                Some(StreamCheck { caller, timer: Box::pin(sleep(CHECK_EVERY)) })
+            }
+            _ => None,
+        };
         ResponseBody { body, activity, traffic, stream }
     }
 }
@@ -100,14 +105,15 @@ impl HttpBody for ResponseBody {
         let ResponseBody { body, activity, traffic, stream } = self.get_mut();
         let polled = Pin::new(body).poll_frame(context);
         if let Some(StreamCheck { caller, timer }) = stream {
-            // An error cuts the response short; a regular end would pass for the end of the
-            // records.
-            if let Err(ended) = caller.login.check(&caller.shared.broker) {
-                return Poll::Ready(Some(Err(axum::Error::new(ended))));
+            // An error cuts the response short. After a regular end, the client would believe that
+            // it has all records.
+            if let Err(error) = caller.login.check(&caller.shared.broker) {
+                return Poll::Ready(Some(Err(axum::Error::new(error))));
             }
             if polled.is_ready() {
                 timer.as_mut().reset(Instant::now() + CHECK_EVERY);
             }
+            // After a reset the timer is polled again, so that it wakes this task.
             while timer.as_mut().poll(context).is_ready() {
                 activity.state().wants_probe = true;
                 timer.as_mut().reset(Instant::now() + CHECK_EVERY);
@@ -135,6 +141,6 @@ impl Drop for ResponseBody {
 }
 
 fn bytes_of<E>(frame: &Option<Result<Frame<Bytes>, E>>) -> u64 {
-    let data = frame.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
-    u64_of(data.map_or(0, Bytes::len))
+    let Some(Ok(frame)) = frame else { return 0 };
+    u64_of(frame.data_ref().map_or(0, Bytes::len))
 }

@@ -42,10 +42,10 @@ impl Reservation {
     /// # Errors
     /// 413 if it would not.
     pub fn check(&self, bytes: usize) -> Result<(), RestError> {
-        let most = self.own_bytes_max();
-        if most < bytes {
+        let limit = self.own_bytes_max();
+        if limit < bytes {
             return Err(RestError::too_large(format!(
-                "the request needs more than {most} bytes of memory ({SETTING}); send less at once"
+                "the request needs more than {limit} bytes of memory ({SETTING}); send less at once"
             )));
         }
         Ok(())
@@ -57,13 +57,14 @@ impl Reservation {
     /// 503 if other requests leave no room; 413 if this reservation alone would exceed the limit.
     pub fn grow(&mut self, bytes: usize) -> Result<(), RestError> {
         self.check(self.bytes.saturating_add(bytes))?;
-        if self.readers.as_ref().is_none_or(|it| take(it, bytes, self.own_bytes_max())) {
-            if take(&self.traffic.in_flight_bytes, bytes, self.bytes_max) {
+        if self.try_count_as_reader(bytes) {
+            if try_add(&self.traffic.in_flight_bytes, bytes, self.bytes_max) {
                 self.bytes += bytes;
                 return Ok(());
             }
             self.uncount_as_reader(bytes);
         }
+
         self.traffic.memory_refusals.fetch_add(1, Ordering::Relaxed);
         Err(RestError::unavailable(format!(
             "other requests hold the {} bytes that may be in flight ({SETTING}); try again",
@@ -92,7 +93,18 @@ impl Reservation {
     /// The limit for this reservation: the whole budget for a writer, and a part of it for a
     /// reader.
     fn own_bytes_max(&self) -> usize {
-        self.bytes_max - self.readers.as_ref().map_or(0, |_| self.bytes_max / WRITING_PARTS)
+        let is_reader = self.readers.is_some();
+        let kept_for_writers = if is_reader { self.bytes_max / WRITING_PARTS } else { 0 };
+        self.bytes_max - kept_for_writers
+    }
+
+    /// Adds `bytes` to the total of all readers, or returns `false` if that would exceed their part
+    /// of the budget. For a writer this does nothing and returns `true`.
+    fn try_count_as_reader(&self, bytes: usize) -> bool {
+        match &self.readers {
+            Some(readers) => try_add(readers, bytes, self.own_bytes_max()),
+            None => true,
+        }
     }
 
     fn uncount_as_reader(&self, bytes: usize) {
@@ -108,13 +120,14 @@ impl Drop for Reservation {
     }
 }
 
-/// Adds `bytes` to the counter, or returns `false` if the sum would exceed `most`.
-fn take(count: &AtomicUsize, bytes: usize, most: usize) -> bool {
-    let mut before = count.load(Ordering::Relaxed);
-    while before + bytes <= most {
-        match count.compare_exchange(before, before + bytes, Ordering::Relaxed, Ordering::Relaxed) {
+/// Adds `bytes` to the counter, or returns `false` if the sum would exceed `limit`.
+fn try_add(counter: &AtomicUsize, bytes: usize, limit: usize) -> bool {
+    let mut current = counter.load(Ordering::Relaxed);
+    while current + bytes <= limit {
+        let sum = current + bytes;
+        match counter.compare_exchange(current, sum, Ordering::Relaxed, Ordering::Relaxed) {
             Ok(_) => return true,
-            Err(now) => before = now,
+            Err(actual) => current = actual,
         }
     }
     false

@@ -40,7 +40,14 @@ pub struct Caller {
     pub(super) identity: Option<Identity>,
     pub(super) peer: SocketAddr,
     /// Whether the request reads records.
-    pub(super) fetches: bool,
+    pub(super) reads_records: bool,
+}
+
+/// The effect of a client's metadata request on a topic that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MissingTopics {
+    Report,
+    Create,
 }
 
 impl Caller {
@@ -50,7 +57,7 @@ impl Caller {
     /// # Errors
     /// 401 if the login is no longer valid; 503 if a connection limit is reached.
     pub async fn client(&self) -> Result<Client, RestError> {
-        self.connect(false).await
+        self.connect(MissingTopics::Report).await
     }
 
     /// Returns a Kafka client whose metadata requests create missing topics, if the broker allows
@@ -59,7 +66,7 @@ impl Caller {
     /// # Errors
     /// As [`Caller::client`].
     pub async fn creating_client(&self) -> Result<Client, RestError> {
-        self.connect(true).await
+        self.connect(MissingTopics::Create).await
     }
 
     /// Asks the broker whether the caller may write to a topic, and which records the topic
@@ -72,7 +79,7 @@ impl Caller {
 
     /// Fails if the port can't log in at other brokers as this caller. Local partitions are refused
     /// too, or the response would change with every leader election.
-    pub(super) fn check_reach(&self) -> Result<(), RestError> {
+    pub(super) fn check_cluster_login(&self) -> Result<(), RestError> {
         if self.shared.to_brokers.is_some() && self.identity.is_none() {
             return Err(RestError::forbidden(format!(
                 "{} has logged in by a client certificate, which this port can't show to other \
@@ -88,10 +95,12 @@ impl Caller {
         let principal = self.login.principal.clone();
         let peer = self.peer.ip();
         let may_read = self.shared.broker.may_read(topic.to_owned(), principal, peer).await;
-        if may_read.ok_or_else(|| RestError::unavailable("the server is stopping"))? {
+        let may_read = may_read.ok_or_else(|| RestError::unavailable("the server is stopping"))?;
+        if may_read {
             return Ok(());
         }
-        // The broker logs and counts the denial as it does for a Kafka client.
+
+        // An empty Fetch makes the broker log and count the denial, as it does for a Kafka client.
         let from = FetchFrom { topic: topic.to_owned(), partition: -1, offset: 0, bytes_max: 0 };
         let link = client.any_connection().await?;
         let limits = FetchLimits { wait_max_ms: 0, ..FetchLimits::default() };
@@ -100,27 +109,31 @@ impl Caller {
         Err(RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}")))
     }
 
-    /// Waits until the caller's producer quota no longer throttles. Muting a link, as the Kafka
-    /// port does, would stop a request between two of its batches and leave other links free.
+    /// Waits until the caller's producer quota no longer throttles. The Kafka port mutes the
+    /// connection instead. Here that would stop a request between two of its batches, and leave
+    /// the caller's other links (see [`super::links`]) unthrottled.
     pub(super) async fn await_quota(&self) -> Result<(), RestError> {
-        let mut left = QUOTA_WAIT_MAX;
+        let mut time_left = QUOTA_WAIT_MAX;
         loop {
             let wait = self.shared.broker.producer_wait(&self.login.principal, CLIENT_ID);
             if wait.is_zero() {
                 return Ok(());
             }
-            left = left.checked_sub(wait).ok_or_else(|| {
+            if time_left < wait {
                 let ms = wait.as_millis();
                 let message = format!("over the quota producer_byte_rate; try again in {ms} ms");
-                RestError::unavailable(message).retry_after(wait)
-            })?;
+                return Err(RestError::unavailable(message).retry_after(wait));
+            }
+            time_left -= wait;
             tokio::time::sleep(wait).await;
         }
     }
 
-    async fn connect(&self, auto_create: bool) -> Result<Client, RestError> {
+    async fn connect(&self, missing_topics: MissingTopics) -> Result<Client, RestError> {
         self.login.check(&self.shared.broker)?;
-        let link = self.link().await?;
+        let link = self.local_link().await?;
+
+        // In a cluster the client calls this function when it needs a connection to a leader.
         let connect = self.identity.clone().map(|identity| {
             let caller = self.clone();
             let link = link.clone();
@@ -131,32 +144,34 @@ impl Caller {
         let options = ClientOptions {
             timeout: CALL_TIMEOUT,
             retry_pause: RETRY_PAUSE,
-            auto_create,
+            auto_create: missing_topics == MissingTopics::Create,
             ..Default::default()
         };
         Ok(Client::over(link, connect, options))
     }
 
-    async fn link(&self) -> Result<Connection, RestError> {
+    /// Returns a link to the broker in this process.
+    async fn local_link(&self) -> Result<Connection, RestError> {
         let principal = self.login.principal.clone();
-        self.shared.links.take(&self.shared.broker, principal, self.peer, self.fetches).await
+        self.shared.links.take(&self.shared.broker, principal, self.peer, self.reads_records).await
     }
 
-    /// Returns a link to the leader at `address`. `first` is the link for metadata requests.
+    /// Returns a link to the leader at `address`. `metadata_link` leads to this broker.
     async fn link_to(
         self,
         address: String,
         identity: Identity,
-        first: Connection,
+        metadata_link: Connection,
     ) -> Result<Connection, ClientError> {
         if address != self.shared.broker.address() {
-            return self.shared.links.take_remote(&address, &identity, self.fetches).await;
+            return self.shared.links.take_remote(&address, &identity, self.reads_records).await;
         }
-        if !self.fetches {
-            return Ok(first);
+        if !self.reads_records {
+            return Ok(metadata_link);
         }
-        // A fetch that waits here must not hold up the questions about other leaders' records.
-        let link = self.link().await;
+        // A fetch that waits at this broker gets a link of its own, so that it doesn't delay the
+        // metadata requests that are needed to read from other leaders.
+        let link = self.local_link().await;
         link.map_err(|why| ClientError::Connect { address, source: io::Error::other(why) })
     }
 }

@@ -34,47 +34,62 @@ const DRAIN_PIECE_BYTES: usize = 64 << 10;
 
 /// Performs the TLS handshake, if the port has TLS, and serves the connection until it closes.
 pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
-    // Without either it is only slower, or a reader whose host is gone is noticed later.
+    // Both options may fail without harm. Without the first, responses are slower. Without the
+    // second, a reader whose host is gone is noticed later.
     let _ = stream.set_nodelay(true);
     let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
     let shared = peer.gateway.shared.clone();
     let Shared { broker, logins, .. } = &*shared;
-    let Some((tls, policy)) = broker.tls() else { return converse(Box::new(stream), peer).await };
-    let mut first = [HANDSHAKE_RECORD];
-    if stream.peek(&mut first).await.is_ok() && first != [HANDSHAKE_RECORD] {
-        peer.identity = Err(RestError::bad_request("this port speaks TLS; use https://"));
-        return converse(Box::new(stream), peer).await;
+    let Some((tls, policy)) = broker.tls() else { return serve_http(Box::new(stream), peer).await };
+
+    // A client that sends plain HTTP gets an error message in plain HTTP.
+    let mut first_byte = [HANDSHAKE_RECORD];
+    if stream.peek(&mut first_byte).await.is_ok() && first_byte != [HANDSHAKE_RECORD] {
+        peer.login = Err(RestError::bad_request("this port speaks TLS; use https://"));
+        return serve_http(Box::new(stream), peer).await;
     }
+
     let why = match tls.accept(stream).await {
         Ok(None) => return,
-        // As on a SASL listener, the user counts and never the certificate.
-        Ok(Some(stream)) if logins.are_demanded() => {
-            return converse(Box::new(stream), peer).await;
+        // As on a SASL listener, the principal comes from the login and never from the certificate.
+        Ok(Some(stream)) if logins.are_required() => {
+            return serve_http(Box::new(stream), peer).await;
         }
-        Ok(Some(stream)) => match tls.principal(stream.get_ref().1) {
-            Ok(principal) => {
-                peer.identity = peer.identity.map(|_| Login::lasting(&principal));
-                return converse(Box::new(stream), peer).await;
+        Ok(Some(stream)) => {
+            let (_, session) = stream.get_ref();
+            match tls.principal(session) {
+                Ok(principal) => {
+                    if peer.login.is_ok() {
+                        peer.login = Ok(Login::lasting(&principal));
+                    }
+                    return serve_http(Box::new(stream), peer).await;
+                }
+                Err(why) => why,
             }
-            Err(why) => why,
-        },
+        }
         Err(why) => why,
     };
     policy.failed_handshakes.count();
-    logins.complain(|| format!("{}: TLS handshake failed at the REST port: {why}", peer.address));
+    logins.warn_rate_limited(|| {
+        format!("{}: TLS handshake failed at the REST port: {why}", peer.address)
+    });
 }
 
-async fn converse(stream: Box<dyn Transport>, peer: Peer) {
+/// Serves the connection's requests, and then discards any input that the client may still send.
+async fn serve_http(stream: Box<dyn Transport>, peer: Peer) {
     let peer = Arc::new(peer);
     let mut watched = Watched { stream, activity: peer.activity.clone() };
-    let outcome = exchange(&mut watched, peer.clone()).await;
+    let outcome = serve_requests(&mut watched, peer.clone()).await;
     if let Err(error) = &outcome {
         logger::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
     }
-    let has_unread_body = peer.activity.state().has_unread_body;
-    let first_silence_max = if outcome.map_or_else(|it| it.is_parse(), |()| has_unread_body) {
+    let may_have_unread_input = match outcome {
+        Ok(()) => peer.activity.state().has_unread_body,
+        Err(error) => error.is_parse(),
+    };
+    let first_silence_max = if may_have_unread_input {
         DRAIN_SILENCE_MAX
-    } else if *peer.gateway.shared.stage.borrow() == ServerPhase::Stopping {
+    } else if *peer.gateway.shared.server_phase.borrow() == ServerPhase::Stopping {
         STOP_SILENCE_MAX
     } else {
         return;
@@ -85,17 +100,17 @@ async fn converse(stream: Box<dyn Transport>, peer: Peer) {
 }
 
 /// Serves requests until either side closes. During shutdown the request in progress is the last.
-async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::Error> {
+async fn serve_requests(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::Error> {
     let stopping = peer.gateway.stopping();
-    // Whoever comes during the stop is told 503 instead of being closed without a word.
-    let is_late = *peer.gateway.shared.stage.borrow() == ServerPhase::Stopping;
+    // A client that connects during shutdown gets one response, a 503, before the close.
+    let is_late = *peer.gateway.shared.server_phase.borrow() == ServerPhase::Stopping;
     let service = service_fn(move |request| {
         let peer = peer.clone();
         async move { Ok::<_, Infallible>(peer.respond(request).await) }
     });
     let mut http = http1::Builder::new();
     http.max_buf_size(BUFFER_BYTES_MAX).max_header_size(REQUEST_HEAD_BYTES_MAX);
-    // The port keeps the times.
+    // The port enforces the timeouts itself; see `State::overdue`.
     http.header_read_timeout(None).half_close(true).keep_alive(!is_late);
     let mut connection = pin!(http.serve_connection(TokioIo::new(watched), service));
     tokio::select! {
@@ -110,7 +125,7 @@ async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::E
 /// Reads and discards input. Closing a socket with unread bytes resets the connection, and a client
 /// that is still sending would never see its last response.
 async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), mut silence_max: Duration) {
-    // It may have been shut down already.
+    // The error is ignored, since the stream may have been shut down already.
     let _ = stream.shutdown().await;
     let mut piece = vec![0; DRAIN_PIECE_BYTES];
     while let Ok(Ok(1..)) = timeout(silence_max, stream.read(&mut piece)).await {

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
-use super::place::{Place, find_topic};
+use super::place::{TopicPath, find_topic};
 use super::query::Query;
 use crate::broker::state::write_rules::WriteRules;
 use crate::units::usize_of;
@@ -25,8 +25,10 @@ pub(super) fn routes() -> Router<Gateway> {
 /// to related resources are left out, because the port lacks those routes.
 async fn clusters(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response, RestError> {
     Query::parse(uri.query(), &[])?;
-    let id = caller.client().await?.metadata(Some(&[])).await?.id.unwrap_or_default();
-    let host = headers.get(HOST).and_then(|it| it.to_str().ok());
+    let cluster = caller.client().await?.metadata(Some(&[])).await?;
+    let id = cluster.id.unwrap_or_default();
+
+    let host = headers.get(HOST).and_then(|value| value.to_str().ok());
     let origin = host.map(|host| format!("{}://{host}", caller.shared.browsers.scheme));
     let url = format!("{}/v3/clusters", origin.unwrap_or_default());
     let metadata =
@@ -41,14 +43,18 @@ async fn clusters(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Respon
 
 /// Responds to a shipper's health check, which carries the query of its writes. The check passes if
 /// the partition exists, or if a write would create it.
-async fn check_partition(caller: Caller, place: Place) -> Result<StatusCode, RestError> {
-    let partitions = match caller.write_rules(&place.topic).await {
+async fn check_partition(caller: Caller, path: TopicPath) -> Result<StatusCode, RestError> {
+    let partition_count = match caller.write_rules(&path.topic).await {
         WriteRules::Creatable(rules) => usize_of(u64::from(rules.partitions)),
-        _ => find_topic(&caller.client().await?, place.topic.as_str()).await?.partitions.len(),
+        _ => {
+            let client = caller.client().await?;
+            find_topic(&client, path.topic.as_str()).await?.partitions.len()
+        }
     };
-    let wanted = place.partition.expect("the route has it");
-    match usize::try_from(wanted).is_ok_and(|it| it < partitions) {
-        true => Ok(StatusCode::OK),
-        false => Err(RestError::new(StatusCode::NOT_FOUND, 40402, "there is no such partition")),
+    let partition = path.partition.expect("the route has it");
+    if usize::try_from(partition).is_ok_and(|index| index < partition_count) {
+        Ok(StatusCode::OK)
+    } else {
+        Err(RestError::new(StatusCode::NOT_FOUND, 40402, "there is no such partition"))
     }
 }

@@ -74,13 +74,15 @@ impl RestError {
 
     /// Attributes the error to a line of the body.
     #[must_use]
-    pub(super) fn at(self, line: u64) -> RestError {
+    pub(super) fn at_line(self, line: u64) -> RestError {
         RestError { message: format!("line {line}: {}", self.message), line: Some(line), ..self }
     }
 
-    /// The line that [`RestError::at`] has named, and the message without it.
+    /// Returns the line that [`RestError::at_line`] has set, and the message without `line N: `.
     pub(super) fn line_and_cause(&self) -> Option<(u64, &str)> {
-        Some((self.line?, self.message.split_once(": ")?.1))
+        let line = self.line?;
+        let (_, cause) = self.message.split_once(": ")?;
+        Some((line, cause))
     }
 
     /// Sets the time that the client should wait before it retries.
@@ -96,8 +98,9 @@ impl IntoResponse for RestError {
         let kind = [(header::CONTENT_TYPE, "application/json")];
         let mut response = (self.status, kind, format!("{body}\n")).into_response();
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            let seconds =
-                self.retry_after.as_secs() + u64::from(self.retry_after.subsec_nanos() != 0);
+            // The header has whole seconds, so the time is rounded up.
+            let has_fraction = self.retry_after.subsec_nanos() != 0;
+            let seconds = self.retry_after.as_secs() + u64::from(has_fraction);
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         response
@@ -126,11 +129,12 @@ impl From<ClientError> for RestError {
                 | ErrorCode::InvalidTimestamp
                 | ErrorCode::InvalidRequest,
             ) => RestError::bad_request(message),
-            // A topic can't be created as long as the server has all the partitions it may have.
+            // No topic can be created while the server is at its limit of partitions.
             Some(ErrorCode::BrokerNotAvailable | ErrorCode::PolicyViolation) => {
                 RestError::unavailable(message)
             }
-            // This broker has taken the login, so another lags or is set up otherwise.
+            // This broker has accepted the credentials. So the broker that refuses them lags
+            // behind, or is configured differently.
             Some(
                 ErrorCode::SaslAuthenticationFailed
                 | ErrorCode::UnsupportedSaslMechanism

@@ -30,7 +30,7 @@ const RECEIVING_PARTS: usize = 16;
 /// The time after the start of a shutdown within which a write may still begin to store records.
 const STOP_RECEIVE_MAX: Duration = Duration::from_secs(2);
 
-/// The stage of the server's lifecycle.
+/// The phase of the server's lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ServerPhase {
     Starting,
@@ -46,6 +46,7 @@ pub struct Gateway {
     pub(super) shared: Arc<Shared>,
 }
 
+/// The part of the [`Gateway`] that its clones share.
 pub(super) struct Shared {
     pub broker: InProcess,
     /// The TLS settings for other brokers, without credentials; `None` in standalone mode.
@@ -55,13 +56,15 @@ pub(super) struct Shared {
     pub links: Links,
     pub producers: Producers,
     pub traffic: Arc<RestTraffic>,
-    pub stage: watch::Receiver<ServerPhase>,
+    pub server_phase: watch::Receiver<ServerPhase>,
     /// The time at which the port noticed the shutdown.
     stop_began: OnceLock<Instant>,
     /// The number of requests that have no response yet, and so may need the broker.
     pub in_progress: Arc<AtomicUsize>,
-    threads: Arc<Semaphore>,
-    followers: Arc<Semaphore>,
+    /// One permit for each thread that may run [`Gateway::compute`].
+    compute_permits: Arc<Semaphore>,
+    /// One permit for each stream that may run with `follow=true`.
+    follower_permits: Arc<Semaphore>,
     /// The bytes of the memory budget that readers have reserved.
     readers_bytes: Arc<AtomicUsize>,
 }
@@ -70,7 +73,7 @@ impl Gateway {
     pub(super) fn new(
         broker: InProcess,
         to_brokers: Option<Security>,
-        stage: watch::Receiver<ServerPhase>,
+        server_phase: watch::Receiver<ServerPhase>,
     ) -> Gateway {
         let config = broker.config().rest.clone();
         let browsers = Browsers {
@@ -79,19 +82,18 @@ impl Gateway {
             scheme: if broker.tls().is_some() { "https" } else { "http" },
         };
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let followers_max = config.limits.followers_max.min(Semaphore::MAX_PERMITS);
         let shared = Shared {
             browsers,
             logins: Logins::new(broker.clone()),
             links: Links::new(config.limits.in_flight_bytes_max / RECEIVING_PARTS),
             producers: Producers::default(),
             traffic: broker.traffic(),
-            stage,
+            server_phase,
             stop_began: OnceLock::new(),
             in_progress: Arc::default(),
-            threads: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
-            followers: Arc::new(Semaphore::new(
-                config.limits.followers_max.min(Semaphore::MAX_PERMITS),
-            )),
+            compute_permits: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
+            follower_permits: Arc::new(Semaphore::new(followers_max)),
             readers_bytes: Arc::default(),
             to_brokers,
             broker,
@@ -104,6 +106,7 @@ impl Gateway {
         self.shared.to_brokers.is_some()
     }
 
+    /// Whether tiered storage is configured.
     pub(super) fn has_bucket(&self) -> bool {
         self.shared.broker.config().remote().is_some()
     }
@@ -122,7 +125,8 @@ impl Gateway {
         let readers = self.shared.readers_bytes.clone();
         let mut reservation =
             Reservation::empty(traffic, Some(readers), self.limits.in_flight_bytes_max);
-        reservation.grow(bytes).map(|()| reservation)
+        reservation.grow(bytes)?;
+        Ok(reservation)
     }
 
     /// Whether more than half of the memory budget is reserved.
@@ -133,19 +137,19 @@ impl Gateway {
 
     /// Takes one of the permits that limit the number of streams with `follow=true`.
     pub(super) fn admit_follower(&self) -> Result<OwnedSemaphorePermit, RestError> {
-        self.shared.followers.clone().try_acquire_owned().map_err(|_| {
-            let most = self.limits.followers_max;
-            let text = format!("{most} streams follow already (uringlog.rest.followers.max)");
+        self.shared.follower_permits.clone().try_acquire_owned().map_err(|_| {
+            let limit = self.limits.followers_max;
+            let text = format!("{limit} streams follow already (uringlog.rest.followers.max)");
             RestError::unavailable(text)
         })
     }
 
     /// Returns a future that is ready once the shutdown has begun.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut stage = self.shared.stage.clone();
+        let mut server_phase = self.shared.server_phase.clone();
         async move {
-            // A sender that is gone means stop as well.
-            let _ = stage.wait_for(|it| *it == ServerPhase::Stopping).await;
+            // The wait fails if the `RestPort` was dropped, which counts as a shutdown too.
+            let _ = server_phase.wait_for(|phase| *phase == ServerPhase::Stopping).await;
         }
     }
 
@@ -176,16 +180,19 @@ impl Gateway {
 
     /// Runs CPU-heavy work on another thread, so that it doesn't block the port's connections.
     pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = self.shared.threads.clone().acquire_owned().await;
-        let counted = move || {
+        let permit = self.shared.compute_permits.clone().acquire_owned().await;
+        let work_with_permit = move || {
             let _permit = permit;
             work()
         };
-        match tasks::spawn_blocking(counted).await.map_err(|it| it.try_into_panic()) {
-            Ok(outcome) => outcome,
-            Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The runtime is ending, and this task with it.
-            Err(Err(_)) => std::future::pending().await,
+        let join_error = match tasks::spawn_blocking(work_with_permit).await {
+            Ok(outcome) => return outcome,
+            Err(join_error) => join_error,
+        };
+        match join_error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The work was cancelled because the runtime is ending, and this task ends with it.
+            Err(_) => std::future::pending().await,
         }
     }
 

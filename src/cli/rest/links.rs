@@ -28,34 +28,31 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The key of the pool. Requests with equal keys may reuse each other's links.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Owner {
-    way: Way,
+struct PoolKey {
+    endpoint: Endpoint,
     /// Whether the link is for fetches. The consumer quota mutes such links, which must not delay
     /// the same client's writes.
-    fetches: bool,
+    reads_records: bool,
 }
 
+/// The broker to which a link leads, and the user for whom it acts.
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Way {
-    InProcess {
-        principal: Arc<str>,
-        peer: IpAddr,
-    },
+enum Endpoint {
+    /// A link to the broker in this process.
+    InProcess { principal: Arc<str>, peer: IpAddr },
     /// A link to another broker, logged in with the credentials that have this digest.
-    Remote {
-        address: String,
-        digest: Vec<u8>,
-    },
+    Remote { address: String, digest: Vec<u8> },
 }
 
 struct Link {
     connection: Connection,
-    taken: Instant,
+    /// The time at which a request last took the link.
+    last_taken: Instant,
 }
 
 /// The pool of links, including those in use.
 pub(super) struct Links {
-    kept: Mutex<HashMap<Owner, Vec<Link>>>,
+    pool: Mutex<HashMap<PoolKey, Vec<Link>>>,
     /// Limits the responses that are received at once. A new batch completes the fetches of all its
     /// waiting readers, and none of them has reserved memory for it.
     budget: ReceiveBudget,
@@ -65,7 +62,7 @@ impl Links {
     /// Creates an empty pool whose links receive at most `receiving_bytes_max` of large responses
     /// at once.
     pub fn new(receiving_bytes_max: usize) -> Links {
-        Links { kept: Mutex::default(), budget: ReceiveBudget::new(receiving_bytes_max) }
+        Links { pool: Mutex::default(), budget: ReceiveBudget::new(receiving_bytes_max) }
     }
 
     /// Returns a link to the broker in this process. The link is reused only after all its clones
@@ -75,20 +72,18 @@ impl Links {
         broker: &InProcess,
         principal: Arc<str>,
         peer: SocketAddr,
-        fetches: bool,
+        reads_records: bool,
     ) -> Result<Connection, RestError> {
-        let owner = Owner {
-            way: Way::InProcess { principal: principal.clone(), peer: peer.ip() },
-            fetches,
-        };
-        if let Some(connection) = self.unused(&owner) {
+        let endpoint = Endpoint::InProcess { principal: principal.clone(), peer: peer.ip() };
+        let key = PoolKey { endpoint, reads_records };
+        if let Some(connection) = self.take_unused(&key) {
             return Ok(connection);
         }
         let stream = broker.connect(principal, peer).map_err(|why| {
             RestError::unavailable(format!("the broker takes no connection: {why}"))
         })?;
         let connection = Connection::over(stream, &options(), self.budget.clone()).await?;
-        self.keep(owner, connection.clone());
+        self.keep(key, connection.clone());
         Ok(connection)
     }
 
@@ -96,51 +91,59 @@ impl Links {
     pub async fn take_remote(
         &self,
         address: &str,
-        Identity { security, digest }: &Identity,
-        fetches: bool,
+        identity: &Identity,
+        reads_records: bool,
     ) -> Result<Connection, ClientError> {
-        let way = Way::Remote { address: address.to_owned(), digest: digest.clone() };
-        let owner = Owner { way, fetches };
-        if let Some(connection) = self.unused(&owner) {
+        let Identity { security, digest } = identity;
+        let endpoint = Endpoint::Remote { address: address.to_owned(), digest: digest.clone() };
+        let key = PoolKey { endpoint, reads_records };
+        if let Some(connection) = self.take_unused(&key) {
             return Ok(connection);
         }
         let budget = self.budget.clone();
         let connection = Connection::open_within(address, &options(), security, budget).await?;
-        self.keep(owner, connection.clone());
+        self.keep(key, connection.clone());
         Ok(connection)
     }
 
     /// Removes idle and closed links from the pool. A removed link that is in use closes when its
     /// request ends.
     pub fn sweep(&self) {
-        self.kept().retain(|_, links| {
-            links.retain(|it| it.taken.elapsed() < IDLE_MAX && !it.connection.is_closed());
+        self.pool().retain(|_, links| {
+            links.retain(|link| {
+                link.last_taken.elapsed() < IDLE_MAX && !link.connection.is_closed()
+            });
             !links.is_empty()
         });
     }
 
     /// Returns the first unused link, so that the extra links of a burst reach their idle timeout.
-    fn unused(&self, owner: &Owner) -> Option<Connection> {
-        let mut kept = self.kept();
-        let link = kept.get_mut(owner)?.iter_mut().find(|it| it.connection.is_unused())?;
-        link.taken = Instant::now();
+    fn take_unused(&self, key: &PoolKey) -> Option<Connection> {
+        let mut pool = self.pool();
+        let links = pool.get_mut(key)?;
+        let link = links.iter_mut().find(|link| link.connection.is_unused())?;
+        link.last_taken = Instant::now();
         Some(link.connection.clone())
     }
 
-    fn keep(&self, owner: Owner, connection: Connection) {
-        let mut kept = self.kept();
-        if kept.values().map(Vec::len).sum::<usize>() < LINKS_KEPT_MAX {
-            kept.entry(owner).or_default().push(Link { connection, taken: Instant::now() });
+    /// Adds a new link to the pool, unless the pool is full.
+    fn keep(&self, key: PoolKey, connection: Connection) {
+        let mut pool = self.pool();
+        let link_count: usize = pool.values().map(Vec::len).sum();
+        if link_count < LINKS_KEPT_MAX {
+            pool.entry(key).or_default().push(Link { connection, last_taken: Instant::now() });
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, HashMap<Owner, Vec<Link>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pool(&self) -> MutexGuard<'_, HashMap<PoolKey, Vec<Link>>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn options() -> ConnectionOptions {
-    let client_id = CLIENT_ID.to_owned();
-    let connect_timeout = CONNECT_TIMEOUT;
-    ConnectionOptions { client_id, connect_timeout, ..ConnectionOptions::default() }
+    ConnectionOptions {
+        client_id: CLIENT_ID.to_owned(),
+        connect_timeout: CONNECT_TIMEOUT,
+        ..ConnectionOptions::default()
+    }
 }

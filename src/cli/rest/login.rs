@@ -46,8 +46,10 @@ pub(super) struct Login {
 enum Proof {
     /// A proof that can't change while the server runs: a certificate, a PLAIN password, or none.
     Lasting,
+    /// The user's SCRAM record at the time of the login. A new password replaces the record.
     Scram(ScramRecord),
     Token {
+        /// The token's expiry in seconds since 1970.
         expires: i64,
         verified: Instant,
     },
@@ -56,6 +58,27 @@ enum Proof {
 enum Credentials {
     Password { user: String, password: String },
     Token(String),
+}
+
+/// The kinds of [`Credentials`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CredentialKind {
+    Password,
+    Token,
+}
+
+/// The cause of a failed login. It goes to the log, never to the client.
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error("user {}: invalid user name or password", quoted(.user))]
+    WrongPassword { user: String },
+    /// The token's verifier has refused it, with this message.
+    #[error("{0}")]
+    InvalidToken(String),
+    #[error("the token has expired")]
+    ExpiredToken,
+    #[error("no token is taken")]
+    NoTokenMechanism,
 }
 
 /// The credentials with which the port logs in at other brokers. They are the caller's, never this
@@ -73,11 +96,14 @@ pub(super) struct Logins {
     /// The key for hashing credentials. It is random, so that the cached hashes are of no use for
     /// guessing passwords elsewhere.
     key: hmac::Key,
-    kept: Mutex<HashMap<Vec<u8>, Arc<Login>>>,
+    /// The successful logins, by the keyed hash of their `Authorization` header.
+    cache: Mutex<HashMap<Vec<u8>, Arc<Login>>>,
     /// Lets one password be verified at a time. A flood of guesses then takes one thread, and
     /// delays nobody who is logged in.
-    passwords: Arc<Semaphore>,
-    tokens: Arc<Semaphore>,
+    password_queue: Arc<Semaphore>,
+    /// Lets one token be verified at a time.
+    token_queue: Arc<Semaphore>,
+    /// The rate limiter of warnings in the log.
     complaints: Mutex<Complaints>,
 }
 
@@ -88,12 +114,12 @@ impl Login {
     }
 
     /// Whether the login is still valid: its password is unchanged, or its token has not expired.
-    pub fn holds(&self, broker: &InProcess) -> bool {
+    pub fn is_valid(&self, broker: &InProcess) -> bool {
         match &self.proof {
             Proof::Lasting => true,
             Proof::Scram(record) => {
-                let place = (record.user.clone(), record.mechanism);
-                broker.settings().credentials().get(&place) == Some(record)
+                let key = (record.user.clone(), record.mechanism);
+                broker.settings().credentials().get(&key) == Some(record)
             }
             Proof::Token { expires, .. } => unix_seconds() < *expires,
         }
@@ -101,8 +127,11 @@ impl Login {
 
     /// Fails with 401 if the login is no longer valid.
     pub fn check(&self, broker: &InProcess) -> Result<(), RestError> {
-        let ended = || RestError::unauthorized("the password has changed, or the token expired");
-        self.holds(broker).then_some(()).ok_or_else(ended)
+        if self.is_valid(broker) {
+            Ok(())
+        } else {
+            Err(RestError::unauthorized("the password has changed, or the token expired"))
+        }
     }
 }
 
@@ -111,68 +140,85 @@ impl Logins {
         Logins {
             broker,
             key: hmac::Key::new(hmac::HMAC_SHA256, scram::random_word().as_bytes()),
-            kept: Mutex::default(),
-            passwords: Arc::new(Semaphore::new(1)),
-            tokens: Arc::new(Semaphore::new(1)),
+            cache: Mutex::default(),
+            password_queue: Arc::new(Semaphore::new(1)),
+            token_queue: Arc::new(Semaphore::new(1)),
             complaints: Mutex::default(),
         }
     }
 
     /// Whether requests need credentials. If not, `Authorization` is ignored.
-    pub fn are_demanded(&self) -> bool {
+    pub fn are_required(&self) -> bool {
         !self.broker.listener().mechanisms.is_empty()
     }
 
     /// The values of `WWW-Authenticate`.
     pub fn challenges(&self) -> impl Iterator<Item = HeaderValue> {
-        let basic = self.first(false).map(|_| "Basic realm=\"uringlog\", charset=\"UTF-8\"");
-        let bearer = self.first(true).map(|_| "Bearer realm=\"uringlog\"");
+        let basic = self
+            .accepts(CredentialKind::Password)
+            .then_some("Basic realm=\"uringlog\", charset=\"UTF-8\"");
+        let bearer = self.accepts(CredentialKind::Token).then_some("Bearer realm=\"uringlog\"");
         basic.into_iter().chain(bearer).map(HeaderValue::from_static)
     }
 
     /// Authenticates a request by its `Authorization` header.
-    pub async fn prove(
+    pub async fn authenticate(
         &self,
         headers: &HeaderMap,
         peer: SocketAddr,
     ) -> Result<Arc<Login>, RestError> {
-        let offered = headers.get(header::AUTHORIZATION).ok_or_else(|| self.demand())?;
+        let offered = headers.get(header::AUTHORIZATION).ok_or_else(|| self.login_required())?;
         let digest = self.digest(offered);
-        if let Some(login) = self.known(&digest) {
+        if let Some(login) = self.cached_login(&digest) {
             return Ok(login);
         }
-        let credentials = credentials(offered).ok_or_else(|| self.demand())?;
-        let is_token = matches!(credentials, Credentials::Token(_));
-        let first = self.first(is_token).ok_or_else(|| self.demand())?;
-        let queue = if is_token { &self.tokens } else { &self.passwords };
+
+        let credentials = parse_credentials(offered).ok_or_else(|| self.login_required())?;
+        let kind = match credentials {
+            Credentials::Password { .. } => CredentialKind::Password,
+            Credentials::Token(_) => CredentialKind::Token,
+        };
+        let mechanism = self.first_mechanism(kind).ok_or_else(|| self.login_required())?;
+
+        let queue = match kind {
+            CredentialKind::Password => &self.password_queue,
+            CredentialKind::Token => &self.token_queue,
+        };
         let busy = || RestError::unavailable("too many logins wait to be verified; try again");
-        let waited = tokio::time::timeout(QUEUE_WAIT_MAX, queue.clone().acquire_owned()).await;
-        let permit = waited.map_err(|_| busy())?.map_err(|_| busy())?;
-        // A shipper's connections all begin at once.
-        if let Some(login) = self.known(&digest) {
+        let acquired = tokio::time::timeout(QUEUE_WAIT_MAX, queue.clone().acquire_owned()).await;
+        let Ok(Ok(permit)) = acquired else { return Err(busy()) };
+        // A log shipper opens all its connections at once, so another request may have verified the
+        // same credentials during the wait.
+        if let Some(login) = self.cached_login(&digest) {
             return Ok(login);
         }
+
+        // The permit goes to the other thread and back. So it stays taken during the verification
+        // even if this request is cancelled, and afterwards until the login is in the cache.
         let broker = self.broker.clone();
         let verifying = move || (verify(&broker, &credentials, peer), permit);
-        let (verified, permit) = tasks::spawn_blocking(verifying).await.map_err(|_| busy())?;
-        let verified = verified.map(|login| self.keep(digest, login));
-        drop(permit);
-        let reason = match verified {
-            Ok(login) => return Ok(login),
+        let (outcome, permit) = tasks::spawn_blocking(verifying).await.map_err(|_| busy())?;
+        let reason = match outcome {
+            Ok(login) => return Ok(self.add_to_cache(digest, login)),
             Err(reason) => reason,
         };
-        first.failures.count();
-        self.complain(|| format!("{peer}: login failed at the REST port: {reason}"));
+        drop(permit);
+
+        mechanism.failures.count();
+        self.warn_rate_limited(|| format!("{peer}: login failed at the REST port: {reason}"));
         tokio::time::sleep(self.broker.listener().policy.refusal_delay).await;
-        // The same words for an unknown user and a wrong password; the cause is in the log.
-        let what = if is_token { "token" } else { "user name or password" };
+        // An unknown user and a wrong password get the same message. Only the log has the cause.
+        let what = match kind {
+            CredentialKind::Password => "user name or password",
+            CredentialKind::Token => "token",
+        };
         Err(RestError::unauthorized(format!("the login failed: invalid {what}")))
     }
 
     /// Returns the credentials for other brokers of a request that was admitted as `login`. A login
     /// by client certificate has none, because only the client has the private key.
     pub fn identity(&self, login: &Login, headers: &HeaderMap, tls: &Security) -> Option<Identity> {
-        if !self.are_demanded() {
+        if !self.are_required() {
             let anonymous = Identity { security: tls.clone(), digest: Vec::new() };
             return (&*login.principal == ANONYMOUS).then_some(anonymous);
         }
@@ -181,7 +227,7 @@ impl Logins {
             Proof::Scram(record) => Scram::of_code(record.mechanism),
             Proof::Lasting | Proof::Token { .. } => None,
         };
-        let security = match credentials(offered)? {
+        let security = match parse_credentials(offered)? {
             Credentials::Password { user, password } => tls.with_password(scram, user, password),
             Credentials::Token(token) => tls.with_token(token),
         };
@@ -193,62 +239,86 @@ impl Logins {
     }
 
     /// Logs a warning, subject to a rate limit.
-    pub fn complain(&self, line: impl FnOnce() -> String) {
+    pub fn warn_rate_limited(&self, line: impl FnOnce() -> String) {
         self.complaints.lock().unwrap_or_else(PoisonError::into_inner).write(Instant::now(), line);
     }
 
-    /// The listener's first mechanism for tokens, or for passwords.
-    fn first(&self, for_tokens: bool) -> Option<&Enabled> {
-        let mut all = self.broker.listener().mechanisms.iter();
-        all.find(|it| matches!(it.verifier, Verifier::Tokens(_)) == for_tokens)
+    /// Returns the listener's first mechanism that verifies this kind of credentials.
+    fn first_mechanism(&self, kind: CredentialKind) -> Option<&Enabled> {
+        self.broker.listener().mechanisms.iter().find(|mechanism| match mechanism.verifier {
+            Verifier::Tokens(_) => kind == CredentialKind::Token,
+            _ => kind == CredentialKind::Password,
+        })
     }
 
-    fn demand(&self) -> RestError {
-        let basic = self.first(false).map(|_| "a user and password by Basic (curl -u USER)");
-        let bearer = self.first(true).map(|_| "a token by Bearer");
-        let ways = Vec::from_iter(basic.into_iter().chain(bearer)).join(", or ");
-        RestError::unauthorized(format!("this port wants a login: {ways}"))
+    fn accepts(&self, kind: CredentialKind) -> bool {
+        self.first_mechanism(kind).is_some()
     }
 
-    fn known(&self, digest: &[u8]) -> Option<Arc<Login>> {
-        let login = self.kept().get(digest).cloned()?;
-        let is_old =
-            matches!(login.proof, Proof::Token { verified, .. } if TOKEN_KEPT < verified.elapsed());
-        (!is_old && login.holds(&self.broker)).then_some(login)
-    }
-
-    fn keep(&self, digest: Vec<u8>, login: Login) -> Arc<Login> {
-        let mut kept = self.kept();
-        let login = Arc::new(login);
-        if LOGINS_KEPT_MAX <= kept.len() {
-            kept.clear();
+    /// Returns the 401 for a request without usable credentials.
+    fn login_required(&self) -> RestError {
+        let mut ways = Vec::new();
+        if self.accepts(CredentialKind::Password) {
+            ways.push("a user and password by Basic (curl -u USER)");
         }
-        kept.insert(digest, login.clone());
+        if self.accepts(CredentialKind::Token) {
+            ways.push("a token by Bearer");
+        }
+        RestError::unauthorized(format!("this port wants a login: {}", ways.join(", or ")))
+    }
+
+    /// Returns the cached login, unless it is no longer valid or is due to be verified again.
+    fn cached_login(&self, digest: &[u8]) -> Option<Arc<Login>> {
+        let login = self.cache().get(digest).cloned()?;
+        if let Proof::Token { verified, .. } = login.proof
+            && TOKEN_KEPT < verified.elapsed()
+        {
+            return None;
+        }
+        login.is_valid(&self.broker).then_some(login)
+    }
+
+    fn add_to_cache(&self, digest: Vec<u8>, login: Login) -> Arc<Login> {
+        let mut cache = self.cache();
+        let login = Arc::new(login);
+        if LOGINS_KEPT_MAX <= cache.len() {
+            cache.clear();
+        }
+        cache.insert(digest, login.clone());
         login
     }
 
-    fn kept(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Arc<Login>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Arc<Login>>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn credentials(offered: &HeaderValue) -> Option<Credentials> {
-    let (scheme, rest) = offered.to_str().ok()?.split_once(' ')?;
+/// Parses the value of an `Authorization` header.
+fn parse_credentials(offered: &HeaderValue) -> Option<Credentials> {
+    let (scheme, payload) = offered.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(Credentials::Token(rest.trim().to_owned()));
+        return Some(Credentials::Token(payload.trim().to_owned()));
     }
-    let pair =
-        STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    // Python's `requests` and older clients send Latin-1.
-    let pair = String::from_utf8(pair)
-        .unwrap_or_else(|it| it.into_bytes().into_iter().map(char::from).collect());
-    let (user, password) = pair.split_once(':')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+
+    let bytes = STANDARD.decode(payload.trim()).ok()?;
+    let text = match String::from_utf8(bytes) {
+        Ok(text) => text,
+        // Python's `requests` and older clients send Latin-1.
+        Err(error) => error.into_bytes().into_iter().map(char::from).collect(),
+    };
+    let (user, password) = text.split_once(':')?;
     Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
 }
 
-/// Tries the credentials with each mechanism of the listener, which takes milliseconds. The error
-/// text is for the log.
-fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result<Login, String> {
+/// Tries the credentials with each mechanism of the listener, which takes milliseconds.
+fn verify(
+    broker: &InProcess,
+    offered: &Credentials,
+    peer: SocketAddr,
+) -> Result<Login, LoginError> {
     for enabled in &broker.listener().mechanisms {
         let proved = match (offered, &enabled.verifier) {
             (Credentials::Password { user, password }, Verifier::Passwords(known)) => {
@@ -257,13 +327,15 @@ fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result
             }
             (Credentials::Password { user, password }, Verifier::Credentials(scram)) => {
                 let record = matching_record(broker, *scram, user, password);
-                record.map(|it| (user.clone(), Proof::Scram(it)))
+                record.map(|record| (user.clone(), Proof::Scram(record)))
             }
             (Credentials::Token(token), Verifier::Tokens(jwks)) => {
-                let claims = jwks.verify(token).map_err(|it| it.to_string())?;
-                // The allowed skew lets it pass above, but a session ends at this time too.
+                let claims = jwks
+                    .verify(token)
+                    .map_err(|error| LoginError::InvalidToken(error.to_string()))?;
+                // The verifier tolerates clock skew, but a login ends exactly at the expiry.
                 if claims.expires <= unix_seconds() {
-                    return Err("the token has expired".to_owned());
+                    return Err(LoginError::ExpiredToken);
                 }
                 let proof = Proof::Token { expires: claims.expires, verified: Instant::now() };
                 Some((claims.subject, proof))
@@ -279,10 +351,8 @@ fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result
         }
     }
     Err(match offered {
-        Credentials::Password { user, .. } => {
-            format!("user {}: invalid user name or password", quoted(user))
-        }
-        Credentials::Token(_) => "no token is taken".to_owned(),
+        Credentials::Password { user, .. } => LoginError::WrongPassword { user: user.clone() },
+        Credentials::Token(_) => LoginError::NoTokenMechanism,
     })
 }
 
@@ -295,9 +365,13 @@ fn matching_record(
     password: &str,
 ) -> Option<ScramRecord> {
     let settings = broker.settings();
-    let known = settings.credentials();
-    let decoy = scram.decoy(user, known.values().find(|it| it.mechanism == scram.code()));
-    let record = known.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy);
-    let (stored_key, _) = scram.keys(&scram.salted(password, &record.salt, record.iterations));
-    bool::from(stored_key.as_slice().ct_eq(record.stored_key.as_slice())).then_some(record)
+    let records = settings.credentials();
+    let similar_record = records.values().find(|record| record.mechanism == scram.code());
+    let decoy = scram.decoy(user, similar_record);
+    let record = records.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy);
+
+    let salted_password = scram.salted(password, &record.salt, record.iterations);
+    let (stored_key, _) = scram.keys(&salted_password);
+    let is_match = bool::from(stored_key.as_slice().ct_eq(record.stored_key.as_slice()));
+    is_match.then_some(record)
 }

@@ -14,35 +14,38 @@ use crate::security::quoted;
 use crate::wire::error::ErrorCode;
 
 /// An axum extractor for `{topic}` and, if the route has it, `{partition}`.
-pub struct Place {
+pub struct TopicPath {
     pub topic: TopicName,
     pub partition: Option<i32>,
 }
 
-impl FromRequestParts<Gateway> for Place {
+impl FromRequestParts<Gateway> for TopicPath {
     type Rejection = RestError;
 
-    async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Place, RestError> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        gateway: &Gateway,
+    ) -> Result<TopicPath, RestError> {
         let path = Path::<HashMap<String, String>>::from_request_parts(parts, gateway).await;
         let Path(path) = path.map_err(|rejection| RestError::bad_request(rejection.body_text()))?;
         let topic = TopicName::new(path.get("topic").map_or("", String::as_str));
-        let number = |text: &String| {
+        let parse_partition = |text: &String| {
             text.parse::<i32>().map_err(|_| {
                 RestError::bad_request(format!("a partition is a number, not {}", quoted(text)))
             })
         };
-        Ok(Place {
+        Ok(TopicPath {
             topic: topic.map_err(|why| RestError::bad_request(why.to_string()))?,
-            partition: path.get("partition").map(number).transpose()?,
+            partition: path.get("partition").map(parse_partition).transpose()?,
         })
     }
 }
 
 /// Returns a topic's metadata. Fails if the topic is missing or the caller may not describe it.
 pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError> {
-    let found = client.metadata(Some(&[name])).await?.topics.pop();
-    let unknown = ErrorCode::UnknownTopicOrPartition.to_wire();
-    let Some(topic) = found.filter(|it| it.error_code != unknown) else {
+    let topic = client.metadata(Some(&[name])).await?.topics.pop();
+    let unknown_topic = ErrorCode::UnknownTopicOrPartition.to_wire();
+    let Some(topic) = topic.filter(|topic| topic.error_code != unknown_topic) else {
         let message = format!("topic {name:?} does not exist; GET /topics lists the topics");
         return Err(RestError::new(StatusCode::NOT_FOUND, 40401, message));
     };

@@ -27,7 +27,9 @@ use crate::security::principal::ANONYMOUS;
 use crate::server::in_process::InProcess;
 use crate::units::ByteCount;
 
+/// The interval between checks for idle links and for connections that have timed out.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
+/// The pause after a failed `accept`.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The interval at which a shutdown checks whether requests are still in progress.
@@ -45,7 +47,7 @@ const LOGIN_THREADS: usize = 2;
 
 /// A handle to the running REST port. Dropping it also ends the port's thread.
 pub struct RestPort {
-    stage: watch::Sender<ServerPhase>,
+    server_phase: watch::Sender<ServerPhase>,
     in_progress: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
@@ -66,33 +68,34 @@ impl RestPort {
             .thread_name("rest-compute")
             .max_blocking_threads(COMPUTE_THREADS_MAX + LOGIN_THREADS)
             .build()?;
-        let (arrive, arrivals) = mpsc::channel(1);
+        let (arrival_sender, arrivals) = mpsc::channel(1);
         for (_, socket) in sockets {
-            let _inside = runtime.enter();
+            let _runtime_context = runtime.enter();
             socket.set_nonblocking(true)?;
-            runtime.spawn(accept(TcpListener::from_std(socket)?, arrive.clone()));
+            runtime.spawn(accept(TcpListener::from_std(socket)?, arrival_sender.clone()));
         }
-        let (stage, told) = watch::channel(ServerPhase::Starting);
-        let gateway = Gateway::new(broker, to_brokers, told);
+
+        let (server_phase, phase_receiver) = watch::channel(ServerPhase::Starting);
+        let gateway = Gateway::new(broker, to_brokers, phase_receiver);
         let in_progress = gateway.shared.in_progress.clone();
         let router = router(gateway.clone());
         let tasks = JoinSet::new();
         let connections = Connections { gateway, router, tasks, open: Vec::new() };
         let work = move || runtime.block_on(connections.serve(arrivals));
         let thread = std::thread::Builder::new().name("rest".to_owned()).spawn(work)?;
-        Ok(RestPort { stage, in_progress, thread })
+        Ok(RestPort { server_phase, in_progress, thread })
     }
 
     /// Tells the port that the broker has started, so that requests are served.
     pub fn say_ready(&self) {
-        self.stage.send_replace(ServerPhase::Serving);
+        self.server_phase.send_replace(ServerPhase::Serving);
     }
 
     /// Refuses new requests, ends the streams, and returns when no request needs the broker, which
     /// must serve until then. A client that is slow to read holds up only [`RestPort::stop`].
     pub fn drain(&self) {
-        self.stage.send_replace(ServerPhase::Stopping);
-        // The thread ends at its deadline.
+        self.server_phase.send_replace(ServerPhase::Stopping);
+        // This wait is bounded, because the port's thread ends after its grace period.
         while self.in_progress.load(Ordering::SeqCst) != 0 && !self.thread.is_finished() {
             std::thread::sleep(STOP_LOOK_EVERY);
         }
@@ -107,11 +110,14 @@ impl RestPort {
     }
 }
 
-async fn accept(socket: TcpListener, arrive: mpsc::Sender<(TcpStream, SocketAddr)>) {
-    while !arrive.is_closed() {
+async fn accept(socket: TcpListener, arrivals: mpsc::Sender<(TcpStream, SocketAddr)>) {
+    while !arrivals.is_closed() {
         match socket.accept().await {
-            Ok(accepted) => drop(arrive.send(accepted).await),
-            // Out of descriptors, most likely.
+            Ok(connection) => {
+                // A send fails only if the channel is closed, which ends the loop.
+                let _ = arrivals.send(connection).await;
+            }
+            // Most likely the process is out of file descriptors.
             Err(_) => tokio::time::sleep(ACCEPT_AGAIN_AFTER).await,
         }
     }
@@ -121,10 +127,10 @@ struct Connections {
     gateway: Gateway,
     router: Router,
     tasks: JoinSet<()>,
-    open: Vec<Open>,
+    open: Vec<OpenConnection>,
 }
 
-struct Open {
+struct OpenConnection {
     task: AbortHandle,
     activity: Activity,
     peer: SocketAddr,
@@ -133,18 +139,22 @@ struct Open {
 }
 
 impl Connections {
+    /// Serves connections until the shutdown has closed them all, or its grace period is over.
     async fn serve(mut self, mut arrivals: mpsc::Receiver<(TcpStream, SocketAddr)>) {
         let mut stopping = std::pin::pin!(self.gateway.stopping());
         let mut sweeps = tokio::time::interval(SWEEP_EVERY);
-        let mut deadline = None::<Instant>;
-        while deadline.is_none_or(|at| !self.open.is_empty() && Instant::now() < at) {
+        // The deadline is set when the shutdown begins.
+        let mut deadline: Option<Instant> = None;
+        while deadline.is_none_or(|deadline| !self.open.is_empty() && Instant::now() < deadline) {
             tokio::select! {
                 biased;
                 () = &mut stopping, if deadline.is_none() => {
                     deadline = Some(self.gateway.stop_began().into_std() + STOP_GRACE);
                 }
                 _ = sweeps.tick() => self.sweep(),
-                Some(_) = self.tasks.join_next() => self.open.retain(|it| !it.task.is_finished()),
+                Some(_) = self.tasks.join_next() => {
+                    self.open.retain(|connection| !connection.task.is_finished());
+                }
                 Some((stream, peer)) = arrivals.recv() => self.admit(stream, peer),
             }
             self.gateway.shared.traffic.connections.store(self.open.len(), Ordering::Relaxed);
@@ -169,41 +179,65 @@ impl Connections {
             && self.gateway.stop_began().elapsed() < shared.broker.config().disk_timeout
     }
 
+    /// Starts a task for a new connection. Above the limit of connections, an idle one is closed to
+    /// make room, or else the new one is refused.
     fn admit(&mut self, stream: TcpStream, peer: SocketAddr) {
-        let refused = self.open.iter().filter(|it| it.is_refused).count();
-        let most = self.gateway.limits.connections_max;
-        let mut identity = Ok(Login::lasting(ANONYMOUS));
-        if most <= self.open.len() - refused && !self.evict() {
-            let why = format!("uringlog.rest.connections.max is reached ({most})");
-            self.gateway.shared.logins.complain(|| format!("{peer}: refused: {why}"));
-            if REFUSED_CONNECTIONS_MAX <= refused {
+        let refused_count = self.open.iter().filter(|connection| connection.is_refused).count();
+        let limit = self.gateway.limits.connections_max;
+        let is_full = limit <= self.open.len() - refused_count;
+        let has_room = if is_full { self.evict_idle() } else { true };
+        let login = if has_room {
+            Ok(Login::lasting(ANONYMOUS))
+        } else {
+            let why = format!("uringlog.rest.connections.max is reached ({limit})");
+            self.gateway.shared.logins.warn_rate_limited(|| format!("{peer}: refused: {why}"));
+            if REFUSED_CONNECTIONS_MAX <= refused_count {
                 return;
             }
-            identity = Err(RestError::unavailable(why));
+            Err(RestError::unavailable(why))
+        };
+
+        let socket_memory = self.gateway.shared.broker.config().memory.portion(MemoryUse::Sockets);
+        if let Some(bytes) = socket_memory
+            && let Some(buffers) = SocketBuffers::of(ByteCount(bytes), self.open.len() + 1)
+        {
+            buffers.apply(&stream);
         }
-        let portion = self.gateway.shared.broker.config().memory.portion(MemoryUse::Sockets);
-        let buffers = portion.and_then(|it| SocketBuffers::of(ByteCount(it), self.open.len() + 1));
-        buffers.inspect(|it| it.apply(&stream));
-        let gateway = self.gateway.clone();
-        let router = self.router.clone();
+
         let activity = Activity::begin();
-        let is_refused = identity.is_err();
-        let served = Peer { gateway, router, address: peer, activity: activity.clone(), identity };
-        let task = self.tasks.spawn(connection::serve(stream, served));
-        self.open.push(Open { task, activity, peer, is_refused });
+        let is_refused = login.is_err();
+        let state = Peer {
+            gateway: self.gateway.clone(),
+            router: self.router.clone(),
+            address: peer,
+            activity: activity.clone(),
+            login,
+        };
+        let task = self.tasks.spawn(connection::serve(stream, state));
+        self.open.push(OpenConnection { task, activity, peer, is_refused });
     }
 
     /// Closes the connection that has been idle the longest. Returns `false` if none qualifies.
-    fn evict(&mut self) -> bool {
-        let counted = self.open.iter().enumerate().filter(|it| !it.1.is_refused);
-        let idle = counted.filter_map(|(at, it)| Some((it.activity.state().idle_since()?, at)));
-        let oldest = idle.min().filter(|(since, _)| IDLE_BEFORE_EVICTION <= since.elapsed());
-        oldest.map(|(_, at)| self.open.swap_remove(at).task.abort()).is_some()
+    fn evict_idle(&mut self) -> bool {
+        let candidates = self.open.iter().enumerate().filter_map(|(index, connection)| {
+            if connection.is_refused {
+                return None;
+            }
+            let idle_since = connection.activity.state().idle_since()?;
+            Some((idle_since, index))
+        });
+        let Some((idle_since, index)) = candidates.min() else { return false };
+        if idle_since.elapsed() < IDLE_BEFORE_EVICTION {
+            return false;
+        }
+        self.open.swap_remove(index).task.abort();
+        true
     }
 
+    /// Closes idle links, and the connections that have timed out.
     fn sweep(&self) {
         self.gateway.shared.links.sweep();
-        for Open { task, activity, peer, .. } in &self.open {
+        for OpenConnection { task, activity, peer, .. } in &self.open {
             let overdue = activity.state().overdue(&self.gateway.limits);
             if let Some(what) = overdue {
                 logger::info!(%peer, "REST connection closed: it waited too long for {what}");

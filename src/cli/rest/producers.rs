@@ -17,7 +17,7 @@ use crate::units::{ProducerEpoch, Sequence};
 /// epoch.
 const SEQUENCES_KEPT_MAX: usize = 128;
 
-/// How long a write waits for a producer id, which may have to come from a controller.
+/// The longest time that a write waits for a producer id, which may have to come from a controller.
 const ID_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The backoff after a failed request for a producer id. Meanwhile writes get no new id.
@@ -30,7 +30,8 @@ pub(super) struct Producers(Mutex<Pool>);
 #[derive(Default)]
 struct Pool {
     idle: Vec<Producer>,
-    asked_in_vain: Option<Instant>,
+    /// The time of the last request for a producer id, if that request failed.
+    last_failure: Option<Instant>,
 }
 
 /// A producer id, its epoch, and the next sequence number of each partition in that epoch.
@@ -47,13 +48,20 @@ impl Producers {
         new_id: impl Future<Output = Option<ProducerIdentity>>,
     ) -> Option<Producer> {
         let idle = self.pool().idle.pop();
-        let rests = self.pool().asked_in_vain.is_some_and(|it| it.elapsed() < ASK_AGAIN_AFTER);
-        if idle.is_some() || rests {
+        if idle.is_some() {
             return idle;
         }
-        let identity = tokio::time::timeout(ID_WAIT_MAX, new_id).await.ok().flatten();
-        self.pool().asked_in_vain = identity.is_none().then(Instant::now);
-        Some(Producer { identity: identity?, sequences: HashMap::new() })
+        let last_failure = self.pool().last_failure;
+        if last_failure.is_some_and(|time| time.elapsed() < ASK_AGAIN_AFTER) {
+            return None;
+        }
+
+        let Ok(Some(identity)) = tokio::time::timeout(ID_WAIT_MAX, new_id).await else {
+            self.pool().last_failure = Some(Instant::now());
+            return None;
+        };
+        self.pool().last_failure = None;
+        Some(Producer { identity, sequences: HashMap::new() })
     }
 
     /// Returns a producer to the pool. Unless all its batches were acknowledged, its sequence
@@ -61,6 +69,7 @@ impl Producers {
     /// flight.
     pub fn give_back(&self, mut producer: Producer, is_acknowledged: bool) {
         if !is_acknowledged || SEQUENCES_KEPT_MAX < producer.sequences.len() {
+            // A producer that has used up its epochs is dropped.
             let Some(epoch) = producer.identity.epoch.0.checked_add(1) else { return };
             producer.identity.epoch = ProducerEpoch(epoch);
             producer.sequences = HashMap::new();

@@ -9,13 +9,13 @@ use crate::security::quoted;
 
 /// Refuses a request whose target is unclear, or whose body would be stored wrongly.
 pub(super) fn check(request: &Parts) -> Result<(), RestError> {
-    // RFC 9112, section 3.2.
+    // RFC 9112, section 3.2, demands one Host header. HTTP/1.0 may also have none.
     let hosts = request.headers.get_all(HOST).iter().count();
     if 1 < hosts || (hosts == 0 && request.version != Version::HTTP_10) {
         let message = format!("a request needs exactly one Host header, but this one has {hosts}");
         return Err(RestError::bad_request(message));
     }
-    // RFC 9110, section 14.5.
+    // RFC 9110, section 14.5, demands this, or a part would be stored as if it were the whole.
     if !request.method.is_safe() && request.headers.contains_key(CONTENT_RANGE) {
         return Err(RestError::bad_request(
             "Content-Range is not supported; send whole records, without that header",
@@ -24,13 +24,20 @@ pub(super) fn check(request: &Parts) -> Result<(), RestError> {
     check_transfer_codings(request)
 }
 
+/// Refuses a body that would still be encoded when hyper is done with it.
+///
 /// hyper removes one final `chunked`, and ignores any coding before it (RFC 9112, section 6.1).
 fn check_transfer_codings(request: &Parts) -> Result<(), RestError> {
     let values = request.headers.get_all(TRANSFER_ENCODING).iter();
-    let codings = values.flat_map(|it| it.as_bytes().split(|byte| *byte == b','));
-    let changes_body = |it: &&[u8]| !it.is_empty() && !it.eq_ignore_ascii_case(b"identity");
-    let mut codings = codings.map(<[u8]>::trim_ascii).filter(changes_body);
-    let (Some(undecoded), Some(_)) = (codings.next(), codings.next()) else { return Ok(()) };
+    let mut codings = values
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
+        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"));
+    let Some(undecoded) = codings.next() else { return Ok(()) };
+    // A single coding is `chunked`, which hyper has decoded.
+    if codings.next().is_none() {
+        return Ok(());
+    }
     let message = format!(
         "the transfer coding {} is not supported before chunked; name a compression in \
          Content-Encoding",

@@ -8,7 +8,15 @@ use crate::security::quoted;
 
 /// The query parameters of a request. In their names, `-` and `_` are equivalent.
 #[derive(Debug, Default)]
-pub struct Query(Vec<(String, String)>);
+pub struct Query {
+    parameters: Vec<Parameter>,
+}
+
+#[derive(Debug)]
+struct Parameter {
+    name: String,
+    value: String,
+}
 
 impl Query {
     /// Parses a query string in which each of the `known` parameters may occur once.
@@ -31,31 +39,36 @@ impl Query {
     ) -> Result<Query, RestError> {
         let raw = raw.into().unwrap_or_default();
         let mut query = Query::default();
-        // The parser would put U+FFFD in place of such bytes, in a key too.
+        // The parser would silently replace invalid bytes by U+FFFD, even in a record's key.
         if percent_encoding::percent_decode_str(raw).decode_utf8().is_err() {
             return Err(RestError::bad_request("the query is not UTF-8"));
         }
         for (name, value) in form_urlencoded::parse(raw.as_bytes()) {
-            let is_among = |names: &[&str]| names.iter().any(|it| is_alike(it, &name));
+            let is_among = |names: &[&str]| names.iter().any(|other| is_same_name(other, &name));
             if !is_among(known) && !is_among(repeating) {
                 return Err(unknown(&name, &[known, repeating].concat()));
             }
             if !is_among(repeating) && query.get(&name).is_some() {
                 return Err(RestError::bad_request(format!("the parameter {name} is repeated")));
             }
-            query.0.push((name.into_owned(), value.into_owned()));
+            query.parameters.push(Parameter { name: name.into_owned(), value: value.into_owned() });
         }
         Ok(query)
     }
 
     /// The value of a parameter; empty for one without `=`.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|it| is_alike(&it.0, name)).map(|it| it.1.as_str())
+        let parameter =
+            self.parameters.iter().find(|parameter| is_same_name(&parameter.name, name))?;
+        Some(&parameter.value)
     }
 
     /// All values of a parameter, in their order.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |it| is_alike(&it.0, name)).map(|it| it.1.as_str())
+        self.parameters
+            .iter()
+            .filter(move |parameter| is_same_name(&parameter.name, name))
+            .map(|parameter| parameter.value.as_str())
     }
 
     /// Parses the value of a parameter, if the query has it.
@@ -81,9 +94,10 @@ impl Query {
     }
 }
 
-fn is_alike(one: &str, other: &str) -> bool {
-    let plain = |byte| if byte == b'-' { b'_' } else { byte };
-    one.bytes().map(plain).eq(other.bytes().map(plain))
+/// Compares two parameter names, in which `-` and `_` are equivalent.
+fn is_same_name(left: &str, right: &str) -> bool {
+    let normalize = |byte| if byte == b'-' { b'_' } else { byte };
+    left.bytes().map(normalize).eq(right.bytes().map(normalize))
 }
 
 fn unknown(name: &str, known: &[&str]) -> RestError {

@@ -567,11 +567,11 @@ fn parse_time_limit(text: &str) -> Result<Duration, String> {
 }
 
 fn parse_from(text: &str) -> Result<From, String> {
-    text.parse()
+    text.parse::<From>().map_err(|error| error.to_string())
 }
 
 fn parse_until(text: &str) -> Result<Until, String> {
-    text.parse()
+    text.parse::<Until>().map_err(|error| error.to_string())
 }
 
 fn parse_format(text: &str) -> Result<RecordFormat, String> {

@@ -192,7 +192,7 @@ async fn start_one(
             let found = in_range(offset, partition, find(timestamp::EARLIEST).await?, latest);
             found.map_err(|why| match offset_hint(offset) {
                 Some(hint) => CommandError::Usage(format!("{why}; {hint}")),
-                None => CommandError::Usage(why),
+                None => CommandError::Usage(why.to_string()),
             })?
         }
         From::Time(when) => match find(when.ms(now)).await? {

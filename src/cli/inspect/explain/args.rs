@@ -47,7 +47,7 @@ impl Explain {
 fn parse_time(text: &str) -> Result<When, String> {
     match text.parse() {
         Ok(ms @ 0..) => Ok(When::At(ms)),
-        _ => text.parse(),
+        _ => text.parse::<When>().map_err(|error| error.to_string()),
     }
 }
 

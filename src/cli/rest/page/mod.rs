@@ -48,16 +48,17 @@ pub(super) fn file(request: &Parts) -> Option<Response> {
 /// Returns the header that carries the challenges of a 401. The page's own requests get a private
 /// header, because `WWW-Authenticate` would open the browser's dialog on top of the login form.
 pub(super) fn challenge_header(request: &HeaderMap) -> HeaderName {
-    if request.get("x-requested-with").is_some_and(|it| it == "uringlog-page") {
+    if request.get("x-requested-with").is_some_and(|sender| sender == "uringlog-page") {
         HeaderName::from_static("uringlog-authenticate")
     } else {
         header::WWW_AUTHENTICATE
     }
 }
 
-/// Browsers name HTML first. Java's `HttpURLConnection` does so too, but then lists image types.
+/// Whether the request comes from a browser, which names HTML first in `Accept`. Java's
+/// `HttpURLConnection` does so too, but then lists image types.
 fn prefers_html(request: &HeaderMap) -> bool {
-    let accepted = request.get(header::ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let mut types = accepted.split(',').map(str::trim);
+    let accept = request.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    let mut types = accept.unwrap_or_default().split(',').map(str::trim);
     types.next() == Some("text/html") && types.next() != Some("image/gif")
 }

@@ -3,15 +3,15 @@
 use bytes::Buf;
 
 use super::backlog::Context;
-use super::progress::{Cursor, Progress};
-use super::reader::{Fetching, Reader};
+use super::progress::Progress;
+use super::reader::{FetchSettings, Reader};
 use super::shape::Shape;
 use super::stream::WAIT;
 use crate::client::{Client, Isolation};
 use crate::query::last::{self, Mark, Tail};
 use crate::rest::RestError;
 
-/// The memory of a mark in a queue that doubles as it grows.
+/// The memory that is reserved for one [`Mark`], whose queue doubles as it grows.
 const MARK_BYTES: usize = 2 * size_of::<Mark>();
 
 /// Moves cursors that stand at their partitions' ends back by `count` records in all. `starts` are
@@ -25,34 +25,46 @@ pub async fn rewind(
     isolation: Isolation,
 ) -> Result<(), RestError> {
     let context = Context { shape: Shape::Marks, ..context.clone() };
-    let mut held = context.gateway.reserve(0)?;
-    let tail = |(it, start): (&Cursor, &i64)| Tail::new(*start..it.next.min(it.end), count);
-    let mut tails: Vec<Tail> = progress.cursors.iter().zip(starts).map(tail).collect();
+    let mut reservation = context.gateway.reserve(0)?;
+    let mut tails = Vec::new();
+    for (cursor, &start) in progress.cursors.iter().zip(starts) {
+        tails.push(Tail::new(start..cursor.next.min(cursor.end), count));
+    }
+
+    // Each round reads an earlier range of every partition that has not shown enough records yet.
     loop {
-        let mut range = Progress { left: u64::MAX, ..progress.clone() };
-        for (cursor, tail) in range.cursors.iter_mut().zip(&mut tails) {
+        let mut round = Progress { records_left: u64::MAX, ..progress.clone() };
+        for (cursor, tail) in round.cursors.iter_mut().zip(&mut tails) {
             let offsets = tail.step_back().unwrap_or_default();
             cursor.next = offsets.start;
             cursor.end = offsets.end;
         }
-        if range.is_done() {
+        if round.is_done() {
             break;
         }
-        let fetching = Fetching::of(isolation);
-        let mut reader = Reader::new(context.clone(), client.clone(), fetching, range);
+
+        let settings = FetchSettings::of(isolation);
+        let mut reader = Reader::new(context.clone(), client.clone(), settings, round);
         while !reader.progress().is_done() {
             let mut marks = reader.piece(WAIT).await?;
             while marks.has_remaining() {
-                let place = progress.place(marks.get_i32()).expect("it was read");
-                if tails[place].push(Mark { time: marks.get_i64(), offset: marks.get_i64() }) {
-                    held.grow(MARK_BYTES)?;
+                let partition = marks.get_i32();
+                let time = marks.get_i64();
+                let offset = marks.get_i64();
+                let index = progress.cursor_index(partition).expect("it was read");
+                let has_grown = tails[index].push(Mark { time, offset });
+                if has_grown {
+                    reservation.grow(MARK_BYTES)?;
                 }
             }
         }
     }
-    let begins = context.gateway.compute(move || last::begins(tails, count)).await;
-    for (cursor, begin) in progress.cursors.iter_mut().zip(begins) {
-        cursor.next = begin.unwrap_or(cursor.next);
+
+    let first_offsets = context.gateway.compute(move || last::begins(tails, count)).await;
+    for (cursor, first_offset) in progress.cursors.iter_mut().zip(first_offsets) {
+        if let Some(offset) = first_offset {
+            cursor.next = offset;
+        }
     }
     Ok(())
 }

@@ -29,6 +29,12 @@ struct Fetch {
     response: BoxFuture<'static, FetchResult>,
 }
 
+/// The partitions to fetch from a leader that has no fetch in flight.
+struct IdleLeader {
+    address: String,
+    from: Vec<FetchFrom>,
+}
+
 impl Leaders {
     /// Returns the next response for any of these partitions, or an empty one after a timeout. With
     /// `is_large` only one leader is asked, since memory is reserved for one response.
@@ -39,60 +45,76 @@ impl Leaders {
         limits: FetchLimits,
         is_large: bool,
     ) -> FetchResult {
-        let mut idle = self.idle(client, from).await?;
+        let mut idle_leaders = self.idle_leaders(client, from).await?;
         if let Some(response) = self.first_response().now_or_never() {
             return response;
         }
-        idle.truncate(if is_large { 1 } else { usize::MAX });
-        for (address, from) in idle {
-            let partitions = from.iter().map(|it| it.partition).collect();
+
+        if is_large {
+            idle_leaders.truncate(1);
+        }
+        for IdleLeader { address, from } in idle_leaders {
+            let partitions = from.iter().map(|position| position.partition).collect();
             let client = client.clone();
             let leader = address.clone();
             let response =
                 async move { client.connection_to(&leader).await?.fetch(&from, limits).await };
             self.fetches.push(Fetch { address, partitions, response: response.boxed() });
         }
+
         let wait = Duration::from_millis(limits.wait_max_ms.unsigned_abs().into());
-        tokio::time::timeout(wait + GRACE, self.first_response()).await.unwrap_or_else(|_| {
-            client.forget_leaders();
-            Ok(Vec::new())
-        })
+        match tokio::time::timeout(wait + GRACE, self.first_response()).await {
+            Ok(response) => response,
+            Err(_) => {
+                client.forget_leaders();
+                Ok(Vec::new())
+            }
+        }
     }
 
     /// Groups the partitions by leader, in order, and leaves out leaders with a fetch in flight.
     /// Drops the fetches whose partitions have changed their leader.
-    async fn idle(
+    async fn idle_leaders(
         &mut self,
         client: &Client,
         from: Vec<FetchFrom>,
-    ) -> Result<Vec<(String, Vec<FetchFrom>)>, ClientError> {
-        let mut leaders = BTreeMap::new();
-        for one in &from {
-            leaders.insert(one.partition, client.leader_address(&one.topic, one.partition).await?);
+    ) -> Result<Vec<IdleLeader>, ClientError> {
+        let mut leader_of = BTreeMap::new();
+        for position in &from {
+            let address = client.leader_address(&position.topic, position.partition).await?;
+            leader_of.insert(position.partition, address);
         }
-        let is_current = |it: &Fetch| {
-            it.partitions.iter().all(|number| leaders.get(number) == Some(&it.address))
-        };
-        self.fetches.retain(is_current);
-        let busy = HashSet::<&String>::from_iter(self.fetches.iter().map(|it| &it.address));
-        let mut idle = Vec::<(String, Vec<FetchFrom>)>::new();
-        for one in from {
-            let address = &leaders[&one.partition];
-            match idle.iter_mut().find(|it| it.0 == *address) {
-                Some((_, own)) => own.push(one),
-                None if busy.contains(address) => {}
-                None => idle.push((address.clone(), vec![one])),
+
+        self.fetches.retain(|fetch| {
+            let has_same_leader = |partition| leader_of.get(partition) == Some(&fetch.address);
+            fetch.partitions.iter().all(has_same_leader)
+        });
+        let busy_leaders: HashSet<&String> =
+            self.fetches.iter().map(|fetch| &fetch.address).collect();
+
+        let mut idle_leaders: Vec<IdleLeader> = Vec::new();
+        for position in from {
+            let address = &leader_of[&position.partition];
+            if busy_leaders.contains(address) {
+                continue;
+            }
+            match idle_leaders.iter_mut().find(|leader| leader.address == *address) {
+                Some(leader) => leader.from.push(position),
+                None => {
+                    idle_leaders
+                        .push(IdleLeader { address: address.clone(), from: vec![position] });
+                }
             }
         }
-        Ok(idle)
+        Ok(idle_leaders)
     }
 
     /// Waits for any fetch's response. If several are ready, the oldest fetch wins.
     fn first_response(&mut self) -> impl Future<Output = FetchResult> {
         std::future::poll_fn(move |context| {
-            for at in 0..self.fetches.len() {
-                if let Poll::Ready(response) = self.fetches[at].response.poll_unpin(context) {
-                    self.fetches.remove(at);
+            for index in 0..self.fetches.len() {
+                if let Poll::Ready(response) = self.fetches[index].response.poll_unpin(context) {
+                    self.fetches.remove(index);
                     return Poll::Ready(response);
                 }
             }

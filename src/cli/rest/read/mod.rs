@@ -41,63 +41,71 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 use self::backlog::Context;
-use self::reader::{Fetching, Reader};
+use self::reader::{FetchSettings, Reader};
 use self::request::ReadParameters;
 use self::shape::Shape;
-use super::place::Place;
+use super::place::TopicPath;
 use super::{Caller, Gateway, Query, RestError};
 
 pub(super) fn routes() -> Router<Gateway> {
     Router::new()
-        .route("/topics/{topic}/records", get(of_topic))
-        .route("/topics/{topic}/partitions/{partition}/records", get(of_partition))
+        .route("/topics/{topic}/records", get(read_topic))
+        .route("/topics/{topic}/partitions/{partition}/records", get(read_partition))
 }
 
-async fn of_topic(
+async fn read_topic(
     State(gateway): State<Gateway>,
     caller: Caller,
-    place: Place,
+    path: TopicPath,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, RestError> {
-    let topic = place.topic.to_string();
+    let topic = path.topic.to_string();
     let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
-    let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
-    let wanted = ReadParameters::of(query.parsed("partition")?, &query, &headers)?;
-    streamed(Context { gateway, caller, topic, shape }, &wanted).await
+    // Only the stateless read of one partition responds with an array.
+    let shape = request::shape(&query, &headers, |shape| !shape.is_array())?;
+    let shape = shape.unwrap_or(Shape::Ndjson);
+    let parameters = ReadParameters::of(query.parsed("partition")?, &query, &headers)?;
+    streamed(Context { gateway, caller, topic, shape }, &parameters).await
 }
 
-async fn of_partition(
+async fn read_partition(
     State(gateway): State<Gateway>,
     caller: Caller,
-    place: Place,
+    path: TopicPath,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, RestError> {
-    let topic = place.topic.to_string();
-    let partition = place.partition.expect("the route has it");
+    let topic = path.topic.to_string();
+    let partition = path.partition.expect("the route has it");
     let known = [request::PARAMETERS, stateless::PARAMETERS].concat();
     let query = Query::parse(raw.as_deref(), &known)?;
-    let is_stateless = stateless::PARAMETERS.iter().any(|it| query.get(it).is_some());
-    let usual = (!is_stateless && request::accepts_any(&headers)).then_some(Shape::Ndjson);
-    let shape = request::shape(&query, &headers, |_| true)?.or(usual);
-    let shape = shape.ok_or_else(refusal::not_acceptable)?;
+    let is_stateless = stateless::PARAMETERS.iter().any(|name| query.get(name).is_some());
+    let shape = match request::shape(&query, &headers, |_| true)? {
+        Some(shape) => shape,
+        None if !is_stateless && request::accepts_any(&headers) => Shape::Ndjson,
+        None => return Err(refusal::not_acceptable()),
+    };
+
     let context = Context { gateway, caller, topic, shape };
     if shape.is_array() {
-        return Ok(response(shape, stateless::read(context, partition, &query).await?));
+        let body = stateless::read(context, partition, &query).await?;
+        return Ok(response(shape, body));
     }
-    streamed(context, &ReadParameters::of(Some(partition), &query, &headers)?).await
+    let parameters = ReadParameters::of(Some(partition), &query, &headers)?;
+    streamed(context, &parameters).await
 }
 
-async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response, RestError> {
+async fn streamed(context: Context, parameters: &ReadParameters) -> Result<Response, RestError> {
     let shape = context.shape;
-    // EventSource comes back after every end of a stream, and stops at any status but 200.
-    if shape == Shape::Events && wanted.is_over() {
+    // A browser's EventSource reconnects whenever a stream ends. Only a status other than 200 stops
+    // it, so a finished read gets a 204, and a transient error is sent as an event in a 200.
+    if shape == Shape::Events && parameters.is_over() {
         return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
     }
-    match open(context, wanted).await {
+    match open(context, parameters).await {
         Ok(body) => Ok(response(shape, body)),
-        Err(error) if shape == Shape::Events && refusal::may_pass(&error) => {
+        Err(error) if shape == Shape::Events && refusal::is_transient(&error) => {
             Ok(response(shape, Body::from(shape::error_event(&error))))
         }
         Err(error) => Err(error),
@@ -106,26 +114,35 @@ async fn streamed(context: Context, wanted: &ReadParameters) -> Result<Response,
 
 /// Turns a transient error in the admission of a request for server-sent events, as during a
 /// restart, into an error event. EventSource would not reconnect after a 503.
-pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response> {
-    let wanted = request::shape(&Query::default(), headers, |_| true).ok().flatten();
-    (wanted == Some(Shape::Events) && refusal::may_pass(error))
-        .then(|| response(Shape::Events, Body::from(shape::error_event(error))))
+pub(super) fn error_as_event(headers: &HeaderMap, error: &RestError) -> Option<Response> {
+    let shape = request::shape(&Query::default(), headers, |_| true);
+    let wants_events = matches!(shape, Ok(Some(Shape::Events)));
+    if !wants_events || !refusal::is_transient(error) {
+        return None;
+    }
+    Some(response(Shape::Events, Body::from(shape::error_event(error))))
 }
 
-async fn open(context: Context, wanted: &ReadParameters) -> Result<Body, RestError> {
+/// Finds the start of a stream, makes its first fetch, and returns its body.
+async fn open(context: Context, parameters: &ReadParameters) -> Result<Body, RestError> {
     let gateway = context.gateway.clone();
     let shape = context.shape;
-    let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;
+    let follower_permit = if parameters.follows { Some(gateway.admit_follower()?) } else { None };
     let client = context.client().await?;
-    let progress = start::locate(&context, &client, wanted).await?;
-    let grows = wanted.follows && wanted.partition.is_none();
-    let added_end = grows.then(|| wanted.offset_end());
-    let fetching = Fetching { added_end, ..Fetching::of(wanted.isolation) };
-    let mut reader = Reader::new(context, client, fetching, progress);
-    // Only a fetch shows whether the caller may read, and that should be a status.
+    let progress = start::locate(&context, &client, parameters).await?;
+
+    let mut settings = FetchSettings::of(parameters.isolation);
+    if parameters.follows && parameters.partition.is_none() {
+        settings.new_partitions_end = Some(parameters.offset_end());
+    }
+    let mut reader = Reader::new(context, client, settings, progress);
+    // Only a fetch shows whether the caller may read. The first one is made before the response
+    // begins, so that a denial can be reported by the HTTP status.
     reader.fetch(Duration::ZERO).await?;
+
     let ended = async move {
-        let _follower = follower;
+        // This future lives as long as the stream, so it holds the permit.
+        let _follower_permit = follower_permit;
         gateway.stopping().await;
         refusal::stopping()
     };

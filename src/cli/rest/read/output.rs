@@ -7,19 +7,21 @@ use bytes::Bytes;
 use crate::rest::error::RestError;
 use crate::rest::{Gateway, Reservation};
 
+/// The least spare capacity after the buffer has grown.
 const CAPACITY_MIN: usize = 1 << 10;
 
+/// A growing buffer that reserves memory before it allocates.
 pub struct Output {
     bytes: Vec<u8>,
     /// The reservation for the capacity of `bytes`.
-    held: Reservation,
+    reservation: Reservation,
     /// The error of the last failed write.
     refusal: Option<RestError>,
 }
 
 impl Output {
     pub fn new(gateway: &Gateway) -> Result<Output, RestError> {
-        Ok(Output { bytes: Vec::new(), held: gateway.reserve(0)?, refusal: None })
+        Ok(Output { bytes: Vec::new(), reservation: gateway.reserve(0)?, refusal: None })
     }
 
     pub fn size(&self) -> usize {
@@ -31,13 +33,15 @@ impl Output {
         &mut self,
         write: impl FnOnce(&mut Output) -> io::Result<()>,
     ) -> Result<(), RestError> {
-        let before = self.bytes.len();
-        write(self).map_err(|_| {
-            self.bytes.truncate(before);
-            self.refusal.take().expect("only a refused reservation fails a write")
-        })
+        let length_before = self.bytes.len();
+        if write(self).is_ok() {
+            return Ok(());
+        }
+        self.bytes.truncate(length_before);
+        Err(self.refusal.take().expect("only a refused reservation fails a write"))
     }
 
+    /// Converts the buffer into bytes that keep the reservation until they are dropped.
     pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
@@ -54,12 +58,12 @@ impl Write for Output {
         let length = self.bytes.len();
         let capacity = self.bytes.capacity();
         if capacity - length < bytes.len() {
-            let wanted = (length + bytes.len() + CAPACITY_MIN).max(capacity + capacity / 2);
-            if let Err(refusal) = self.held.grow(wanted - capacity) {
+            let new_capacity = (length + bytes.len() + CAPACITY_MIN).max(capacity + capacity / 2);
+            if let Err(refusal) = self.reservation.grow(new_capacity - capacity) {
                 self.refusal = Some(refusal);
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
-            self.bytes.reserve_exact(wanted - length);
+            self.bytes.reserve_exact(new_capacity - length);
         }
         self.bytes.extend_from_slice(bytes);
         Ok(bytes.len())

@@ -7,8 +7,8 @@
 //! is last            1 in the id of the event that ends a stream, else 0
 //! partition          the only one that is read, or -1
 //! since, before      the times that select records, or -1
-//! count              of the partitions
-//! offsets            the next of each partition, minus that of the one before it
+//! count              the number of partitions
+//! offsets            each partition's next offset, minus that of the previous partition
 //! ```
 
 use base64::Engine;
@@ -48,28 +48,42 @@ pub struct Progress {
     /// Records of this time or later are left out.
     pub before: Option<i64>,
     /// The number of records that may still be sent.
-    pub left: u64,
+    pub records_left: u64,
     /// The cursor of `partition`, or one cursor for each partition from 0 on.
     pub cursors: Vec<Cursor>,
 }
 
+/// The place of a server-sent event in its stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EventKind {
+    /// More events may follow.
+    Intermediate,
+    /// The event ends a stream that has sent everything.
+    Last,
+}
+
+/// The value that stands for `None` in an event id.
+const ABSENT: i64 = -1;
+
 impl Progress {
     pub fn is_done(&self) -> bool {
-        self.left == 0 || self.cursors.iter().all(Cursor::is_done)
+        self.records_left == 0 || self.cursors.iter().all(Cursor::is_done)
     }
 
     /// The index of a partition's cursor.
-    pub fn place(&self, partition: i32) -> Option<usize> {
-        self.cursors.binary_search_by_key(&partition, |it| it.partition).ok()
+    pub fn cursor_index(&self, partition: i32) -> Option<usize> {
+        self.cursors.binary_search_by_key(&partition, |cursor| cursor.partition).ok()
     }
 
-    /// Encodes the progress as an event id. `is_last` marks the event that ends a stream.
-    pub fn id(&self, is_last: bool) -> String {
+    /// Encodes the progress as an event id.
+    pub fn event_id(&self, kind: EventKind) -> String {
         let mut bytes = self.topic_id.to_vec();
+        varint::put_i64(&mut bytes, i64::from(kind == EventKind::Last));
+        varint::put_i64(&mut bytes, self.partition.map_or(ABSENT, i64::from));
+        varint::put_i64(&mut bytes, self.since.unwrap_or(ABSENT));
+        varint::put_i64(&mut bytes, self.before.unwrap_or(ABSENT));
+
         let count = i64::try_from(self.cursors.len()).expect("partitions have 31 bits");
-        let optional = [self.partition.map(i64::from), self.since, self.before];
-        varint::put_i64(&mut bytes, i64::from(is_last));
-        optional.into_iter().for_each(|it| varint::put_i64(&mut bytes, it.unwrap_or(-1)));
         varint::put_i64(&mut bytes, count);
         let mut previous = 0;
         for cursor in &self.cursors {
@@ -79,28 +93,45 @@ impl Progress {
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Decodes an event id into the progress and its `is_last` flag. An id stores no end offsets
-    /// and no limit.
-    pub fn of_id(id: &[u8]) -> Option<(Progress, bool)> {
+    /// Decodes an event id, or returns `None` if it is malformed. An id stores no end offsets and
+    /// no limit.
+    pub fn from_event_id(id: &[u8]) -> Option<(Progress, EventKind)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(id).ok()?;
-        let (topic_id, mut rest) = bytes.split_first_chunk::<16>()?;
-        let mut number = || varint::take_i64(&mut rest).ok();
-        let is_last = number().filter(|it| (0..=1).contains(it))? == 1;
-        let optional = |number: i64| (0 <= number).then_some(number);
-        let partition = optional(number()?).map(i32::try_from).transpose().ok()?;
-        let since = optional(number()?);
-        let before = optional(number()?);
-        let count = i32::try_from(number()?).ok().filter(|it| partition.is_none() || *it == 1)?;
+        let (&topic_id, mut rest) = bytes.split_first_chunk::<16>()?;
+        let mut take_number = || varint::take_i64(&mut rest).ok();
+        let unless_negative = |number: i64| (0 <= number).then_some(number);
+
+        let kind = match take_number()? {
+            0 => EventKind::Intermediate,
+            1 => EventKind::Last,
+            _ => return None,
+        };
+        let partition = match unless_negative(take_number()?) {
+            Some(number) => Some(i32::try_from(number).ok()?),
+            None => None,
+        };
+        let since = unless_negative(take_number()?);
+        let before = unless_negative(take_number()?);
+        let count = i32::try_from(take_number()?).ok()?;
+        if partition.is_some() && count != 1 {
+            return None;
+        }
+
         let mut cursors = Vec::new();
         let mut next = 0_i64;
-        for at in 0..count {
-            next = next.checked_add(number()?).filter(|it| 0 <= *it)?;
-            cursors.push(Cursor { partition: partition.unwrap_or(at), next, end: i64::MAX });
+        for index in 0..count {
+            next = next.checked_add(take_number()?)?;
+            if next < 0 {
+                return None;
+            }
+            cursors.push(Cursor { partition: partition.unwrap_or(index), next, end: i64::MAX });
         }
-        let topic_id = *topic_id;
-        let left = u64::MAX;
-        let is_whole = rest.is_empty() && !cursors.is_empty();
-        is_whole
-            .then_some((Progress { topic_id, partition, since, before, left, cursors }, is_last))
+        if !rest.is_empty() || cursors.is_empty() {
+            return None;
+        }
+
+        let progress =
+            Progress { topic_id, partition, since, before, records_left: u64::MAX, cursors };
+        Some((progress, kind))
     }
 }

@@ -27,56 +27,63 @@ pub const SHARES: usize = 8;
 
 /// The settings of a reader's fetches.
 #[derive(Clone, Copy, Debug)]
-pub struct Fetching {
+pub struct FetchSettings {
     pub isolation: Isolation,
     /// The size limit of one fetch. The first batch may exceed it.
     pub bytes_max: usize,
     /// The end offset for partitions that are added during the read. With `None` they aren't read.
-    pub added_end: Option<i64>,
+    pub new_partitions_end: Option<i64>,
 }
 
-impl Fetching {
-    pub fn of(isolation: Isolation) -> Fetching {
-        Fetching { isolation, bytes_max: LAGGING_BYTES_MAX, added_end: None }
+impl FetchSettings {
+    pub fn of(isolation: Isolation) -> FetchSettings {
+        FetchSettings { isolation, bytes_max: LAGGING_BYTES_MAX, new_partitions_end: None }
     }
 }
 
+/// Fetches records and renders them as the pieces of one HTTP response.
 pub struct Reader {
     context: Context,
     client: Client,
     /// The fetches in flight; `None` in standalone mode.
     leaders: Option<Leaders>,
-    fetching: Fetching,
+    settings: FetchSettings,
     progress: Progress,
     backlog: Backlog,
-    /// Bytes to reserve before the next fetch; 0 at the end of the log.
-    expected: usize,
+    /// The bytes to reserve before the next fetch. This is 0 at the end of the log.
+    bytes_to_reserve: usize,
     /// The size of the first batch in the last response, if there was no memory for that response.
     /// No fetch can return less.
-    least: usize,
+    fetch_bytes_min: usize,
     /// The index of the cursor that the next fetch names first. It rotates, so no partition
     /// starves.
-    first: usize,
+    first_cursor: usize,
 }
 
 impl Reader {
-    pub fn new(context: Context, client: Client, fetching: Fetching, progress: Progress) -> Reader {
+    pub fn new(
+        context: Context,
+        client: Client,
+        settings: FetchSettings,
+        progress: Progress,
+    ) -> Reader {
         let share = context.gateway.limits.in_flight_bytes_max / SHARES;
-        let fetching = Fetching { bytes_max: fetching.bytes_max.min(share).max(1), ..fetching };
-        // An array is made of one fetch.
-        let expected = if context.shape.is_array() { fetching.bytes_max } else { 0 };
+        let settings =
+            FetchSettings { bytes_max: settings.bytes_max.min(share).max(1), ..settings };
+        // An array has the records of a single fetch, so that fetch has the full size.
+        let bytes_to_reserve = if context.shape.is_array() { settings.bytes_max } else { 0 };
         let backlog = Backlog::default();
         let leaders = context.gateway.is_in_cluster().then(Leaders::default);
         Reader {
             context,
             client,
             leaders,
-            fetching,
+            settings,
             progress,
             backlog,
-            expected,
-            least: 0,
-            first: 0,
+            bytes_to_reserve,
+            fetch_bytes_min: 0,
+            first_cursor: 0,
         }
     }
 
@@ -86,7 +93,7 @@ impl Reader {
 
     /// The time for which transient errors are retried. It is longer in a cluster, where a dead
     /// leader is replaced only after its session with the controller has expired.
-    pub fn patience(&self) -> Duration {
+    pub fn retry_time_max(&self) -> Duration {
         Duration::from_secs(if self.leaders.is_some() { 30 } else { 10 })
     }
 
@@ -98,7 +105,9 @@ impl Reader {
     /// again.
     pub fn release(&mut self) {
         self.backlog = Backlog::default();
-        self.leaders.iter_mut().for_each(|it| *it = Leaders::default());
+        if let Some(leaders) = &mut self.leaders {
+            *leaders = Leaders::default();
+        }
     }
 
     /// Returns the next piece of the response, which is empty if no requested record came within
@@ -110,10 +119,14 @@ impl Reader {
         if !self.has_backlog() {
             return Ok(Bytes::new());
         }
+        // The backlog and the progress move to another thread for the rendering, and come back.
         let mut backlog = mem::take(&mut self.backlog);
         let mut progress = mem::take(&mut self.progress);
         let context = self.context.clone();
-        let work = move || (backlog.piece(&context, &mut progress), backlog, progress);
+        let work = move || {
+            let piece = backlog.piece(&context, &mut progress);
+            (piece, backlog, progress)
+        };
         let (piece, backlog, progress) = self.context.gateway.compute(work).await;
         self.backlog = backlog;
         self.progress = progress;
@@ -123,76 +136,112 @@ impl Reader {
     /// Fills the backlog with one fetch. The fetch is sent even if nothing is left to read, so that
     /// the broker checks the ACLs.
     pub async fn fetch(&mut self, wait: Duration) -> Result<(), RestError> {
-        // Readers get on with small fetches too; a writer needs room for its whole body.
+        // When memory is short, readers give way. They make progress with small fetches too, but a
+        // writer needs room for its whole body.
         if self.context.gateway.is_short_of_memory() {
-            self.expected = self.least;
+            self.bytes_to_reserve = self.fetch_bytes_min;
         }
-        let reserved = self.context.gateway.reserve(self.expected)?;
-        let fetched = self.ask(if self.expected == 0 { wait } else { Duration::ZERO }).await?;
-        drop(reserved);
-        // Over its quota: the broker holds up the next request, which must have no time limit.
-        if fetched.is_empty() {
+        let advance_reservation = self.context.gateway.reserve(self.bytes_to_reserve)?;
+        let wait = if self.bytes_to_reserve == 0 { wait } else { Duration::ZERO };
+        let responses = self.send_fetch(wait).await?;
+        drop(advance_reservation);
+        // A response without partitions may mean that the caller is over its quota. The broker then
+        // delays the next request. So the topic is not looked up now, since that has a time limit.
+        if responses.is_empty() {
             return Ok(());
         }
-        let bytes: usize = fetched.iter().map(|one| one.records.len()).sum();
-        let lags = 0 < bytes && fetched.iter().any(|one| self.lags_after(one));
-        let served = fetched.iter().find(|one| !one.records.is_empty());
-        let held = self.context.gateway.reserve(bytes).inspect_err(|_| {
-            let batch = served.and_then(|one| Batches::new(&one.records).next()?.ok());
-            self.least = batch.map_or(0, |(_, bytes)| bytes.len());
-            self.expected = self.least;
-        })?;
-        self.least = 0;
-        self.expected = if lags { self.fetching.bytes_max } else { 0 };
-        // Fetch names the topic, so only a look afterwards shows whose records these are.
+
+        let bytes: usize = responses.iter().map(|fetched| fetched.records.len()).sum();
+        let is_lagging = 0 < bytes && responses.iter().any(|fetched| self.lags_after(fetched));
+        let first_with_records = responses.iter().find(|fetched| !fetched.records.is_empty());
+        let reservation = match self.context.gateway.reserve(bytes) {
+            Ok(reservation) => reservation,
+            Err(error) => {
+                self.fetch_bytes_min = first_with_records.map_or(0, first_batch_bytes);
+                self.bytes_to_reserve = self.fetch_bytes_min;
+                return Err(error);
+            }
+        };
+        self.fetch_bytes_min = 0;
+        self.bytes_to_reserve = if is_lagging { self.settings.bytes_max } else { 0 };
+
+        // The Fetch request identifies the topic by name. Only a later check of the topic's id
+        // shows that the records don't belong to a new topic of the same name.
         self.check_topic().await?;
-        fetched.iter().try_for_each(|one| self.check_partition(one))?;
-        if let Some(place) = served.and_then(|one| self.progress.place(one.partition)) {
-            self.first = place + 1;
+        for fetched in &responses {
+            self.check_partition(fetched)?;
         }
-        self.backlog = Backlog::new(fetched, &self.progress, held);
+
+        if let Some(fetched) = first_with_records
+            && let Some(index) = self.progress.cursor_index(fetched.partition)
+        {
+            self.first_cursor = index + 1;
+        }
+        self.backlog = Backlog::new(responses, &self.progress, reservation);
         Ok(())
     }
 
-    async fn ask(&mut self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
-        let Fetching { isolation, bytes_max, .. } = self.fetching;
-        let bytes_max = bytes_max.min(self.expected.max(WAITING_BYTES_MAX));
+    /// Sends a Fetch for the unfinished partitions, and returns the response of each partition.
+    async fn send_fetch(&mut self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
+        let affordable_bytes = self.bytes_to_reserve.max(WAITING_BYTES_MAX);
+        let bytes_max = self.settings.bytes_max.min(affordable_bytes);
         let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
-        let (front, back) = self.progress.cursors.split_at(self.first);
-        let mut cursors: Vec<&Cursor> =
-            back.iter().chain(front).filter(|it| !it.is_done()).collect();
-        if cursors.is_empty() {
-            cursors.extend(self.progress.cursors.first());
+        let limits = FetchLimits {
+            wait_max_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+            bytes_min: 1,
+            bytes_max,
+            isolation: self.settings.isolation,
+        };
+        let from = self.fetch_positions(bytes_max);
+
+        let Some(leaders) = &mut self.leaders else {
+            let connection = self.client.any_connection().await?;
+            return Ok(connection.fetch(&from, limits).await?);
+        };
+        let is_large = self.bytes_to_reserve != 0;
+        let responses = leaders.fetch(&self.client, from, limits, is_large).await;
+        // The ACLs are checked after the fetch, since the right may be revoked during its wait.
+        self.context.caller.check_read(&self.client, &self.context.topic).await?;
+        if responses.is_err() {
+            self.client.forget_leaders();
         }
-        let from = |cursor: &Cursor| FetchFrom {
+        Ok(responses?)
+    }
+
+    /// Lists the unfinished partitions, beginning at `first_cursor`. If all are finished, the list
+    /// has the first partition.
+    fn fetch_positions(&self, bytes_max: i32) -> Vec<FetchFrom> {
+        let position = |cursor: &Cursor| FetchFrom {
             topic: self.context.topic.clone(),
             partition: cursor.partition,
             offset: cursor.next,
             bytes_max,
         };
-        let from: Vec<FetchFrom> = cursors.into_iter().map(from).collect();
-        let wait_max_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-        let limits = FetchLimits { wait_max_ms, bytes_min: 1, bytes_max, isolation };
-        let Some(leaders) = &mut self.leaders else {
-            return Ok(self.client.any_connection().await?.fetch(&from, limits).await?);
-        };
-        let fetched = leaders.fetch(&self.client, from, limits, self.expected != 0).await;
-        // After the wait, during which the right may have ended.
-        self.context.caller.check_read(&self.client, &self.context.topic).await?;
-        Ok(fetched.inspect_err(|_| self.client.forget_leaders())?)
+        let (front, back) = self.progress.cursors.split_at(self.first_cursor);
+        let unfinished = back.iter().chain(front).filter(|cursor| !cursor.is_done());
+        let mut positions: Vec<FetchFrom> = unfinished.map(position).collect();
+        if positions.is_empty()
+            && let Some(cursor) = self.progress.cursors.first()
+        {
+            positions.push(position(cursor));
+        }
+        positions
     }
 
     /// Whether the partition has more records to read after those in this response.
-    fn lags_after(&self, one: &Fetched) -> bool {
-        let Some(place) = self.progress.place(one.partition) else { return false };
-        let cursor = self.progress.cursors[place];
-        let end = match self.fetching.isolation {
-            Isolation::ReadUncommitted => one.high_watermark,
-            Isolation::ReadCommitted => one.last_stable,
+    fn lags_after(&self, fetched: &Fetched) -> bool {
+        let Some(index) = self.progress.cursor_index(fetched.partition) else { return false };
+        let cursor = self.progress.cursors[index];
+        let readable_end = match self.settings.isolation {
+            Isolation::ReadUncommitted => fetched.high_watermark,
+            Isolation::ReadCommitted => fetched.last_stable,
         };
-        let last = Batches::new(&one.records).map_while(Result::ok).last();
-        let last = last.map(|(it, _)| last_offset(&it));
-        last.map_or(cursor.next, |it| it.saturating_add(1)) < end.min(cursor.end)
+        let last_batch = Batches::new(&fetched.records).map_while(Result::ok).last();
+        let fetched_end = match last_batch {
+            Some((header, _)) => last_offset(&header).saturating_add(1),
+            None => cursor.next,
+        };
+        fetched_end < readable_end.min(cursor.end)
     }
 
     /// Fails if the topic was deleted or recreated, and adds cursors for its new partitions.
@@ -201,37 +250,47 @@ impl Reader {
         if topic.id.0 != self.progress.topic_id {
             return Err(refusal::replaced(&topic.name));
         }
-        let Some(end) = self.fetching.added_end else { return Ok(()) };
-        check_count(self.context.shape, topic.partitions.len())?;
-        let added = topic.partitions.iter().skip(self.progress.cursors.len());
-        self.progress.cursors.extend(added.map(|it| Cursor { partition: it.index, next: 0, end }));
+        let Some(end) = self.settings.new_partitions_end else { return Ok(()) };
+        check_partition_count(self.context.shape, topic.partitions.len())?;
+        for partition in topic.partitions.iter().skip(self.progress.cursors.len()) {
+            self.progress.cursors.push(Cursor { partition: partition.index, next: 0, end });
+        }
         Ok(())
     }
 
-    fn check_partition(&self, one: &Fetched) -> Result<(), RestError> {
-        let Some(place) = self.progress.place(one.partition) else { return Ok(()) };
-        let Cursor { partition, next, .. } = self.progress.cursors[place];
-        match ErrorCode::from_wire(one.error_code) {
+    /// Fails if the partition's response has an error code.
+    fn check_partition(&self, fetched: &Fetched) -> Result<(), RestError> {
+        let Some(index) = self.progress.cursor_index(fetched.partition) else { return Ok(()) };
+        let Cursor { partition, next, .. } = self.progress.cursors[index];
+        match ErrorCode::from_wire(fetched.error_code) {
             Some(ErrorCode::OffsetOutOfRange) if self.context.shape.is_array() => {
-                Err(refusal::bad(format!("offset {next} is out of range")))
+                Err(refusal::bad_request(format!("offset {next} is out of range")))
             }
             Some(ErrorCode::OffsetOutOfRange) => Err(refusal::gone(format!(
                 "partition {partition} no longer has offset {next}: records were deleted before \
                  they were read"
             ))),
-            // The topic has it, so it is being opened.
+            // The topic's metadata lists the partition, so the broker is still opening it.
             Some(ErrorCode::UnknownTopicOrPartition) => {
                 Err(RestError::unavailable(format!("partition {partition} is not ready")))
             }
-            _ => Ok(one.check()?),
+            _ => Ok(fetched.check()?),
         }
     }
 }
 
+/// Returns the size of a partition's first batch, or 0 if the response has no readable one.
+fn first_batch_bytes(fetched: &Fetched) -> usize {
+    match Batches::new(&fetched.records).next() {
+        Some(Ok((_, bytes))) => bytes.len(),
+        Some(Err(_)) | None => 0,
+    }
+}
+
 /// Fails if a response in this format can't cover that many partitions.
-pub fn check_count(shape: Shape, partitions: usize) -> Result<(), RestError> {
+pub fn check_partition_count(shape: Shape, partitions: usize) -> Result<(), RestError> {
     if shape == Shape::Events && EVENT_PARTITIONS_MAX < partitions {
-        return Err(refusal::bad(format!(
+        return Err(refusal::bad_request(format!(
             "a stream of events has at most {EVENT_PARTITIONS_MAX} partitions, and the topic has \
              {partitions}; name one by partition=, or read NDJSON"
         )));

@@ -8,7 +8,7 @@ use super::progress::Cursor;
 use crate::rest::error::RestError;
 
 /// 400 with Redpanda's code for a bad request, which includes an offset out of range.
-pub fn bad(message: impl Into<String>) -> RestError {
+pub fn bad_request(message: impl Into<String>) -> RestError {
     RestError::new(StatusCode::BAD_REQUEST, 40002, message)
 }
 
@@ -36,6 +36,7 @@ pub fn gone(message: String) -> RestError {
     RestError::new(StatusCode::GONE, 41001, message)
 }
 
+/// 410: the topic's id differs from the one with which the read began.
 pub fn replaced(topic: &str) -> RestError {
     gone(format!("topic {topic:?} was deleted and created again, or the id is of another topic"))
 }
@@ -48,7 +49,7 @@ pub fn unreadable(cursor: Cursor, last: i64, why: &dyn Display) -> RestError {
 }
 
 /// Whether the error is transient, so that a retry may succeed.
-pub fn may_pass(error: &RestError) -> bool {
+pub fn is_transient(error: &RestError) -> bool {
     error.status == StatusCode::SERVICE_UNAVAILABLE
 }
 

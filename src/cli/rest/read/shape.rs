@@ -6,7 +6,7 @@ use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
 
-use super::progress::Progress;
+use super::progress::{EventKind, Progress};
 use super::refusal;
 use crate::query::record_json::{self, Located};
 use crate::rest::error::RestError;
@@ -47,14 +47,14 @@ impl Shape {
     }
 
     /// Fails if the record can't be rendered in this format.
-    pub fn check(self, one: &Located<'_>) -> Result<(), RestError> {
+    pub fn check(self, located: &Located<'_>) -> Result<(), RestError> {
         if self != Shape::ArrayOfJson {
             return Ok(());
         }
-        for (name, bytes) in [("key", one.record.key), ("value", one.record.value)] {
-            let Some(bytes) = bytes.filter(|it| !it.is_empty()) else { continue };
+        for (name, bytes) in [("key", located.record.key), ("value", located.record.value)] {
+            let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { continue };
             if serde_json::from_slice::<&RawValue>(bytes).is_err() {
-                return Err(refusal::not_json(name, one.offset));
+                return Err(refusal::not_json(name, located.offset));
             }
         }
         Ok(())
@@ -65,36 +65,40 @@ impl Shape {
     pub fn write(
         self,
         out: &mut impl Write,
-        one: &Located<'_>,
+        located: &Located<'_>,
         progress: &Progress,
     ) -> io::Result<()> {
-        let value = one.record.value.unwrap_or_default();
+        let value = located.record.value.unwrap_or_default();
         match self {
-            Shape::Ndjson => record_json::write_line(out, one),
+            Shape::Ndjson => record_json::write_line(out, located),
             Shape::Events => {
-                write!(out, "id: {}\ndata: ", progress.id(false))?;
-                record_json::write_line(out, one)?;
+                write!(out, "id: {}\ndata: ", progress.event_id(EventKind::Intermediate))?;
+                record_json::write_line(out, located)?;
                 out.write_all(b"\n")
             }
-            Shape::Lines => out.write_all(value).and_then(|()| out.write_all(b"\n")),
+            Shape::Lines => {
+                out.write_all(value)?;
+                out.write_all(b"\n")
+            }
             Shape::Binary => out.write_all(value),
             Shape::Marks => {
-                out.write_all(&one.partition.to_be_bytes())?;
-                out.write_all(&one.record.timestamp.0.to_be_bytes())?;
-                out.write_all(&one.offset.to_be_bytes())
+                out.write_all(&located.partition.to_be_bytes())?;
+                out.write_all(&located.record.timestamp.0.to_be_bytes())?;
+                out.write_all(&located.offset.to_be_bytes())
             }
             Shape::ArrayOfJson | Shape::ArrayOfBase64 => {
                 out.write_all(b",{\"topic\":")?;
-                serde_json::to_writer(&mut *out, one.topic)?;
+                serde_json::to_writer(&mut *out, located.topic)?;
                 out.write_all(b",\"key\":")?;
-                self.embed(out, one.record.key)?;
+                self.embed(out, located.record.key)?;
                 out.write_all(b",\"value\":")?;
-                self.embed(out, one.record.value)?;
-                write!(out, ",\"partition\":{},\"offset\":{}}}", one.partition, one.offset)
+                self.embed(out, located.record.value)?;
+                write!(out, ",\"partition\":{},\"offset\":{}}}", located.partition, located.offset)
             }
         }
     }
 
+    /// Writes a key or a value inside an array element.
     fn embed(self, out: &mut impl Write, bytes: Option<&[u8]>) -> io::Result<()> {
         match bytes {
             Some(bytes) if self == Shape::ArrayOfBase64 => {
@@ -114,7 +118,7 @@ pub fn position_event(id: &str) -> String {
 
 /// The event that ends a stream which has sent everything.
 pub fn end_event(progress: &Progress) -> String {
-    format!("event: end\nid: {}\ndata: {{}}\n\n", progress.id(true))
+    format!("event: end\nid: {}\ndata: {{}}\n\n", progress.event_id(EventKind::Last))
 }
 
 /// The event that ends a stream early. It leaves the client's last id as it is.

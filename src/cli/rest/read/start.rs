@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::backlog::Context;
 use super::progress::{Cursor, Progress};
-use super::reader::check_count;
+use super::reader::check_partition_count;
 use super::request::{Begin, ReadParameters};
 use super::{last, refusal};
 use crate::client::{Asker, Client, Topic, TopicPartition, timestamp};
@@ -13,7 +13,8 @@ use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 
-/// A lookup by time may have to wait for downloads from the bucket, so it is repeated for so long.
+/// The longest time for which a lookup by timestamp is retried. The broker may first have to
+/// download data from the bucket.
 const BUCKET_WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -21,69 +22,93 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub async fn locate(
     context: &Context,
     client: &Client,
-    wanted: &ReadParameters,
+    parameters: &ReadParameters,
 ) -> Result<Progress, RestError> {
-    let (since, before) = times(wanted, time::now_ms())?;
+    let Period { since, before } = period(parameters, time::now_ms())?;
     let topic = find_topic(client, &context.topic).await?;
-    let partitions = partitions(&topic, wanted)?;
-    check_count(context.shape, partitions.len())?;
+    let partitions = partitions(&topic, parameters)?;
+    check_partition_count(context.shape, partitions.len())?;
+
     let lookups = Lookups { client, partitions: &partitions };
-    let reader = Asker::of(wanted.isolation);
-    // The ends come first: a record that a search by time doesn't find then lies after them.
-    let ends = lookups.offsets(timestamp::LATEST, reader).await?;
-    let nexts = match &wanted.begin {
-        Begin::Each(From::Earliest) => lookups.offsets(timestamp::EARLIEST, reader).await?,
+    let asker = Asker::of(parameters.isolation);
+    // The end offsets are looked up first. If a later search by time finds no record, any matching
+    // record then lies at or after the end offset.
+    let ends = lookups.offsets(timestamp::LATEST, asker).await?;
+    let first_offsets = match &parameters.begin {
+        Begin::Each(From::Earliest) => lookups.offsets(timestamp::EARLIEST, asker).await?,
         Begin::Each(From::Latest) | Begin::Last(_) => ends.clone(),
         Begin::Each(From::Offset(offset)) => lookups.checked(|_| Some(*offset)).await?,
         Begin::Each(From::Time(_)) => {
-            let found = lookups.by_time(context, since.unwrap_or(0), reader).await?;
-            found.into_iter().zip(&ends).map(|(it, end)| if it < 0 { *end } else { it }).collect()
+            let offsets = lookups.by_time(context, since.unwrap_or(0), asker).await?;
+            // A negative offset means that the partition has no record of that time or later.
+            let offset_or_end = |(offset, &end)| if offset < 0 { end } else { offset };
+            offsets.into_iter().zip(&ends).map(offset_or_end).collect()
         }
-        Begin::Offsets(offsets) => lookups.checked(|it| offsets.get(&it).copied()).await?,
+        Begin::Offsets(offsets) => {
+            lookups.checked(|partition| offsets.get(&partition).copied()).await?
+        }
         Begin::Resumed(resumed, _) => {
-            // A partition that the id lacks was added since, and began at 0.
-            let next = |it| Some(resumed.place(it).map_or(0, |at| resumed.cursors[at].next));
-            lookups.checked(next).await?
+            let next_offset = |partition| match resumed.cursor_index(partition) {
+                Some(index) => Some(resumed.cursors[index].next),
+                // A partition that the event id lacks was added later, and began at offset 0.
+                None => Some(0),
+            };
+            lookups.checked(next_offset).await?
         }
     };
-    let until = wanted.offset_end();
-    // Taken for an offset, a time would select everything without a word.
+
+    // A time without `@` counts as a huge offset, which would silently select every record.
+    let until = parameters.offset_end();
     if let Some(hint) = offset_hint(until)
-        && !wanted.follows
+        && !parameters.follows
         && ends.iter().all(|end| *end < until)
     {
-        return Err(refusal::bad(format!("until: no partition reaches {until}; {hint}")));
+        return Err(refusal::bad_request(format!("until: no partition reaches {until}; {hint}")));
     }
-    let cursor = |((at, next), end): ((&TopicPartition, i64), i64)| Cursor {
-        partition: at.partition,
-        next,
-        end: end_offset(wanted.until, wanted.follows, end).unwrap_or(i64::MAX),
+    let mut cursors = Vec::with_capacity(partitions.len());
+    for ((target, next), latest) in partitions.iter().zip(first_offsets).zip(ends) {
+        let end = end_offset(parameters.until, parameters.follows, latest).unwrap_or(i64::MAX);
+        cursors.push(Cursor { partition: target.partition, next, end });
+    }
+    let mut progress = Progress {
+        topic_id: topic.id.0,
+        partition: parameters.partition,
+        since,
+        before,
+        records_left: parameters.limit.unwrap_or(u64::MAX),
+        cursors,
     };
-    let cursors = partitions.iter().zip(nexts).zip(ends).map(cursor).collect();
-    let partition = wanted.partition;
-    let left = wanted.limit.unwrap_or(u64::MAX);
-    let mut progress = Progress { topic_id: topic.id.0, partition, since, before, left, cursors };
-    if let Begin::Last(count) = wanted.begin {
-        let starts = lookups.offsets(timestamp::EARLIEST, reader).await?;
-        last::rewind(context, client, &mut progress, &starts, count, wanted.isolation).await?;
+    if let Begin::Last(count) = parameters.begin {
+        let starts = lookups.offsets(timestamp::EARLIEST, asker).await?;
+        last::rewind(context, client, &mut progress, &starts, count, parameters.isolation).await?;
     }
     Ok(progress)
 }
 
-/// Resolves the time filters `since` and `before`. A relative time such as `1h` keeps its first
-/// value when a stream is resumed.
-fn times(wanted: &ReadParameters, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
-    let from = if let Begin::Each(from) = wanted.begin { Some(from) } else { None };
-    if let Some(hint) = unit_hint(from, wanted.until) {
-        return Err(refusal::bad(hint));
+/// The timestamps `since..before` that a read selects, in milliseconds since 1970.
+struct Period {
+    since: Option<i64>,
+    before: Option<i64>,
+}
+
+/// Resolves the request's time filters. A relative time such as `1h` keeps its first value when a
+/// stream is resumed.
+fn period(parameters: &ReadParameters, now: i64) -> Result<Period, RestError> {
+    let from = if let Begin::Each(from) = parameters.begin { Some(from) } else { None };
+    if let Some(hint) = unit_hint(from, parameters.until) {
+        return Err(refusal::bad_request(hint));
     }
-    let (since, earlier) = match &wanted.begin {
-        Begin::Each(From::Time(when)) => (Some(when.ms(now).max(0)), None),
-        Begin::Resumed(resumed, _) => (resumed.since, resumed.before),
-        Begin::Each(_) | Begin::Last(_) | Begin::Offsets(_) => (None, None),
+    let since = match &parameters.begin {
+        Begin::Each(From::Time(when)) => Some(when.ms(now).max(0)),
+        Begin::Resumed(resumed, _) => resumed.since,
+        Begin::Each(_) | Begin::Last(_) | Begin::Offsets(_) => None,
     };
-    let before = match wanted.until {
-        Some(Until::Time(When::Ago(_))) if earlier.is_some() => earlier,
+    let resumed_before = match &parameters.begin {
+        Begin::Resumed(resumed, _) => resumed.before,
+        Begin::Each(_) | Begin::Last(_) | Begin::Offsets(_) => None,
+    };
+    let before = match parameters.until {
+        Some(Until::Time(When::Ago(_))) if resumed_before.is_some() => resumed_before,
         Some(Until::Time(when)) => Some(when.ms(now).max(0)),
         Some(Until::Offset(_)) | None => None,
     };
@@ -92,46 +117,63 @@ fn times(wanted: &ReadParameters, now: i64) -> Result<(Option<i64>, Option<i64>)
     {
         let since = time::utc(since);
         let before = time::utc(before);
-        return Err(refusal::bad(format!("until ({before}) is earlier than from ({since})")));
+        return Err(refusal::bad_request(format!(
+            "until ({before}) is earlier than from ({since})"
+        )));
     }
-    Ok((since, before))
+    Ok(Period { since, before })
 }
 
 /// Returns the partitions to read. Fails if the request names one that the topic lacks.
-fn partitions(topic: &Topic, wanted: &ReadParameters) -> Result<Vec<TopicPartition>, RestError> {
-    let mut named = Vec::from_iter(wanted.partition);
-    match &wanted.begin {
+fn partitions(
+    topic: &Topic,
+    parameters: &ReadParameters,
+) -> Result<Vec<TopicPartition>, RestError> {
+    let mut named: Vec<i32> = parameters.partition.into_iter().collect();
+    match &parameters.begin {
         Begin::Each(_) | Begin::Last(_) => {}
         Begin::Offsets(offsets) => named.extend(offsets.keys()),
         Begin::Resumed(resumed, _) if resumed.topic_id != topic.id.0 => {
             return Err(refusal::replaced(&topic.name));
         }
-        Begin::Resumed(resumed, _) if resumed.partition != wanted.partition => {
-            return Err(refusal::bad("Last-Event-ID is of a stream of other partitions"));
+        Begin::Resumed(resumed, _) if resumed.partition != parameters.partition => {
+            return Err(refusal::bad_request("Last-Event-ID is of a stream of other partitions"));
         }
-        Begin::Resumed(resumed, _) => named.extend(resumed.cursors.last().map(|it| it.partition)),
+        // The cursors ascend, so all their partitions exist if the last one does.
+        Begin::Resumed(resumed, _) => {
+            if let Some(cursor) = resumed.cursors.last() {
+                named.push(cursor.partition);
+            }
+        }
     }
-    let exists = |it: i32| usize::try_from(it).is_ok_and(|it| it < topic.partitions.len());
-    if let Some(missing) = named.into_iter().find(|it| !exists(*it)) {
-        return Err(refusal::no_partition(&topic.name, missing));
+    for partition in named {
+        let exists = usize::try_from(partition).is_ok_and(|index| index < topic.partitions.len());
+        if !exists {
+            return Err(refusal::no_partition(&topic.name, partition));
+        }
     }
-    let all = topic.partitions.iter().map(|it| it.index);
-    let read = all.filter(|it| wanted.partition.is_none_or(|only| only == *it));
-    Ok(read.map(|it| TopicPartition::new(&topic.name, it)).collect())
+
+    let indexes = topic.partitions.iter().map(|partition| partition.index);
+    let selected = indexes.filter(|&index| parameters.partition.is_none_or(|only| only == index));
+    Ok(selected.map(|index| TopicPartition::new(&topic.name, index)).collect())
 }
 
+/// Looks up offsets in the partitions of a read.
 struct Lookups<'a> {
     client: &'a Client,
     partitions: &'a [TopicPartition],
 }
 
 impl Lookups<'_> {
-    /// One offset for each partition, in their order.
+    /// Returns one offset for each partition, in their order. `target` is a time or one of the
+    /// special values in [`timestamp`].
     async fn offsets(&self, target: i64, asker: Asker) -> Result<Vec<i64>, RestError> {
-        let found = self.client.lookup_offsets(self.partitions, target, asker).await?;
-        found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
+        let responses = self.client.lookup_offsets(self.partitions, target, asker).await?;
+        responses.into_iter().map(|(_, response)| Ok(response?.offset)).collect()
     }
 
+    /// Returns each partition's first offset at the time `ms` or later. With tiered storage,
+    /// transient errors are retried.
     async fn by_time(
         &self,
         context: &Context,
@@ -142,8 +184,8 @@ impl Lookups<'_> {
         let may_retry = || context.gateway.has_bucket() && began.elapsed() < BUCKET_WAIT_MAX;
         loop {
             match self.offsets(ms, asker).await {
-                Err(error) if refusal::may_pass(&error) && may_retry() => {}
-                found => return found,
+                Err(error) if refusal::is_transient(&error) && may_retry() => {}
+                outcome => return outcome,
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -154,18 +196,20 @@ impl Lookups<'_> {
     async fn checked(&self, named: impl Fn(i32) -> Option<i64>) -> Result<Vec<i64>, RestError> {
         let starts = self.offsets(timestamp::EARLIEST, Asker::Consumer).await?;
         let ends = self.offsets(timestamp::LATEST, Asker::Consumer).await?;
-        let check = |((at, start), end): ((&TopicPartition, i64), i64)| {
-            let offset = named(at.partition).unwrap_or(start);
-            in_range(offset, at.partition, start, end).map_err(|why| {
-                if offset < start {
+        let mut offsets = Vec::with_capacity(self.partitions.len());
+        for ((target, start), end) in self.partitions.iter().zip(starts).zip(ends) {
+            let offset = named(target.partition).unwrap_or(start);
+            if let Err(why) = in_range(offset, target.partition, start, end) {
+                return Err(if offset < start {
                     refusal::gone(format!("{why}; the records before were deleted"))
                 } else if let Some(hint) = offset_hint(offset) {
-                    refusal::bad(format!("{why}; {hint}"))
+                    refusal::bad_request(format!("{why}; {hint}"))
                 } else {
-                    refusal::bad(why)
-                }
-            })
-        };
-        self.partitions.iter().zip(starts).zip(ends).map(check).collect()
+                    refusal::bad_request(why.to_string())
+                });
+            }
+            offsets.push(offset);
+        }
+        Ok(offsets)
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::backlog::Context;
 use super::progress::{Cursor, Progress};
-use super::reader::{Fetching, Reader, SHARES};
+use super::reader::{FetchSettings, Reader, SHARES};
 use super::stream::WAIT;
 use super::{refusal, request};
 use crate::rest::error::RestError;
@@ -30,42 +30,50 @@ const FETCH_BYTES_MAX: usize = 4 << 20;
 /// Returns the response body. Its array is empty if no record arrived in time.
 pub async fn read(context: Context, partition: i32, query: &Query) -> Result<Body, RestError> {
     if let Some(name) = OF_STREAMS.iter().find(|name| query.get(name).is_some()) {
-        return Err(refusal::bad(format!("{name} needs Accept: application/x-ndjson")));
+        return Err(refusal::bad_request(format!("{name} needs Accept: application/x-ndjson")));
     }
     let next: i64 = required(query, "offset")?;
-    let patience = Duration::from_millis(required(query, "timeout")?).min(TIMEOUT_MAX);
+    let timeout = Duration::from_millis(required(query, "timeout")?).min(TIMEOUT_MAX);
     let bytes_max = required::<usize>(query, "max_bytes")?.min(FETCH_BYTES_MAX);
-    let fetching = Fetching { isolation: request::isolation(query)?, bytes_max, added_end: None };
-    let deadline = Instant::now() + patience;
+    let settings = FetchSettings {
+        isolation: request::isolation(query)?,
+        bytes_max,
+        new_partitions_end: None,
+    };
+    let deadline = Instant::now() + timeout;
     let client = context.client().await?;
     // Redpanda has one code for an unknown topic and an unknown partition.
-    let topic =
-        find_topic(&client, &context.topic).await.map_err(|error| match error.error_code {
-            40401 => RestError::new(error.status, 40402, error.message),
-            _ => error,
-        })?;
-    if !topic.partitions.iter().any(|it| it.index == partition) {
+    let topic = match find_topic(&client, &context.topic).await {
+        Ok(topic) => topic,
+        Err(error) if error.error_code == 40401 => {
+            return Err(RestError::new(error.status, 40402, error.message));
+        }
+        Err(error) => return Err(error),
+    };
+    if !topic.partitions.iter().any(|existing| existing.index == partition) {
         return Err(refusal::no_partition(&topic.name, partition));
     }
     let progress = Progress {
         topic_id: topic.id.0,
         partition: Some(partition),
-        left: u64::MAX,
+        records_left: u64::MAX,
         cursors: vec![Cursor { partition, next, end: i64::MAX }],
         ..Progress::default()
     };
     let gateway = context.gateway.clone();
-    let reader = Reader::new(context, client, fetching, progress);
+    let reader = Reader::new(context, client, settings, progress);
+    let response_bytes_max = gateway.limits.in_flight_bytes_max / SHARES;
     let mut pieces = tokio::select! {
-        pieces = collect(reader, deadline, gateway.limits.in_flight_bytes_max / SHARES) => pieces?,
+        pieces = collect(reader, deadline, response_bytes_max) => pieces?,
         () = gateway.stopping() => return Err(refusal::stopping()),
     };
+    // Every element was rendered with a leading comma, which the first one must not have.
     if let Some(first) = pieces.first_mut() {
         first.advance(",".len());
     }
-    let all =
+    let array =
         [Bytes::from_static(b"[")].into_iter().chain(pieces).chain([Bytes::from_static(b"]")]);
-    Ok(Body::from_stream(futures_util::stream::iter(all.map(Ok::<Bytes, Infallible>))))
+    Ok(Body::from_stream(futures_util::stream::iter(array.map(Ok::<Bytes, Infallible>))))
 }
 
 /// Collects the pieces of the first fetch that has records, until they exceed `bytes_max`. A fetch
@@ -79,13 +87,18 @@ async fn collect(
     let mut pieces = Vec::new();
     let mut bytes = 0;
     loop {
-        let before = reader.progress().cursors[0].next;
+        let offset_before = reader.progress().cursors[0].next;
         let wait = deadline.saturating_duration_since(Instant::now()).min(WAIT);
         let piece = reader.piece(wait).await?;
         bytes += piece.len();
-        pieces.extend(Some(piece).filter(|it| !it.is_empty()));
-        let is_late = deadline <= Instant::now() && before == reader.progress().cursors[0].next;
-        if bytes_max < bytes || (!reader.has_backlog() && (0 < bytes || is_late)) {
+        if !piece.is_empty() {
+            pieces.push(piece);
+        }
+
+        let has_advanced = offset_before != reader.progress().cursors[0].next;
+        let has_timed_out = deadline <= Instant::now() && !has_advanced;
+        let is_complete = !reader.has_backlog() && (0 < bytes || has_timed_out);
+        if bytes_max < bytes || is_complete {
             return Ok(pieces);
         }
     }
@@ -93,6 +106,6 @@ async fn collect(
 
 fn required<T: FromStr>(query: &Query, name: &str) -> Result<T, RestError> {
     let missing = || format!("{name} is missing; give offset, timeout (ms) and max_bytes");
-    let text = query.get(name).ok_or_else(|| refusal::bad(missing()))?;
-    text.parse().map_err(|_| refusal::bad(format!("{name} is not a number of 0 or more")))
+    let text = query.get(name).ok_or_else(|| refusal::bad_request(missing()))?;
+    text.parse().map_err(|_| refusal::bad_request(format!("{name} is not a number of 0 or more")))
 }

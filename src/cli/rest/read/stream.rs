@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::progress::EventKind;
 use super::reader::Reader;
 use super::refusal;
 use super::shape::{self, Shape};
@@ -38,29 +39,46 @@ pub fn body(
 ) -> Body {
     let (sender, receiver) = mpsc::channel(1);
     tasks::spawn(async move {
-        let sent = tokio::select! {
-            sent = send(reader, shape, &sender) => sent,
+        let outcome = tokio::select! {
+            outcome = send_records(reader, shape, &sender) => outcome,
             error = ended => Err(error),
             () = sender.closed() => Ok(()),
         };
-        if let Err(error) = sent {
-            tell(&error, shape, &sender).await;
+        if let Err(error) = outcome {
+            send_error(&error, shape, &sender).await;
         }
     });
     Body::from_stream(futures_util::stream::unfold(receiver, move |mut receiver| async move {
-        let piece = match shape {
-            Shape::Events => timeout(SILENCE_MAX, receiver.recv())
-                .await
-                .unwrap_or_else(|_| Some(Ok(Bytes::from_static(b": keep-alive\n\n")))),
-            _ => receiver.recv().await,
-        };
-        Some((piece?, receiver))
+        let piece = next_piece(&mut receiver, shape).await?;
+        Some((piece, receiver))
     }))
 }
 
-async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), RestError> {
-    // The id that the client has, and since when.
-    let mut told: Option<(String, Instant)> = None;
+/// Waits for the next piece of the body. An idle stream of events gets a keep-alive comment.
+async fn next_piece(
+    receiver: &mut mpsc::Receiver<io::Result<Bytes>>,
+    shape: Shape,
+) -> Option<io::Result<Bytes>> {
+    if shape != Shape::Events {
+        return receiver.recv().await;
+    }
+    match timeout(SILENCE_MAX, receiver.recv()).await {
+        Ok(piece) => piece,
+        Err(_) => Some(Ok(Bytes::from_static(b": keep-alive\n\n"))),
+    }
+}
+
+/// The event id that the client has received last.
+struct ClientPosition {
+    id: String,
+    /// The time at which the id was last known to match the reader's progress.
+    checked_at: Instant,
+}
+
+/// Sends pieces until the reader is done, the client is gone, or an error is not worth a retry.
+async fn send_records(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), RestError> {
+    // Only a stream of events has a position.
+    let mut client_position: Option<ClientPosition> = None;
     let mut failing_since = None;
     loop {
         let permit = match timeout(HOLD_MAX, sender.reserve()).await {
@@ -77,11 +95,14 @@ async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), R
             }
             return Ok(());
         }
-        // Records that aren't wanted move the position too, and retention may remove them.
-        if shape == Shape::Events && told.as_ref().is_none_or(|(_, at)| WAIT <= at.elapsed()) {
-            let id = reader.progress().id(false);
-            let before = told.replace((id.clone(), Instant::now()));
-            if before.is_none_or(|(before, _)| before != id) {
+        // Records that are filtered out move the position too, and the client is told of that. Its
+        // old id might otherwise point to records that retention has removed.
+        let is_check_due = |position: &ClientPosition| WAIT <= position.checked_at.elapsed();
+        if shape == Shape::Events && client_position.as_ref().is_none_or(is_check_due) {
+            let id = reader.progress().event_id(EventKind::Intermediate);
+            let has_moved = client_position.as_ref().is_none_or(|position| position.id != id);
+            client_position = Some(ClientPosition { id: id.clone(), checked_at: Instant::now() });
+            if has_moved {
                 permit.send(Ok(shape::position_event(&id).into()));
                 continue;
             }
@@ -91,12 +112,15 @@ async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), R
                 failing_since = None;
                 if !piece.is_empty() {
                     permit.send(Ok(piece));
-                    told = told.map(|_| (reader.progress().id(false), Instant::now()));
+                    if let Some(position) = &mut client_position {
+                        position.id = reader.progress().event_id(EventKind::Intermediate);
+                        position.checked_at = Instant::now();
+                    }
                 }
             }
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(Instant::now);
-                if !refusal::may_pass(&error) || reader.patience() < since.elapsed() {
+                if !refusal::is_transient(&error) || reader.retry_time_max() < since.elapsed() {
                     return Err(error);
                 }
                 reader.release();
@@ -108,28 +132,29 @@ async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), R
 
 /// Ends a response with an error. A stream of events gets an error event and a regular end, so that
 /// the client resumes. Other streams omit the final chunk, which every HTTP client reports.
-async fn tell(error: &RestError, shape: Shape, sender: &Sender) {
+async fn send_error(error: &RestError, shape: Shape, sender: &Sender) {
     let text = match shape {
         Shape::Events => shape::error_event(error),
         Shape::Ndjson => shape::error_json(error) + "\n",
         _ => String::new(),
     };
-    let (_dropped, written) = oneshot::channel();
-    let sent = sender.send(Ok(Bytes::from_owner(Last { text, _dropped }))).await;
+    let (_drop_signal, written) = oneshot::channel();
+    let last_piece = Bytes::from_owner(LastPiece { text, _drop_signal });
+    let sent = sender.send(Ok(last_piece)).await;
     if sent.is_ok() && shape != Shape::Events {
-        // The HTTP library discards what it has not written when a body fails.
+        // hyper discards unwritten bytes when a body fails, so the failure has to wait for them.
         let _ = written.await;
         let _ = sender.send(Err(io::Error::other(error.clone()))).await;
     }
 }
 
 /// The last bytes of a response, with a channel that closes when hyper drops them.
-struct Last {
+struct LastPiece {
     text: String,
-    _dropped: oneshot::Sender<()>,
+    _drop_signal: oneshot::Sender<()>,
 }
 
-impl AsRef<[u8]> for Last {
+impl AsRef<[u8]> for LastPiece {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }

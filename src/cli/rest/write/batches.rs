@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::destination::{Destination, no_partition};
+use super::destination::Destination;
 use super::memory::Memory;
 use crate::client::partition_of_key;
 use crate::format::batch::{self, BatchHeader, Codec, HEADER_BYTES};
@@ -51,18 +51,20 @@ pub struct Batch {
 
 /// Packs the records of one request into batches, by partition.
 pub struct Batcher<'a> {
-    pub to: &'a Destination,
+    pub destination: &'a Destination,
     now: Timestamp,
+    /// The size before compression at which a batch is full.
     fill_bytes_max: usize,
     /// A guess at the bytes that the unfinished batches will have together.
     expected_bytes: usize,
     /// The total size of the finished batches before compression.
-    unpacked_bytes: usize,
+    uncompressed_bytes: usize,
     open: BTreeMap<i32, OpenBatch>,
     finished: Vec<Batch>,
 }
 
-/// Records are encoded after room for the header, so they are copied only once.
+/// A batch that still takes records. `bytes` begins with room for the header, so that the records
+/// need not be copied again when the batch is closed.
 #[derive(Default)]
 struct OpenBatch {
     bytes: Vec<u8>,
@@ -72,15 +74,23 @@ struct OpenBatch {
     max_timestamp: Timestamp,
 }
 
+/// The partition that was chosen for a record.
+struct Placement {
+    partition: i32,
+    /// A guess at the number of partitions over which the request's records are spread.
+    expected_partitions: usize,
+}
+
 impl<'a> Batcher<'a> {
     /// Creates a batcher. `body_bytes` is used to size its buffers.
-    pub fn new(to: &'a Destination, body_bytes: usize) -> Batcher<'a> {
+    pub fn new(destination: &'a Destination, body_bytes: usize) -> Batcher<'a> {
         Batcher {
-            to,
+            destination,
             now: crate::shard::now(),
-            fill_bytes_max: to.before_compression(to.batch_bytes_max.min(FILL_BYTES_MAX)),
+            fill_bytes_max: destination
+                .before_compression(destination.batch_bytes_max.min(FILL_BYTES_MAX)),
             expected_bytes: body_bytes + body_bytes / 4,
-            unpacked_bytes: 0,
+            uncompressed_bytes: 0,
             open: BTreeMap::new(),
             finished: Vec::new(),
         }
@@ -91,47 +101,43 @@ impl<'a> Batcher<'a> {
         self.now
     }
 
-    /// Adds a record, and returns its partition. After an error with a line, the batches lack
-    /// only that record.
+    /// Adds a record, and returns its partition. After an error that names a line, the batcher is
+    /// still usable and lacks only this record.
     pub fn push(&mut self, record: &Record<'_>, memory: &mut Memory) -> Result<i32, RestError> {
         let Record { line, key, value, headers, .. } = *record;
-        let new =
-            NewRecord { timestamp: record.timestamp.unwrap_or(self.now), key, value, headers };
-        self.check(&new).map_err(|it| it.at(line))?;
-        let (partition, shares) = match (record.partition, key) {
-            (Some(partition), _) if self.to.has(partition) => (partition, self.open.len() + 1),
-            (Some(partition), _) => {
-                return Err(no_partition(self.to.lacks(partition)).at(line));
-            }
-            (None, Some(key)) => {
-                let partition = partition_of_key(key, self.to.partitions);
-                (i32::try_from(partition).expect("partitions have 31 bits"), self.to.partitions)
-            }
-            (None, None) => (self.to.keyless_partition, 1),
-        };
+        let timestamp = record.timestamp.unwrap_or(self.now);
+        let new_record = NewRecord { timestamp, key, value, headers };
+        self.check(&new_record).map_err(|error| error.at_line(line))?;
+        let Placement { partition, expected_partitions } = self.choose_partition(record)?;
+
+        // The loop runs a second time if the partition's open batch has to be closed first.
         loop {
             let open = self.open.entry(partition).or_default();
             if open.records == 0 {
-                open.base_timestamp = new.timestamp;
-                open.max_timestamp = new.timestamp;
+                open.base_timestamp = timestamp;
+                open.max_timestamp = timestamp;
                 open.first_line = line;
             }
-            let delta = new.timestamp.0.wrapping_sub(open.base_timestamp.0);
+            let timestamp_delta = timestamp.0.wrapping_sub(open.base_timestamp.0);
             let filled = open.bytes.len().max(HEADER_BYTES);
-            let needed = filled + record::size(open.records, delta, &new);
+            let needed = filled + record::size(open.records, timestamp_delta, &new_record);
             if 0 < open.records && self.fill_bytes_max < needed {
-                let full = std::mem::take(open);
-                self.close(partition, full, memory)?;
+                let full_batch = std::mem::take(open);
+                self.close(partition, full_batch, memory)?;
                 continue;
             }
+
             if open.bytes.capacity() < needed {
-                let wanted = (self.expected_bytes / shares).max(2 * open.bytes.capacity());
-                memory.grow(&mut open.bytes, wanted.min(self.fill_bytes_max).max(needed))?;
+                let expected_size = self.expected_bytes / expected_partitions;
+                let generous_size = expected_size.max(2 * open.bytes.capacity());
+                let capacity = generous_size.min(self.fill_bytes_max).max(needed);
+                memory.grow(&mut open.bytes, capacity)?;
             }
+            // In a new batch this makes room for the header.
             open.bytes.resize(filled, 0);
-            record::encode(&mut open.bytes, open.records, delta, &new);
+            record::encode(&mut open.bytes, open.records, timestamp_delta, &new_record);
             open.records += 1;
-            open.max_timestamp = open.max_timestamp.max(new.timestamp);
+            open.max_timestamp = open.max_timestamp.max(timestamp);
             // Only a batch of one large record can outgrow the limit when it is compressed. It is
             // closed now, so that the error belongs to this record.
             if self.fill_bytes_max < needed {
@@ -150,15 +156,34 @@ impl<'a> Batcher<'a> {
         Ok(self.finished)
     }
 
+    fn choose_partition(&self, record: &Record<'_>) -> Result<Placement, RestError> {
+        if let Some(partition) = record.partition {
+            self.destination
+                .check_partition(partition)
+                .map_err(|error| error.at_line(record.line))?;
+            return Ok(Placement { partition, expected_partitions: self.open.len() + 1 });
+        }
+        let Some(key) = record.key else {
+            return Ok(Placement {
+                partition: self.destination.keyless_partition,
+                expected_partitions: 1,
+            });
+        };
+        let index = partition_of_key(key, self.destination.partitions);
+        let partition = i32::try_from(index).expect("partitions have 31 bits");
+        Ok(Placement { partition, expected_partitions: self.destination.partitions })
+    }
+
+    /// Fails for a record that the topic would reject because of its size, key or timestamp.
     fn check(&self, record: &NewRecord<'_>) -> Result<(), RestError> {
-        let config = &self.to.config;
-        let limit = self.to.batch_bytes_max;
+        let config = &self.destination.config;
+        let limit = self.destination.batch_bytes_max;
         if limit < HEADER_BYTES + record.bytes_max() {
             // The exact size can only be computed below 2 GiB.
             let is_countable = i32::try_from(record.bytes_max()).is_ok();
             let size = if is_countable { record::size(0, 0, record) } else { record.bytes_max() };
             if limit < HEADER_BYTES + size {
-                return Err(RestError::too_large(self.to.too_large()));
+                return Err(self.destination.record_too_large());
             }
         }
         if config.cleanup_policy.compact && record.key.is_none() {
@@ -167,9 +192,10 @@ impl<'a> Batcher<'a> {
             return Err(RestError::bad_request(cause));
         }
         let time = record.timestamp;
-        let (side, distance_max_ms) = match time < self.now {
-            true => ("before", config.timestamp_before_max_ms),
-            false => ("after", config.timestamp_after_max_ms),
+        let (side, distance_max_ms) = if time < self.now {
+            ("before", config.timestamp_before_max_ms)
+        } else {
+            ("after", config.timestamp_after_max_ms)
         };
         if config.timestamp_type == TimestampType::CreateTime
             && distance_max_ms < time.0.abs_diff(self.now.0)
@@ -195,24 +221,27 @@ impl<'a> Batcher<'a> {
     ) -> Result<(), RestError> {
         let OpenBatch { mut bytes, records, first_line, base_timestamp, max_timestamp } = open;
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes.len());
-        let codec = self.to.codec();
+        let codec = self.destination.codec();
         if codec != Codec::None {
-            // A key or a column's name is repeated in every record. Compressed, terabytes of that
-            // would fit in memory, and keep a thread busy for hours.
-            self.unpacked_bytes += bytes.len();
-            memory.check(self.unpacked_bytes)?;
-            let levels =
-                Levels { gzip: self.to.config.gzip_level, zstd: self.to.config.zstd_level };
-            let packed = codec::compress(codec, levels, &bytes[HEADER_BYTES..]);
-            let packed = packed.expect("packing bytes in memory fails for none that are known");
-            let size = HEADER_BYTES + packed.len();
+            // The uncompressed total is limited too. A key or a column's name is repeated in every
+            // record, so terabytes could compress to fit in memory, and occupy a thread for hours.
+            self.uncompressed_bytes += bytes.len();
+            memory.check(self.uncompressed_bytes)?;
+            let levels = Levels {
+                gzip: self.destination.config.gzip_level,
+                zstd: self.destination.config.zstd_level,
+            };
+            let compressed = codec::compress(codec, levels, &bytes[HEADER_BYTES..]);
+            let compressed =
+                compressed.expect("packing bytes in memory fails for none that are known");
+            let size = HEADER_BYTES + compressed.len();
             memory.free(std::mem::take(&mut bytes));
-            if self.to.batch_bytes_max < size {
-                return Err(RestError::too_large(self.to.too_large()).at(first_line));
+            if self.destination.batch_bytes_max < size {
+                return Err(self.destination.record_too_large().at_line(first_line));
             }
             memory.grow(&mut bytes, size)?;
             bytes.resize(HEADER_BYTES, 0);
-            bytes.extend_from_slice(&packed);
+            bytes.extend_from_slice(&compressed);
         }
         let header = BatchHeader {
             base_offset: 0,

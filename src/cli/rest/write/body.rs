@@ -17,10 +17,10 @@ const BYTES_PER_SECOND_MIN: u64 = 4096;
 
 /// Refuses a body whose `Content-Length` is above the limit, before any of it is read.
 pub fn check_length(body: &Body, limits: &Limits) -> Result<(), RestError> {
-    match u64_of(limits.body_bytes_max) < body.size_hint().lower() {
-        true => Err(too_large(limits)),
-        false => Ok(()),
+    if u64_of(limits.body_bytes_max) < body.size_hint().lower() {
+        return Err(too_large(limits));
     }
+    Ok(())
 }
 
 /// Reads the body. Memory is reserved as the bytes arrive, since announcing a length costs a client
@@ -30,15 +30,15 @@ pub async fn receive(
     limits: &Limits,
     memory: &mut Memory,
 ) -> Result<Vec<u8>, RestError> {
-    let announced = body.size_hint().exact().and_then(|it| usize::try_from(it).ok());
+    let announced = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
     let capacity_max = announced.unwrap_or(limits.body_bytes_max);
     let mut deadline = Instant::now() + limits.receive_timeout;
     let mut bytes: Vec<u8> = Vec::new();
     loop {
-        let next = timeout_at(deadline, body.frame()).await;
-        let Some(frame) = next.map_err(|_| too_slow(bytes.len(), limits))? else {
-            return Ok(bytes);
+        let Ok(next_frame) = timeout_at(deadline, body.frame()).await else {
+            return Err(too_slow(bytes.len(), limits));
         };
+        let Some(frame) = next_frame else { return Ok(bytes) };
         let frame = frame.map_err(|error| {
             let received = bytes.len();
             RestError::bad_request(format!("the body broke off after {received} bytes: {error}"))
@@ -49,7 +49,8 @@ pub async fn receive(
             return Err(too_large(limits));
         }
         if bytes.capacity() < needed {
-            memory.grow(&mut bytes, (2 * needed).min(capacity_max).max(needed))?;
+            let capacity = (2 * needed).min(capacity_max).max(needed);
+            memory.grow(&mut bytes, capacity)?;
         }
         bytes.extend_from_slice(data);
         let earned = Duration::from_micros(u64_of(data.len()) * 1_000_000 / BYTES_PER_SECOND_MIN);

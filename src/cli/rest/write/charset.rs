@@ -12,7 +12,7 @@ const PIECE_BYTES: usize = 8 << 10;
 /// The character encoding that a request declares.
 #[derive(Clone, Debug, Default)]
 pub enum Charset {
-    /// No declaration.
+    /// The request declares no charset.
     #[default]
     Utf8,
     /// UTF-16 without a byte order in its name.
@@ -68,9 +68,11 @@ fn convert(
     let mut line = 1;
     while let Some(piece) = pieces.next() {
         text.clear();
-        let converted = transcoder.push(piece, pieces.peek().is_none(), &mut text);
+        let is_last = pieces.peek().is_none();
+        let converted = transcoder.push(piece, is_last, &mut text);
+        // After an error `text` ends at the fault, so `line` becomes the line of the fault.
         line += u64_of(memchr::memchr_iter(b'\n', &text).count());
-        converted.map_err(|cause| RestError::bad_request(cause.to_string()).at(line))?;
+        converted.map_err(|cause| RestError::bad_request(cause.to_string()).at_line(line))?;
         each(&text);
     }
     Ok(())

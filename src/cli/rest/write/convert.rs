@@ -6,7 +6,7 @@ use super::destination::Destination;
 use super::encoding::Encoding;
 use super::intake::{Batches, Intake};
 use super::invalid::{OnInvalid, Tally};
-use super::media::{Layout, Media, without_mark};
+use super::media::{Layout, Media, without_bom};
 use super::memory::Memory;
 use super::parameters::Parameters;
 use super::response::{Form, V2_AS_JSON};
@@ -31,8 +31,8 @@ pub struct Head {
 pub struct Conversion {
     pub head: Head,
     pub body: Vec<u8>,
-    pub to: Destination,
-    pub dead_letters_to: Option<Destination>,
+    pub destination: Destination,
+    pub dead_letter_destination: Option<Destination>,
     pub memory: Memory,
 }
 
@@ -66,16 +66,21 @@ impl Conversion {
         }
     }
 
+    /// Whether the conversion is cheap enough for the port's own thread.
     fn is_light(&self) -> bool {
         let Head { media, encoding, parameters } = &self.head;
         // A row grows by the names of its columns, and a dead letter by its cause.
         let may_expand = encoding.is_some()
             || media.is_table()
             || parameters.enlarge_records()
-            || self.dead_letters_to.is_some();
-        self.body.len() <= INLINE_BYTES_MAX && !may_expand && self.to.codec() == Codec::None
+            || self.dead_letter_destination.is_some();
+        self.body.len() <= INLINE_BYTES_MAX
+            && !may_expand
+            && self.destination.codec() == Codec::None
     }
 
+    /// Replaces the body by its decompressed UTF-8 form. The encoding and the charset are taken out
+    /// of the head, so that a second run does not apply them again.
     fn decode(&mut self, bytes_max: usize) -> Result<(), RestError> {
         if let Some(encoding) = self.head.encoding.take() {
             let decoded = encoding.decode(&self.body, bytes_max, &mut self.memory)?;
@@ -90,26 +95,31 @@ impl Conversion {
     }
 
     fn convert(&mut self) -> Result<Converted, RestError> {
-        let Conversion { head, body, to, dead_letters_to, memory } = self;
+        let Conversion { head, body, destination, dead_letter_destination, memory } = self;
+        let tolerates_invalid = head.parameters.on_invalid != OnInvalid::Refuse;
         let mut intake = Intake {
             memory,
-            batcher: Batcher::new(to, body.len()),
-            dead_letters: dead_letters_to.as_ref().map(|it| DeadLetters::new(it, &to.name)),
-            invalid: (head.parameters.on_invalid != OnInvalid::Refuse).then(Tally::default),
+            batcher: Batcher::new(destination, body.len()),
+            dead_letters: dead_letter_destination
+                .as_ref()
+                .map(|topic| DeadLetters::new(topic, &destination.name)),
+            invalid: tolerates_invalid.then(Tally::default),
         };
         let form = parse(head, body, &mut intake)?;
         let invalid = intake.invalid.take();
-        let is_mistaken = head.parameters.format.is_none()
+
+        let is_v2_sent_as_json = head.parameters.format.is_none()
             && matches!(head.media.layout(body)?, Layout::Plain(Format::Json))
-            && envelope::is_v2(without_mark(body));
-        let warning = is_mistaken.then_some(V2_AS_JSON);
+            && envelope::is_v2(without_bom(body));
+        let warning = is_v2_sent_as_json.then_some(V2_AS_JSON);
         Ok(Converted { batches: intake.finish()?, form, invalid, warning })
     }
 }
 
+/// Adds the body's records to the intake, with the parser for the body's layout.
 fn parse(head: &Head, body: &[u8], intake: &mut Intake<'_>) -> Result<Form, RestError> {
     let Head { media, parameters, .. } = head;
-    let text = without_mark(body);
+    let text = without_bom(body);
     match media.layout(body)? {
         Layout::Plain(format) => {
             let options = parameters.options(format, media.has_header)?;
@@ -120,14 +130,17 @@ fn parse(head: &Head, body: &[u8], intake: &mut Intake<'_>) -> Result<Form, Rest
             options.declares_tsv = true;
             plain::parse(body, options, parameters, intake).map(Form::Plain)
         }
-        // rsyslog at times sends an empty array, so only v2 needs a record.
+        // Unlike v2, v1 may have no records, because rsyslog sometimes sends an empty array.
         Layout::V1(sender) => {
             v2::parse(text, sender.embedded(text)?, parameters, intake).map(Form::V2)
         }
-        Layout::V2(embedded) => match v2::parse(text, embedded, parameters, intake)? {
-            records if records.is_empty() => Err(envelope::no_records()),
-            records => Ok(Form::V2(records)),
-        },
+        Layout::V2(embedded) => {
+            let partitions = v2::parse(text, embedded, parameters, intake)?;
+            if partitions.is_empty() {
+                return Err(envelope::no_records());
+            }
+            Ok(Form::V2(partitions))
+        }
         Layout::V3 => v3::parse(body, intake).map(Form::V3),
     }
 }

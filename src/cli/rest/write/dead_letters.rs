@@ -24,13 +24,13 @@ pub struct DeadLetters<'a> {
 }
 
 impl<'a> DeadLetters<'a> {
-    pub fn new(to: &'a Destination, source: &'a TopicName) -> DeadLetters<'a> {
-        DeadLetters { batcher: Batcher::new(to, 0), source }
+    pub fn new(destination: &'a Destination, source: &'a TopicName) -> DeadLetters<'a> {
+        DeadLetters { batcher: Batcher::new(destination, 0), source }
     }
 
     /// The bytes that a dead letter's value and cause may have together.
     pub fn room_bytes(&self) -> usize {
-        room_bytes(self.batcher.to, self.source)
+        room_bytes(self.batcher.destination, self.source)
     }
 
     /// Adds a dead letter. If the room is short, the value and the cause may each use half of it.
@@ -42,28 +42,36 @@ impl<'a> DeadLetters<'a> {
         memory: &mut Memory,
     ) -> Result<(), RestError> {
         let room = self.room_bytes();
-        let size = original.len();
-        let cause = &cause[..cause.floor_char_boundary(room - size.min(room / 2))];
-        let value = &original[..size.min(room - cause.len())];
+        let room_for_cause = room - original.len().min(room / 2);
+        let cause = &cause[..cause.floor_char_boundary(room_for_cause)];
+        let room_for_value = room - cause.len();
+        let value = &original[..original.len().min(room_for_value)];
+
         let mut digits = itoa::Buffer::new();
-        let headers: [Header<'_>; 4] = [
+        let all_headers: [Header<'_>; 4] = [
             ("error.cause", cause),
             ("error.topic", self.source.as_str()),
             ("error.line", digits.format(line)),
             ("error.truncated", "true"),
         ]
         .map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
-        let headers = if value.len() < size { &headers[..] } else { &headers[..3] };
-        let partition = None;
-        let timestamp = None;
-        let key = None;
-        let value = Some(value);
-        let record = Record { line, partition, timestamp, key, value, headers };
-        self.batcher.push(&record, memory).map(drop).map_err(in_context)
+        let is_truncated = value.len() < original.len();
+        let headers = if is_truncated { &all_headers[..] } else { &all_headers[..3] };
+
+        let record = Record {
+            line,
+            partition: None,
+            timestamp: None,
+            key: None,
+            value: Some(value),
+            headers,
+        };
+        self.batcher.push(&record, memory).map_err(mark_error)?;
+        Ok(())
     }
 
     pub fn finish(self, memory: &mut Memory) -> Result<Vec<Batch>, RestError> {
-        self.batcher.finish(memory).map_err(in_context)
+        self.batcher.finish(memory).map_err(mark_error)
     }
 }
 
@@ -78,29 +86,30 @@ pub async fn find(
             "dead_letter_topic must differ from {source}; use a name such as {source}-dead"
         )));
     }
-    let to = Destination::find(caller, name).await.map_err(in_context)?;
-    check(&to, source).map(|()| to)
+    let destination = Destination::find(caller, name).await.map_err(mark_error)?;
+    check(&destination, source)?;
+    Ok(destination)
 }
 
 /// Refuses a topic whose settings would reject dead letters.
-pub fn check(to: &Destination, source: &TopicName) -> Result<(), RestError> {
-    let why = if to.config.cleanup_policy.compact {
+pub fn check(destination: &Destination, source: &TopicName) -> Result<(), RestError> {
+    let why = if destination.config.cleanup_policy.compact {
         "is compacted, but dead letters have no key; use a topic with cleanup.policy=delete"
-    } else if room_bytes(to, source) < ROOM_BYTES_MIN {
+    } else if room_bytes(destination, source) < ROOM_BYTES_MIN {
         "has no room for a dead letter; set its max.message.bytes to at least 1024"
     } else {
         return Ok(());
     };
-    Err(in_context(RestError::bad_request(format!("topic {} {why}", to.name))))
+    Err(mark_error(RestError::bad_request(format!("topic {} {why}", destination.name))))
 }
 
 /// Marks an error as one that concerns the dead-letter topic.
-pub fn in_context(mut error: RestError) -> RestError {
+pub fn mark_error(mut error: RestError) -> RestError {
     error.message.insert_str(0, "dead_letter_topic: ");
     error
 }
 
-fn room_bytes(to: &Destination, source: &TopicName) -> usize {
+fn room_bytes(destination: &Destination, source: &TopicName) -> usize {
     let fixed = OVERHEAD_BYTES + source.as_str().len();
-    to.before_compression(to.batch_bytes_max).saturating_sub(fixed)
+    destination.before_compression(destination.batch_bytes_max).saturating_sub(fixed)
 }

@@ -42,7 +42,7 @@ pub struct Destination {
     /// The setting that `batch_bytes_max` comes from.
     limited_by: &'static str,
     /// The value of the topic's request counter for this request.
-    request: usize,
+    request_number: usize,
 }
 
 impl Destination {
@@ -52,25 +52,31 @@ impl Destination {
             let message = format!("topic {name} is internal: only the broker writes to it");
             return Err(RestError::bad_request(message));
         }
-        let requests = &REQUESTS[partition_of_key(name.as_str().as_bytes(), REQUESTS.len())];
-        Destination::ask(caller, name, requests.fetch_add(1, Ordering::Relaxed)).await
+        let counter = &REQUESTS[partition_of_key(name.as_str().as_bytes(), REQUESTS.len())];
+        let request_number = counter.fetch_add(1, Ordering::Relaxed);
+        Destination::look_up(caller, name, request_number).await
     }
 
     /// Looks up a new topic until it exists, because the shards learn of it at different times.
     /// Returns whether its settings differ from those for which the batches were built.
     pub async fn await_creation(&mut self, caller: &Caller) -> Result<bool, RestError> {
         loop {
-            let found = Destination::ask(caller, &self.name, self.request).await?;
-            if !found.is_new {
-                let differs = self.partitions != found.partitions || self.config != found.config;
-                *self = found;
+            let current = Destination::look_up(caller, &self.name, self.request_number).await?;
+            if !current.is_new {
+                let differs =
+                    self.partitions != current.partitions || self.config != current.config;
+                *self = current;
                 return Ok(differs);
             }
             tokio::time::sleep(CREATION_PAUSE).await;
         }
     }
 
-    async fn ask(caller: &Caller, name: &TopicName, request: usize) -> Result<Self, RestError> {
+    async fn look_up(
+        caller: &Caller,
+        name: &TopicName,
+        request_number: usize,
+    ) -> Result<Self, RestError> {
         let rules = caller.write_rules(name).await;
         let (TopicRules { partitions, config }, is_new) = match rules {
             WriteRules::Exists(rules) => (rules, false),
@@ -86,6 +92,7 @@ impl Destination {
                 )));
             }
         };
+        // The smallest of three settings limits the size of a batch.
         let request_bytes_max = usize_of(caller.shared.broker.config().request_bytes_max.0);
         let limits = [
             (usize_of(config.batch_bytes_max.0), "max.message.bytes"),
@@ -98,12 +105,12 @@ impl Destination {
             name: name.clone(),
             is_new,
             partitions,
-            keyless_partition: i32::try_from(request % partitions)
+            keyless_partition: i32::try_from(request_number % partitions)
                 .expect("partitions have 31 bits"),
             config,
             batch_bytes_max,
             limited_by,
-            request,
+            request_number,
         })
     }
 
@@ -112,17 +119,17 @@ impl Destination {
     pub async fn open(&self, client: &Client, is_in_cluster: bool) -> Result<String, RestError> {
         let name = &self.name;
         let began = Instant::now();
-        let may_still_come = || is_in_cluster && began.elapsed() < CREATION_WAIT;
+        let may_still_appear = || is_in_cluster && began.elapsed() < CREATION_WAIT;
         loop {
             let cluster = client.metadata(Some(&[name.as_str()])).await?;
-            let code = cluster.topics.first().map_or(0, |it| it.error_code);
+            let code = cluster.topics.first().map_or(0, |topic| topic.error_code);
             match ErrorCode::from_wire(code) {
                 Some(ErrorCode::TopicAuthorizationFailed) if self.is_new => {
                     return Err(RestError::forbidden(format!(
                         "there is no topic {name}, and this user may not create it"
                     )));
                 }
-                Some(ErrorCode::UnknownTopicOrPartition) if self.is_new && !may_still_come() => {
+                Some(ErrorCode::UnknownTopicOrPartition) if self.is_new && !may_still_appear() => {
                     return Err(RestError::unavailable(format!(
                         "topic {name} could not be created; the server's log has the cause"
                     )));
@@ -160,29 +167,25 @@ impl Destination {
             && retention_ms.is_some_and(is_older)
     }
 
-    pub fn has(&self, partition: i32) -> bool {
-        usize::try_from(partition).is_ok_and(|it| it < self.partitions)
-    }
-
-    /// The error message for a partition that the topic lacks.
-    pub fn lacks(&self, partition: i32) -> String {
+    /// Fails with 404 and Confluent's code for an unknown partition if the topic lacks `partition`.
+    pub fn check_partition(&self, partition: i32) -> Result<(), RestError> {
+        if usize::try_from(partition).is_ok_and(|index| index < self.partitions) {
+            return Ok(());
+        }
         let name = &self.name;
         let last = self.partitions - 1;
-        format!("topic {name} has no partition {partition}; its partitions are 0 to {last}")
+        let message =
+            format!("topic {name} has no partition {partition}; its partitions are 0 to {last}");
+        Err(RestError::new(StatusCode::NOT_FOUND, 40402, message))
     }
 
-    /// The error message for a record that is too large.
-    pub fn too_large(&self) -> String {
-        format!(
+    /// Returns the 413 for a record that is too large for the topic.
+    pub fn record_too_large(&self) -> RestError {
+        RestError::too_large(format!(
             "the record is too large: with the header of a batch it exceeds the {} bytes of {}",
             self.batch_bytes_max, self.limited_by
-        )
+        ))
     }
-}
-
-/// 404 with Confluent's code for an unknown partition.
-pub fn no_partition(message: String) -> RestError {
-    RestError::new(StatusCode::NOT_FOUND, 40402, message)
 }
 
 fn missing(name: &TopicName) -> RestError {

@@ -43,30 +43,31 @@ impl Embedded {
         what: &str,
     ) -> Result<Option<&'b [u8]>, RestError> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
-        let text = || serde_json::from_str::<Text<'_>>(json).ok().map(|it| it.0);
         buffer.clear();
-        let decoded = match self {
-            Embedded::Json => {
-                compact(json, buffer);
-                Some(())
+        let invalid = |expected: &str| {
+            RestError::bad_request(format!("{what} is not {expected}")).at_line(line)
+        };
+        match self {
+            Embedded::Json => compact(json, buffer),
+            Embedded::Base64 => {
+                let not_base64 = || invalid("a string of base64, which the binary type needs");
+                let Text(text) = serde_json::from_str(json).map_err(|_| not_base64())?;
+                BASE64.decode_vec(text.as_bytes(), buffer).map_err(|_| not_base64())?;
             }
-            Embedded::Base64 => text().and_then(|it| BASE64.decode_vec(it.as_bytes(), buffer).ok()),
-            Embedded::Text => text().map(|it| buffer.extend_from_slice(it.as_bytes())),
-        };
-        let wanted = match (decoded, self) {
-            (Some(()), _) => return Ok(Some(buffer.as_slice())),
-            (None, Embedded::Base64) => "a string of base64, which the binary type needs",
-            (None, _) => "a string",
-        };
-        Err(RestError::bad_request(format!("{what} is not {wanted}")).at(line))
+            Embedded::Text => {
+                let Text(text) = serde_json::from_str(json).map_err(|_| invalid("a string"))?;
+                buffer.extend_from_slice(text.as_bytes());
+            }
+        }
+        Ok(Some(buffer.as_slice()))
     }
 }
 
 /// The parser's options for splitting a body into record objects. An escape turns one byte into
 /// six, so an object above this size limit can't be a record that the topic accepts.
-pub fn options(to: &Destination) -> Options {
+pub fn options(destination: &Destination) -> Options {
     let mut options = Options::new(Format::Json);
-    options.record_bytes_max = 8 * to.batch_bytes_max + (64 << 10);
+    options.record_bytes_max = 8 * destination.batch_bytes_max + (64 << 10);
     options
 }
 
@@ -79,14 +80,15 @@ pub fn object<'a, T: Deserialize<'a>>(
 ) -> Result<T, RestError> {
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(
-            RestError::bad_request(format!("expected an object such as {example}")).at(line)
+            RestError::bad_request(format!("expected an object such as {example}")).at_line(line)
         );
     }
     serde_json::from_slice(json).map_err(|error| {
         let line = line + u64_of(error.line().saturating_sub(1));
         let text = error.to_string();
-        let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |it| it.0);
-        RestError::bad_request(cause).at(line)
+        // The position in serde's message is relative to the object, so it is cut off.
+        let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause);
+        RestError::bad_request(cause).at_line(line)
     })
 }
 
@@ -95,16 +97,21 @@ pub fn object<'a, T: Deserialize<'a>>(
 fn compact(json: &str, out: &mut Vec<u8>) {
     let mut rest = json;
     loop {
-        let (between, from_quote) = rest.split_at(rest.find('"').unwrap_or(rest.len()));
-        out.extend(between.bytes().filter(|it| !it.is_ascii_whitespace()));
+        let (outside_strings, from_quote) = rest.split_at(rest.find('"').unwrap_or(rest.len()));
+        out.extend(outside_strings.bytes().filter(|byte| !byte.is_ascii_whitespace()));
         if from_quote.is_empty() {
             return;
         }
-        let (string, after) = from_quote.split_at(string_length(from_quote.as_bytes()));
-        // Half of a surrogate pair can only be written as an escape.
-        match string.contains('\\').then(|| serde_json::from_str::<String>(string)) {
-            Some(Ok(text)) => serde_json::to_writer(&mut *out, &text).expect("memory takes it"),
-            Some(Err(_)) | None => out.extend_from_slice(string.as_bytes()),
+
+        // A string with escapes is decoded and encoded again. Decoding fails for half of a
+        // surrogate pair, which can only be written as an escape. Such a string is copied as it is.
+        let (literal, after) = from_quote.split_at(string_length(from_quote.as_bytes()));
+        if literal.contains('\\')
+            && let Ok(text) = serde_json::from_str::<String>(literal)
+        {
+            serde_json::to_writer(&mut *out, &text).expect("memory takes it");
+        } else {
+            out.extend_from_slice(literal.as_bytes());
         }
         rest = after;
     }
@@ -113,11 +120,14 @@ fn compact(json: &str, out: &mut Vec<u8>) {
 /// The length of the string literal at the start of `json`, including its quotes.
 fn string_length(json: &[u8]) -> usize {
     let mut at = 1;
-    while let Some(skipped) = json.get(at..).and_then(|it| memchr::memchr2(b'"', b'\\', it)) {
+    while let Some(rest) = json.get(at..)
+        && let Some(skipped) = memchr::memchr2(b'"', b'\\', rest)
+    {
         at += skipped;
         if json[at] == b'"' {
             return at + 1;
         }
+        // A backslash is skipped together with the byte that it escapes.
         at += 2;
     }
     json.len()

@@ -33,7 +33,7 @@ pub enum Encoding {
 impl Encoding {
     /// Parses `Content-Encoding`. Returns `None` for a body that is not compressed.
     pub fn of(headers: &HeaderMap) -> Result<Option<Encoding>, RestError> {
-        let mut found = None;
+        let mut declared = None;
         for value in headers.get_all(CONTENT_ENCODING) {
             let names = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
             for name in names.split(',').map(str::trim) {
@@ -51,13 +51,14 @@ impl Encoding {
                         )));
                     }
                 };
-                if found.replace(encoding).is_some() {
+                if declared.is_some() {
                     let message = "Content-Encoding names two compressions; compress only once";
                     return Err(RestError::unsupported(message));
                 }
+                declared = Some(encoding);
             }
         }
-        Ok(found)
+        Ok(declared)
     }
 
     /// Detects gzip and zstd by their magic bytes, with which no text begins.
@@ -81,22 +82,23 @@ impl Encoding {
     /// Decompresses a body to at most `bytes_max` bytes.
     pub fn decode(
         self,
-        packed: &[u8],
+        compressed: &[u8],
         bytes_max: usize,
         memory: &mut Memory,
     ) -> Result<Vec<u8>, RestError> {
-        let first_bytes = packed.len().saturating_mul(4).saturating_add(OUTPUT_BYTES_MIN);
+        let initial_capacity = compressed.len().saturating_mul(4).saturating_add(OUTPUT_BYTES_MIN);
         let mut output =
-            Output { encoding: self, bytes: Vec::new(), first_bytes, bytes_max, memory };
-        let mut rest = packed;
+            Output { encoding: self, bytes: Vec::new(), initial_capacity, bytes_max, memory };
+        // Each decoder leaves in `rest` the input that it has not consumed.
+        let mut rest = compressed;
         match self {
             Encoding::Gzip => output.read(MultiGzDecoder::new(&mut rest))?,
-            Encoding::Deflate if has_zlib_header(packed) => {
+            Encoding::Deflate if has_zlib_header(compressed) => {
                 output.read(ZlibDecoder::new(&mut rest))?;
             }
             // HTTP means zlib's format by this name, but some clients leave its header out.
             Encoding::Deflate => output.read(DeflateDecoder::new(&mut rest))?,
-            Encoding::Snappy if packed.starts_with(SNAPPY_STREAM_MAGIC) => {
+            Encoding::Snappy if compressed.starts_with(SNAPPY_STREAM_MAGIC) => {
                 output.read(snap::read::FrameDecoder::new(&mut rest))?;
             }
             Encoding::Snappy => output.snappy_block(std::mem::take(&mut rest))?,
@@ -113,15 +115,17 @@ impl Encoding {
 
 /// Whether the data has a zlib header (RFC 1950): the method is deflate, and the first two bytes
 /// are a multiple of 31.
-fn has_zlib_header(packed: &[u8]) -> bool {
-    let Some(&head) = packed.first_chunk::<2>() else { return false };
+fn has_zlib_header(compressed: &[u8]) -> bool {
+    let Some(&head) = compressed.first_chunk::<2>() else { return false };
     head[0] & 0x0f == 8 && u16::from_be_bytes(head).is_multiple_of(31)
 }
 
+/// The buffer for a decompressed body, which grows within the size limit and the memory budget.
 struct Output<'a> {
     encoding: Encoding,
     bytes: Vec<u8>,
-    first_bytes: usize,
+    /// The capacity of the first allocation.
+    initial_capacity: usize,
     bytes_max: usize,
     memory: &'a mut Memory,
 }
@@ -133,10 +137,12 @@ impl Output<'_> {
         if self.bytes_max <= capacity {
             return Err(self.too_large());
         }
-        let wanted = capacity.saturating_mul(2).max(self.first_bytes).min(self.bytes_max);
-        self.memory.grow(&mut self.bytes, wanted)
+        let new_capacity =
+            capacity.saturating_mul(2).max(self.initial_capacity).min(self.bytes_max);
+        self.memory.grow(&mut self.bytes, new_capacity)
     }
 
+    /// Reads a streaming decoder to its end.
     fn read(&mut self, mut decoder: impl Read) -> Result<(), RestError> {
         let mut filled = 0;
         loop {
@@ -160,20 +166,23 @@ impl Output<'_> {
 
     /// Decompresses zstd in one call. The output then serves as the window, so a frame's window
     /// size costs no memory. The price is to start over when the output buffer is too small.
-    fn zstd(&mut self, packed: &[u8]) -> Result<(), RestError> {
-        if packed.is_empty() {
+    fn zstd(&mut self, compressed: &[u8]) -> Result<(), RestError> {
+        if compressed.is_empty() {
             return Err(self.corrupt("it is empty"));
         }
-        self.first_bytes = match zstd_safe::get_frame_content_size(packed) {
+        self.initial_capacity = match zstd_safe::get_frame_content_size(compressed) {
             Ok(Some(announced)) => match usize::try_from(announced) {
-                Ok(announced) if announced <= self.bytes_max => announced.max(self.first_bytes),
+                Ok(announced) if announced <= self.bytes_max => {
+                    announced.max(self.initial_capacity)
+                }
                 _ => return Err(self.too_large()),
             },
-            _ => self.first_bytes.saturating_mul(4),
+            // The frame does not announce its size. A larger guess makes starting over less likely.
+            _ => self.initial_capacity.saturating_mul(4),
         };
         loop {
             self.grow()?;
-            match zstd_safe::decompress(&mut self.bytes, packed) {
+            match zstd_safe::decompress(&mut self.bytes, compressed) {
                 Ok(_) => return Ok(()),
                 Err(ZSTD_OUTPUT_FULL) => {}
                 Err(code) => return Err(self.corrupt(zstd_safe::get_error_name(code))),
@@ -181,11 +190,13 @@ impl Output<'_> {
         }
     }
 
-    fn snappy_block(&mut self, packed: &[u8]) -> Result<(), RestError> {
+    /// Decompresses Snappy's raw format, which begins with the decompressed size.
+    fn snappy_block(&mut self, compressed: &[u8]) -> Result<(), RestError> {
         /// Snappy's greatest expansion: an element of 3 bytes yields at most 64.
         const GROWTH_MAX: usize = 22;
-        let announced = snap::raw::decompress_len(packed).map_err(|error| self.corrupt(error))?;
-        if packed.len().saturating_mul(GROWTH_MAX) < announced {
+        let announced =
+            snap::raw::decompress_len(compressed).map_err(|error| self.corrupt(error))?;
+        if compressed.len().saturating_mul(GROWTH_MAX) < announced {
             return Err(self.corrupt("it announces more than it can hold"));
         }
         if self.bytes_max < announced {
@@ -193,7 +204,7 @@ impl Output<'_> {
         }
         self.memory.grow(&mut self.bytes, announced)?;
         self.bytes.resize(announced, 0);
-        let decoded = snap::raw::Decoder::new().decompress(packed, &mut self.bytes);
+        let decoded = snap::raw::Decoder::new().decompress(compressed, &mut self.bytes);
         decoded.map(drop).map_err(|error| self.corrupt(error))
     }
 

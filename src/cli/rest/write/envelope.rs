@@ -52,8 +52,8 @@ pub enum V1Sender {
 
 impl V1Sender {
     pub fn of(headers: &HeaderMap) -> V1Sender {
-        let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
-        if accepted.any(|it| it.to_ascii_lowercase().contains("vnd.kafka")) {
+        let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        if accepted.any(|types| types.to_ascii_lowercase().contains("vnd.kafka")) {
             return V1Sender::Confluent;
         }
         if headers.contains_key(USER_AGENT) { V1Sender::Unknown } else { V1Sender::LikeRsyslog }
@@ -62,17 +62,23 @@ impl V1Sender {
     /// Decides how the keys and values of this sender's body are encoded.
     pub fn embedded(self, body: &[u8]) -> Result<Embedded, RestError> {
         let array = records(body).ok().or_else(|| bare_records(body));
-        let Survey { fields, base64, evident, .. } = Survey::of(array.unwrap_or_default());
-        match self {
-            V1Sender::Confluent if fields < 2 * base64 => Ok(Embedded::Base64),
-            _ if fields == 0 || base64 < fields => Ok(Embedded::Json),
-            V1Sender::LikeRsyslog => Ok(Embedded::Json),
-            _ if 0 < evident => Ok(Embedded::Base64),
-            V1Sender::Confluent | V1Sender::Unknown => Err(RestError::unsupported(format!(
-                "the values may be JSON strings or base64, and application/vnd.kafka.v1+json is \
-                 in use for both; send {TYPES}"
-            ))),
+        let survey = Survey::of(array.unwrap_or_default());
+        let is_mostly_base64 = survey.fields < 2 * survey.base64_fields;
+        let is_all_base64 = 0 < survey.fields && survey.base64_fields == survey.fields;
+
+        if self == V1Sender::Confluent && is_mostly_base64 {
+            return Ok(Embedded::Base64);
         }
+        if !is_all_base64 || self == V1Sender::LikeRsyslog {
+            return Ok(Embedded::Json);
+        }
+        if 0 < survey.evident_base64_fields {
+            return Ok(Embedded::Base64);
+        }
+        Err(RestError::unsupported(format!(
+            "the values may be JSON strings or base64, and application/vnd.kafka.v1+json is \
+             in use for both; send {TYPES}"
+        )))
     }
 }
 
@@ -82,7 +88,8 @@ pub fn records(body: &[u8]) -> Result<&[u8], RestError> {
         return Err(no_records());
     }
     let envelope: Envelope<'_> = embedded::object(body, 1, EXAMPLE)?;
-    Ok(envelope.records.ok_or_else(no_records)?.get().as_bytes())
+    let records = envelope.records.ok_or_else(no_records)?;
+    Ok(records.get().as_bytes())
 }
 
 /// Returns the array of a body that has no field but `records`. The array is not parsed, so it may
@@ -97,7 +104,9 @@ pub fn bare_records(body: &[u8]) -> Option<&[u8]> {
 
 /// Whether the body has exactly the form of Confluent's v2.
 pub fn is_v2(body: &[u8]) -> bool {
-    bare_records(body).map(Survey::of).is_some_and(|it| 0 < it.values && !it.has_other_json)
+    let Some(array) = bare_records(body) else { return false };
+    let survey = Survey::of(array);
+    0 < survey.values && !survey.has_other_json
 }
 
 pub fn no_records() -> RestError {
@@ -110,12 +119,15 @@ pub fn no_records() -> RestError {
 struct Survey {
     /// Whether the text is anything but one array of well-formed records.
     has_other_json: bool,
+    /// The number of values that are not null.
     values: usize,
-    /// The keys and values that are not null.
+    /// The number of keys and values that are not null.
     fields: usize,
-    base64: usize,
-    /// The strings of base64 that are no ordinary words: they have padding, or decode to text.
-    evident: usize,
+    /// The number of those fields that are strings of valid base64.
+    base64_fields: usize,
+    /// The number of base64 fields that can't be ordinary words, because they have padding or
+    /// decode to text.
+    evident_base64_fields: usize,
 }
 
 impl Survey {
@@ -123,7 +135,10 @@ impl Survey {
         let mut survey = Survey::default();
         let mut json = serde_json::Deserializer::from_slice(array);
         let outcome = json.deserialize_seq(&mut survey).and_then(|()| json.end());
-        Survey { has_other_json: survey.has_other_json || outcome.is_err(), ..survey }
+        if outcome.is_err() {
+            survey.has_other_json = true;
+        }
+        survey
     }
 
     fn count(&mut self, field: &RawValue) {
@@ -131,10 +146,14 @@ impl Survey {
         let Ok(Text(text)) = serde_json::from_str(field.get()) else { return };
         let sample = &text.as_bytes()[..text.len().min(SAMPLE_BYTES_MAX)];
         let Ok(decoded) = STANDARD.decode(sample) else { return };
-        self.base64 += 1;
-        let is_text = std::str::from_utf8(&decoded)
-            .is_ok_and(|it| !it.is_empty() && !it.trim_ascii_end().contains(char::is_control));
-        self.evident += usize::from(is_text || text.ends_with('='));
+        self.base64_fields += 1;
+
+        let decodes_to_text = std::str::from_utf8(&decoded).is_ok_and(|decoded| {
+            !decoded.is_empty() && !decoded.trim_ascii_end().contains(char::is_control)
+        });
+        if decodes_to_text || text.ends_with('=') {
+            self.evident_base64_fields += 1;
+        }
     }
 }
 
@@ -152,8 +171,13 @@ impl<'a> Visitor<'a> for &mut Survey {
                 self.has_other_json = true;
                 continue;
             };
-            self.values += usize::from(element.value.is_some());
-            [element.key, element.value].into_iter().flatten().for_each(|it| self.count(it));
+            if let Some(key) = element.key {
+                self.count(key);
+            }
+            if let Some(value) = element.value {
+                self.values += 1;
+                self.count(value);
+            }
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ pub struct Batches {
 enum IntakeError {
     /// The parser cannot tell where the next record begins.
     Parse(ParseError),
+    /// The request is refused for another reason than its syntax.
     Refusal(RestError),
 }
 
@@ -56,34 +57,44 @@ impl Intake<'_> {
         // record that the parser cuts then fills the whole room, and so is marked as truncated.
         let room = self.dead_letters.as_ref().map_or(0, DeadLetters::room_bytes);
         options.record_bytes_max = options.record_bytes_max.max(room);
-        let to = self.batcher.to;
-        let mut number = 0;
+        let destination = self.batcher.destination;
+        let error_at =
+            |cause: &Cause, line: u64| refusal(cause, destination).at_line(lines_before + line);
+
+        let mut record_number = 0;
         let outcome = ingest::parse_each(part, &options, |record| {
-            number += 1;
-            let (added, original) = match record {
-                Ok(parsed) => {
-                    let added = add(self, Parsed { line: lines_before + parsed.line, ..parsed });
-                    (added, parsed.value)
+            record_number += 1;
+            let original = match &record {
+                Ok(parsed) => parsed.value,
+                Err(rejected) => rejected.bytes,
+            };
+            let outcome = match record {
+                Ok(parsed) => add(self, Parsed { line: lines_before + parsed.line, ..parsed }),
+                Err(rejected) => Err(error_at(&rejected.cause, rejected.line)),
+            };
+            let added = match outcome {
+                Ok(added) => Some(added),
+                Err(error) => {
+                    self.reject(record_number, original, error).map_err(IntakeError::Refusal)?;
+                    None
                 }
-                Err(it) => (Err(refusal(&it.cause, to).at(lines_before + it.line)), it.bytes),
             };
-            let added = match added {
-                Ok(added) => Ok(Some(added)),
-                Err(error) => self.reject(number, original, error).map(|()| None),
-            };
-            added.and_then(|it| note(self.memory, it)).map_err(IntakeError::Refusal)
+            note(self.memory, added).map_err(IntakeError::Refusal)
         });
         outcome.map_err(|failure| match failure {
             IntakeError::Refusal(error) => error,
-            IntakeError::Parse(it) => refusal(&it.cause, to).at(lines_before + it.line),
+            IntakeError::Parse(error) => error_at(&error.cause, error.line),
         })
     }
 
     /// Closes the open batches.
     pub fn finish(self) -> Result<Batches, RestError> {
         let valid = self.batcher.finish(self.memory)?;
-        let dead_letters = self.dead_letters.map(|it| it.finish(self.memory)).transpose()?;
-        Ok(Batches { valid, dead_letters: dead_letters.unwrap_or_default() })
+        let dead_letters = match self.dead_letters {
+            Some(dead_letters) => dead_letters.finish(self.memory)?,
+            None => Vec::new(),
+        };
+        Ok(Batches { valid, dead_letters })
     }
 
     /// Applies the policy to the record with this number. An error without a line, such as a lack
@@ -96,6 +107,7 @@ impl Intake<'_> {
     ) -> Result<(), RestError> {
         let Some((line, cause)) = error.line_and_cause() else { return Err(error) };
         let Some(tally) = &mut self.invalid else {
+            // Some line holds several records, so the line alone may not identify this one.
             if line < number {
                 error.message += &format!(" (record {number})");
             }
@@ -109,9 +121,9 @@ impl Intake<'_> {
     }
 }
 
-fn refusal(cause: &Cause, to: &Destination) -> RestError {
+fn refusal(cause: &Cause, destination: &Destination) -> RestError {
     match cause {
-        Cause::TooLarge(_) => RestError::too_large(to.too_large()),
+        Cause::TooLarge(_) => destination.record_too_large(),
         cause => RestError::bad_request(cause.to_string()),
     }
 }

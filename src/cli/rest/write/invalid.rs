@@ -63,10 +63,12 @@ pub struct Listed {
 impl Tally {
     /// Counts an invalid record. Fails once the request has too many.
     pub fn add(&mut self, record: u64, line: u64, cause: &str) -> Result<(), RestError> {
-        if self.count == self.listed.len() && self.count < LISTED_MAX {
+        let has_listed_all = self.count == self.listed.len();
+        if has_listed_all && self.count < LISTED_MAX {
             // Without control characters JSON at most doubles a cause, so the first always fits.
             let entry = Listed { record, line, cause: cause.replace(char::is_control, " ") };
-            self.listed_bytes += serde_json::to_vec(&entry).expect("it is plain data").len() + 1;
+            let json = serde_json::to_vec(&entry).expect("it is plain data");
+            self.listed_bytes += json.len() + ",".len();
             if self.listed_bytes <= LISTED_BYTES_MAX {
                 self.listed.push(entry);
             }
@@ -92,7 +94,7 @@ mod tests {
         for line in (1..).take(INVALID_RECORDS_MAX) {
             tally.add(line, line, "bad").expect("it is within the limit");
         }
-        assert!(tally.listed.iter().map(|it| it.line).eq(1..=10));
+        assert!(tally.listed.iter().map(|entry| entry.line).eq(1..=10));
         let error = tally.add(0, 7, "worse").expect_err("it is beyond the limit");
         assert_eq!(error.status.as_u16(), 413);
         assert!(error.message.ends_with("1048576 invalid records, such as line 7: worse"));

@@ -44,9 +44,11 @@ enum Declared {
     Layout(Layout),
     /// `application/vnd.ms-excel`, which browsers on Windows declare for a `.csv` file.
     Excel,
+    /// The request has no `Content-Type`, or `*/*`.
     Nothing,
     /// `application/x-www-form-urlencoded`, which curl and others send by default for any body.
     Form {
+        /// Whether `User-Agent` names curl or is missing.
         is_curl: bool,
     },
 }
@@ -54,58 +56,59 @@ enum Declared {
 impl Media {
     /// Reads the media type of a request to `/topics`. The parameter `format` overrides the header.
     pub fn of(headers: &HeaderMap, format: Option<&str>) -> Result<Media, RestError> {
-        let (essence, parameters) = content_type(headers);
-        let declared = match (format, essence.as_str()) {
+        let (media_type, parameters) = content_type(headers);
+        let declared = match (format, media_type.as_str()) {
             (Some(format), _) => Declared::Layout(by_name(format)?),
             (None, "" | "*/*") => Declared::Nothing,
             (None, "application/x-www-form-urlencoded") => {
                 let agent = headers.get(USER_AGENT);
-                Declared::Form {
-                    is_curl: agent.is_none_or(|it| it.as_bytes().starts_with(b"curl")),
-                }
+                let is_curl = agent.is_none_or(|agent| agent.as_bytes().starts_with(b"curl"));
+                Declared::Form { is_curl }
             }
             (None, "application/vnd.ms-excel") => Declared::Excel,
             (None, "application/vnd.kafka.v1+json") => {
                 Declared::Layout(Layout::V1(V1Sender::of(headers)))
             }
-            (None, essence) => Declared::Layout(by_type(essence)?),
+            (None, media_type) => Declared::Layout(by_type(media_type)?),
         };
         Media::with_parameters(declared, &parameters)
     }
 
     /// Reads the media type of a request to `/v3`, which accepts only JSON.
     pub fn of_v3(headers: &HeaderMap) -> Result<Media, RestError> {
-        let (essence, parameters) = content_type(headers);
-        let is_json = matches!(by_type(&essence), Ok(Layout::Plain(Format::Json | Format::Ndjson)));
-        if !is_json && !matches!(essence.as_str(), "" | "application/x-www-form-urlencoded") {
+        let (media_type, parameters) = content_type(headers);
+        let is_json =
+            matches!(by_type(&media_type), Ok(Layout::Plain(Format::Json | Format::Ndjson)));
+        if !is_json && !matches!(media_type.as_str(), "" | "application/x-www-form-urlencoded") {
             return Err(RestError::unsupported(format!(
                 "v3 takes Content-Type application/json, not {}",
-                quoted(&essence)
+                quoted(&media_type)
             )));
         }
         Media::with_parameters(Declared::Layout(Layout::V3), &parameters)
     }
 
+    /// Applies the parameters of `Content-Type`. Those that don't concern the format are ignored.
     fn with_parameters(declared: Declared, parameters: &str) -> Result<Media, RestError> {
-        let parameter = |name: &str| {
-            let mut pairs = parameters.split(';').filter_map(|it| it.split_once('='));
-            pairs.find(|it| it.0.trim() == name).map(|it| it.1.trim().trim_matches('"'))
-        };
         let mut media = Media { declared, charset: Charset::Utf8, has_header: None };
-        if let Some(name) = parameter("charset").filter(|_| !media.is_binary()) {
+        if !media.is_binary()
+            && let Some(name) = find_parameter(parameters, "charset")
+        {
             media.charset = Charset::named(name)?;
         }
-        media.has_header = match parameter("header").filter(|_| media.is_table()) {
-            None => None,
-            Some("present") => Some(true),
-            Some("absent") => Some(false),
-            Some(other) => {
-                return Err(RestError::unsupported(format!(
-                    "header in Content-Type is present or absent, not {}",
-                    quoted(other)
-                )));
-            }
-        };
+        if media.is_table() {
+            media.has_header = match find_parameter(parameters, "header") {
+                None => None,
+                Some("present") => Some(true),
+                Some("absent") => Some(false),
+                Some(other) => {
+                    return Err(RestError::unsupported(format!(
+                        "header in Content-Type is present or absent, not {}",
+                        quoted(other)
+                    )));
+                }
+            };
+        }
         Ok(media)
     }
 
@@ -123,18 +126,20 @@ impl Media {
 
     /// Refuses a body that should be text but is still compressed.
     pub fn refuse_compressed(&self, body: &[u8]) -> Result<(), RestError> {
-        match Encoding::recognize(body).filter(|_| !self.is_binary()).map(Encoding::name) {
-            Some(name) => Err(RestError::bad_request(format!(
-                "line 1: the body is compressed with {name}; say so by Content-Encoding: {name}, \
-                 or store it as one value by ?format=binary"
-            ))),
-            None => Ok(()),
+        if self.is_binary() {
+            return Ok(());
         }
+        let Some(encoding) = Encoding::recognize(body) else { return Ok(()) };
+        let name = encoding.name();
+        Err(RestError::bad_request(format!(
+            "line 1: the body is compressed with {name}; say so by Content-Encoding: {name}, \
+             or store it as one value by ?format=binary"
+        )))
     }
 
     /// Determines the layout of a decoded body.
     pub fn layout(&self, body: &[u8]) -> Result<Layout, RestError> {
-        let text = without_mark(body).trim_ascii_start();
+        let text = without_bom(body).trim_ascii_start();
         match self.declared {
             Declared::Layout(layout) => Ok(layout),
             Declared::Excel if text.starts_with(b"<") => Err(RestError::unsupported(
@@ -142,6 +147,7 @@ impl Media {
                  it is CSV already",
             )),
             Declared::Excel => Ok(Layout::Plain(Format::Csv)),
+            // The request declares no useful type, so the content decides.
             _ if body.is_empty() => Ok(Layout::Plain(Format::Lines)),
             _ if looks_like_json(text) => Ok(Layout::Plain(Format::Json)),
             Declared::Nothing if is_text(body) => Ok(Layout::Plain(Format::Lines)),
@@ -161,18 +167,26 @@ impl Media {
 }
 
 /// Removes the byte order mark of UTF-8.
-pub fn without_mark(body: &[u8]) -> &[u8] {
+pub fn without_bom(body: &[u8]) -> &[u8] {
     body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body)
 }
 
 /// Splits `Content-Type` into the media type and its parameters, both in lower case.
 fn content_type(headers: &HeaderMap) -> (String, String) {
-    let value = headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
+    let value = headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
-    let (essence, parameters) = text.split_once(';').unwrap_or((&text, ""));
-    (essence.trim().to_owned(), parameters.to_owned())
+    let (media_type, parameters) = text.split_once(';').unwrap_or((&text, ""));
+    (media_type.trim().to_owned(), parameters.to_owned())
 }
 
+/// Finds a value, without its quotes, in parameters such as `charset="utf-8"; header=present`.
+fn find_parameter<'a>(parameters: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = parameters.split(';').filter_map(|pair| pair.split_once('='));
+    let (_, value) = pairs.find(|(key, _)| key.trim() == name)?;
+    Some(value.trim().trim_matches('"'))
+}
+
+/// Returns the layout for a value of `?format=`.
 fn by_name(format: &str) -> Result<Layout, RestError> {
     Ok(match format.to_ascii_lowercase().as_str() {
         "ndjson" | "jsonl" | "jsonlines" | "json-lines" | "json_lines" => {
@@ -190,12 +204,14 @@ fn by_name(format: &str) -> Result<Layout, RestError> {
     })
 }
 
-fn by_type(essence: &str) -> Result<Layout, RestError> {
-    if let Some(kind) = essence.strip_prefix("application/vnd.kafka") {
+/// Returns the layout for a media type without parameters.
+fn by_type(media_type: &str) -> Result<Layout, RestError> {
+    if let Some(kind) = media_type.strip_prefix("application/vnd.kafka") {
         return by_confluent_type(kind);
     }
-    let (top, subtype) = essence.split_once('/').unwrap_or_default();
-    Ok(match (top, subtype.trim_start_matches("x-")) {
+    let (top, subtype) = media_type.split_once('/').unwrap_or_default();
+    let subtype = subtype.trim_start_matches("x-");
+    Ok(match (top, subtype) {
         (
             "application" | "text",
             "ndjson" | "jsonl" | "jsonlines" | "json-lines" | "ldjson" | "stream+json",
@@ -207,7 +223,7 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
         ("text", "tab-separated-values" | "tsv") => Layout::Tabs,
         ("application", "octet-stream") => Layout::Plain(Format::Binary),
         _ => {
-            let remedy = match (top, subtype.trim_start_matches("x-")) {
+            let remedy = match (top, subtype) {
                 ("multipart", _) => "send the file itself, with curl by --data-binary @FILE",
                 (_, "msgpack" | "vnd.msgpack") => "send JSON, with Fluent Bit by Format json_lines",
                 (_, "gzip" | "zstd") => "name the compression in Content-Encoding",
@@ -222,7 +238,7 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
             return Err(RestError::unsupported(format!(
                 "Content-Type {} is not supported: {remedy}. The types are application/x-ndjson, \
                  application/json, text/plain, text/csv and application/octet-stream",
-                quoted(essence)
+                quoted(media_type)
             )));
         }
     })
@@ -267,5 +283,6 @@ fn is_text(body: &[u8]) -> bool {
 /// Whether a body is a URL-encoded form: `name=value&...`.
 fn is_form(body: &[u8]) -> bool {
     let is_unescaped = |byte: &u8| byte.is_ascii_alphanumeric() || b"=&%+-._~*@".contains(byte);
-    body.iter().all(is_unescaped) && body.split(|it| *it == b'&').all(|it| it.contains(&b'='))
+    let mut pairs = body.split(|byte| *byte == b'&');
+    body.iter().all(is_unescaped) && pairs.all(|pair| pair.contains(&b'='))
 }

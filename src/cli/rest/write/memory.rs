@@ -6,6 +6,7 @@ use crate::rest::error::RestError;
 /// The memory that one write request has reserved. It is released on drop.
 pub struct Memory {
     reservation: Reservation,
+    /// The part of the reservation that [`Memory::charge_scratch`] has added.
     scratch_bytes: usize,
 }
 
@@ -64,6 +65,7 @@ impl Memory {
         buffer.shrink_to_fit();
     }
 
+    /// Drops a buffer, and releases its capacity.
     pub fn free(&mut self, buffer: Vec<u8>) {
         self.reservation.shrink(buffer.capacity());
     }
@@ -73,7 +75,7 @@ impl Memory {
 /// socket's queue holds them, even after the request has ended.
 pub struct Counted<R> {
     pub bytes: Vec<u8>,
-    pub _share: R,
+    pub _reservation: R,
 }
 
 impl<R> AsRef<[u8]> for Counted<R> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! prepare: destination -> body -> encoding -> plain | v2 | v3 -> intake -> batches | dead_letters
-//! store:   send | resend -> answer
+//! store:   send | resend -> response
 //! ```
 //!
 //! Log shippers look only at the status. So 200 means that every record is acknowledged, a 4xx that
@@ -75,7 +75,7 @@ use self::store::Writer;
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
-use super::place::Place;
+use super::place::TopicPath;
 use crate::format::names::TopicName;
 use crate::units::u64_of;
 
@@ -92,26 +92,26 @@ pub(super) fn routes() -> Router<Gateway> {
 async fn to_topic(
     State(gateway): State<Gateway>,
     caller: Caller,
-    place: Place,
+    path: TopicPath,
     request: Request,
 ) -> Result<Response, RestError> {
-    let parameters = Parameters::parse(request.uri().query(), place.partition)?;
+    let parameters = Parameters::parse(request.uri().query(), path.partition)?;
     let media = Media::of(request.headers(), parameters.format.as_deref())?;
     let head = Head { media, encoding: Encoding::of(request.headers())?, parameters };
-    write(&gateway, &caller, &place.topic, head, request).await
+    write(&gateway, &caller, &path.topic, head, request).await
 }
 
 async fn to_v3(
     State(gateway): State<Gateway>,
     caller: Caller,
-    place: Place,
+    path: TopicPath,
     request: Request,
 ) -> Result<Response, RestError> {
     let parameters = Parameters::parse_v3(request.uri().query())?;
     let media = Media::of_v3(request.headers())?;
     let encoding = Encoding::of(request.headers())?;
     let head = Head { media, encoding, parameters };
-    write(&gateway, &caller, &place.topic, head, request).await
+    write(&gateway, &caller, &path.topic, head, request).await
 }
 
 async fn write(
@@ -122,33 +122,36 @@ async fn write(
     request: Request,
 ) -> Result<Response, RestError> {
     let agent = request.headers().get(USER_AGENT);
-    let is_short = agent.is_some_and(|it| it.as_bytes().starts_with(b"Fluent-Bit"));
+    let is_fluent_bit = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit"));
     let preparing = prepare(gateway, caller, topic, head, request.into_body());
     let Prepared { conversion, converted, client, cluster_id, deadline } =
         gateway.before_storing(preparing).await?;
-    let Conversion { body, mut memory, to, dead_letters_to, .. } = conversion;
+    let Conversion { body, mut memory, destination, dead_letter_destination, .. } = conversion;
     let Converted { batches, form, invalid, warning } = converted;
     memory.free(body);
     let now = crate::shard::now();
-    let invalid_count = invalid.as_ref().map_or(0, |it| u64_of(it.count));
-    let has_expired = batches.valid.iter().any(|it| to.has_expired(it.max_timestamp, now));
+    let invalid_count = invalid.as_ref().map_or(0, |tally| u64_of(tally.count));
+    let has_expired =
+        batches.valid.iter().any(|batch| destination.has_expired(batch.max_timestamp, now));
     let response = WriteSummary {
         form,
         topic: topic.to_string(),
         cluster_id,
-        is_short,
-        warning: has_expired.then_some(response::EXPIRED).or(warning),
+        is_short: is_fluent_bit,
+        warning: if has_expired { Some(response::EXPIRED) } else { warning },
         invalid,
-        dead_letter_topic: dead_letters_to.map(|it| it.name),
+        dead_letter_topic: dead_letter_destination.map(|destination| destination.name),
     };
 
     // Memory for the response is taken first: once the records are stored, nothing may fail.
     let response_bytes = response.bytes_max(batches.valid.len());
-    let share = memory.split_off(response_bytes)?;
-    let dead_letter_topic = response.dead_letter_topic.clone().filter(|_| 0 < invalid_count);
+    let reservation = memory.split_off(response_bytes)?;
+    let dead_letter_topic =
+        if 0 < invalid_count { response.dead_letter_topic.clone() } else { None };
     let writer = Writer { client, topic, dead_letter_topic, memory: Arc::new(memory), deadline };
     let stored = writer.store(gateway, caller, batches).await?;
-    gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
+    let record_count = stored.iter().map(|batch| u64::from(batch.records.unsigned_abs())).sum();
+    gateway.count_written(record_count);
     let invalid_records = match response.dead_letter_topic {
         Some(_) => &gateway.shared.traffic.records_dead_lettered,
         None => &gateway.shared.traffic.records_skipped,
@@ -159,6 +162,6 @@ async fn write(
     let render = move || response.render(&stored).into_bytes();
     let is_light = response_bytes <= INLINE_RESPONSE_BYTES_MAX;
     let bytes = if is_light { render() } else { gateway.compute(render).await };
-    let body = Body::from(Bytes::from_owner(Counted { bytes, _share: share }));
+    let body = Body::from(Bytes::from_owner(Counted { bytes, _reservation: reservation }));
     Ok((content_type, body).into_response())
 }

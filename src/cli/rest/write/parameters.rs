@@ -8,6 +8,7 @@ use crate::rest::query::Query;
 use crate::security::quoted;
 use crate::units::Timestamp;
 
+/// The query parameters of a write, apart from those for CSV, invalid records and headers.
 const KNOWN: &[&str] = &[
     "format",
     "key",
@@ -45,13 +46,13 @@ impl Parameters {
         at_most_one(&query, &["key", "key_field"])?;
         at_most_one(&query, &["time", "timestamp", "time_field", "timestamp_field"])?;
         for name in ["key_field", "time_field", "timestamp_field", "time_format"] {
-            if query.get(name).is_some_and(|it| FIELD_BYTES_MAX < it.len()) {
+            if query.get(name).is_some_and(|value| FIELD_BYTES_MAX < value.len()) {
                 let message = format!("{name} has more than {FIELD_BYTES_MAX} bytes");
                 return Err(RestError::bad_request(message));
             }
         }
         let in_query = query.parsed::<i32>("partition")?;
-        if in_path.zip(in_query).is_some_and(|(one, other)| one != other) {
+        if in_path.is_some() && in_query.is_some() && in_path != in_query {
             return Err(RestError::bad_request("the path and the query name different partitions"));
         }
         let text = |name: &str| query.get(name).map(str::to_owned);
@@ -71,17 +72,18 @@ impl Parameters {
         Ok(Parameters {
             format: text("format"),
             partition: in_path.or(in_query),
-            timestamp: time.map(|it| timestamp(it, time_format)).transpose()?,
+            timestamp: time.map(|time| timestamp(time, time_format)).transpose()?,
             key: text("key"),
             on_invalid: OnInvalid::of(&query)?,
             options,
-            csv_option: CSV_OPTIONS.iter().copied().find(|it| query.get(it).is_some()),
+            csv_option: CSV_OPTIONS.iter().copied().find(|name| query.get(name).is_some()),
             headers: query.all("header").map(header).collect::<Result<_, _>>()?,
         })
     }
 
     /// Parses the query string of a v3 write, whose records carry everything else themselves.
     pub fn parse_v3(raw: Option<&str>) -> Result<Parameters, RestError> {
+        // This first pass only refuses the parameters that v3 lacks.
         Query::parse(raw, invalid::PARAMETERS)?;
         Parameters::parse(raw, None)
     }
@@ -101,7 +103,9 @@ impl Parameters {
 
     /// Returns the options for the parser of a plain body. `has_header` comes from the media type.
     pub fn options(&self, format: Format, has_header: Option<bool>) -> Result<Options, RestError> {
-        if let Some(name) = self.csv_option.filter(|_| format != Format::Csv) {
+        if format != Format::Csv
+            && let Some(name) = self.csv_option
+        {
             return Err(RestError::bad_request(format!(
                 "{name} applies to CSV only; add format=csv"
             )));
@@ -117,9 +121,15 @@ impl Parameters {
 
     /// Fails for parameters that only the parser of a plain body obeys.
     pub fn refuse_fields(&self) -> Result<(), RestError> {
-        let key_field = self.options.key_field.as_ref().map(|_| "key_field");
-        let time_field = self.options.time_field.as_ref().map(|_| "time_field");
-        let Some(name) = key_field.or(time_field).or(self.csv_option) else { return Ok(()) };
+        let name = if self.options.key_field.is_some() {
+            "key_field"
+        } else if self.options.time_field.is_some() {
+            "time_field"
+        } else if let Some(name) = self.csv_option {
+            name
+        } else {
+            return Ok(());
+        };
         Err(RestError::bad_request(format!(
             "{name} does not apply to the types of Confluent's proxy"
         )))
@@ -143,12 +153,20 @@ fn timestamp(text: &str, format: Option<&str>) -> Result<Timestamp, RestError> {
         Some(format) => ingest::event_time_as(text, format),
         None => ingest::event_time(text),
     };
-    let with_plus = text.rsplit_once(' ').filter(|it| it.0.contains(':'));
-    let with_plus = with_plus.map(|(time, offset)| format!("{time}+{offset}"));
-    let time = read(text).or_else(|cause| with_plus.and_then(|it| read(&it).ok()).ok_or(cause));
-    time.map_err(|cause| RestError::bad_request(format!("invalid value for time: {cause}")))
+    let cause = match read(text) {
+        Ok(timestamp) => return Ok(timestamp),
+        Err(cause) => cause,
+    };
+    if let Some((time, zone)) = text.rsplit_once(' ')
+        && time.contains(':')
+        && let Ok(timestamp) = read(&format!("{time}+{zone}"))
+    {
+        return Ok(timestamp);
+    }
+    Err(RestError::bad_request(format!("invalid value for time: {cause}")))
 }
 
+/// Parses the parameter `header` into a record header's name and value.
 fn header(text: &str) -> Result<(String, String), RestError> {
     match text.split_once([':', '=']) {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),

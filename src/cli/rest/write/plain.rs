@@ -7,7 +7,8 @@ use super::parameters::Parameters;
 use crate::ingest::{Format, HeaderRow, Options, Parsed};
 use crate::rest::error::RestError;
 
-const JOINED: &str = "curl -d removes line breaks, so send a file with --data-binary";
+/// The hint for a body of one line that should have several.
+const JOINED_LINES_HINT: &str = "curl -d removes line breaks, so send a file with --data-binary";
 /// The size in a batch of a record whose value is one byte.
 const RECORD_BYTES_MIN: usize = 8;
 
@@ -19,7 +20,7 @@ pub fn parse(
     intake: &mut Intake<'_>,
 ) -> Result<Option<String>, RestError> {
     let format = options.format;
-    options.record_bytes_max = intake.batcher.to.batch_bytes_max;
+    options.record_bytes_max = intake.batcher.destination.batch_bytes_max;
     let is_one_line = !body.is_empty() && memchr::memchr2(b'\n', b'\r', body).is_none();
     if matches!(format, Format::Lines | Format::Ndjson) {
         check_line_count(body, intake)?;
@@ -28,10 +29,11 @@ pub fn parse(
         Some(row) => row == HeaderRow::None,
         None => options.columns.is_some() && !options.declares_header,
     };
-    // Binary files may lack line breaks too, and the parser names their kind.
+    // A binary file may lack line breaks too. It is left to the parser, whose error names its kind.
     if is_one_line && format == Format::Csv && !is_all_data && !body.contains(&0) {
         return Err(RestError::bad_request(format!(
-            "line 1: no row follows the header; add header_row=none if the line is data; {JOINED}"
+            "line 1: no row follows the header; add header_row=none if the line is data; \
+             {JOINED_LINES_HINT}"
         )));
     }
     let headers = parameters.headers();
@@ -46,8 +48,9 @@ pub fn parse(
         })
     };
     let reading = intake.read(body, options, 0, add, |_, _| Ok(())).map_err(|mut error| {
-        if is_one_line && format == Format::Ndjson && body.windows(2).any(|it| it == b"}{") {
-            error.message += &format!("; {JOINED}");
+        let has_adjacent_objects = || body.windows(2).any(|pair| pair == b"}{");
+        if is_one_line && format == Format::Ndjson && has_adjacent_objects() {
+            error.message += &format!("; {JOINED_LINES_HINT}");
         }
         error
     })?;
@@ -57,10 +60,16 @@ pub fn parse(
 /// Refuses a body with more lines than the memory budget can hold as records, before any is parsed.
 fn check_line_count(body: &[u8], intake: &Intake<'_>) -> Result<(), RestError> {
     let check = |lines: usize| intake.memory.check(lines * RECORD_BYTES_MIN);
+    // A line that is not empty has at least two bytes, so most bodies need no counting.
+    let surely_fits = check(body.len() / 2).is_ok();
     // In UTF-16, the byte of a newline also occurs inside other characters.
-    if check(body.len() / 2).is_ok() || matches!(body, [0xfe | 0xff, ..]) {
+    let is_utf16 = matches!(body, [0xfe | 0xff, ..]);
+    if surely_fits || is_utf16 {
         return Ok(());
     }
-    let lines = body.windows(2).filter(|it| it[0] == b'\n' && it[1].is_ascii_graphic()).count();
-    check(lines.saturating_sub(intake.invalid.as_ref().map_or(0, |_| INVALID_RECORDS_MAX)))
+
+    let begins_line = |pair: &&[u8]| pair[0] == b'\n' && pair[1].is_ascii_graphic();
+    let lines = body.windows(2).filter(begins_line).count();
+    let skippable_lines = if intake.invalid.is_some() { INVALID_RECORDS_MAX } else { 0 };
+    check(lines.saturating_sub(skippable_lines))
 }

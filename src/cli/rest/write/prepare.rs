@@ -5,7 +5,7 @@ use axum::body::Body;
 use tokio::time::{Instant, timeout_at};
 
 use super::convert::{Conversion, Converted, Head};
-use super::destination::{Destination, no_partition};
+use super::destination::Destination;
 use super::invalid::OnInvalid;
 use super::memory::Memory;
 use super::send::{self, BROKER_WAIT_MAX};
@@ -27,6 +27,7 @@ pub struct Prepared {
     pub deadline: Instant,
 }
 
+/// The outcome of [`open`].
 struct Opened {
     client: Client,
     cluster_id: String,
@@ -34,6 +35,7 @@ struct Opened {
     has_changed: bool,
 }
 
+/// Does all of a write that comes before its first Produce request.
 pub async fn prepare(
     gateway: &Gateway,
     caller: &Caller,
@@ -42,7 +44,7 @@ pub async fn prepare(
     body: Body,
 ) -> Result<Prepared, RestError> {
     let conversion = receive(gateway, caller, topic, head, body).await?;
-    // Before a topic is created, so that a bad body leaves none behind.
+    // The body is converted before any topic is created, so that a bad body leaves no topic behind.
     let (mut conversion, mut converted) = conversion.run(gateway).await?;
 
     let mut deadline = Instant::now() + BROKER_WAIT_MAX;
@@ -64,42 +66,43 @@ async fn receive(
     head: Head,
     body: Body,
 ) -> Result<Conversion, RestError> {
-    caller.check_reach()?;
+    caller.check_cluster_login()?;
     body::check_length(&body, &gateway.limits)?;
     let finding = async {
-        let to = Destination::find(caller, topic).await?;
+        let destination = Destination::find(caller, topic).await?;
         let OnInvalid::DeadLetter(name) = &head.parameters.on_invalid else {
-            return Ok((to, None));
+            return Ok((destination, None));
         };
-        dead_letters::find(caller, name, topic).await.map(|it| (to, Some(it)))
+        let dead_letter_destination = dead_letters::find(caller, name, topic).await?;
+        Ok::<_, RestError>((destination, Some(dead_letter_destination)))
     };
-    let found = timeout_at(Instant::now() + BROKER_WAIT_MAX, finding).await;
-    let (to, dead_letters_to) = found.map_err(|_| send::timed_out())??;
-    if let Some(partition) = head.parameters.partition.filter(|it| !to.has(*it)) {
-        return Err(no_partition(to.lacks(partition)));
+    let destinations = timeout_at(Instant::now() + BROKER_WAIT_MAX, finding).await;
+    let (destination, dead_letter_destination) = destinations.map_err(|_| send::timed_out())??;
+    if let Some(partition) = head.parameters.partition {
+        destination.check_partition(partition)?;
     }
     let mut memory = Memory::new(gateway.reserve_for_writing());
     let body = body::receive(body, &gateway.limits, &mut memory).await?;
-    Ok(Conversion { head, body, to, dead_letters_to, memory })
+    Ok(Conversion { head, body, destination, dead_letter_destination, memory })
 }
 
 /// Creates the missing topics. The dead-letter topic is created even if every record is valid, so
 /// that a missing right shows at a shipper's first request and not weeks later.
 async fn open(caller: &Caller, conversion: &mut Conversion) -> Result<Opened, RestError> {
-    let Conversion { to, dead_letters_to, .. } = conversion;
-    let new_dead_letters_to = dead_letters_to.as_mut().filter(|it| it.is_new);
-    let creates = to.is_new || new_dead_letters_to.is_some();
+    let Conversion { destination, dead_letter_destination, .. } = conversion;
+    let new_dead_letter_topic = dead_letter_destination.as_mut().filter(|topic| topic.is_new);
+    let creates = destination.is_new || new_dead_letter_topic.is_some();
     let client = if creates { caller.creating_client().await? } else { caller.client().await? };
     let is_in_cluster = caller.shared.to_brokers.is_some();
     let mut has_changed = false;
-    if let Some(new) = new_dead_letters_to {
-        new.open(&client, is_in_cluster).await.map_err(dead_letters::in_context)?;
-        has_changed = new.await_creation(caller).await.map_err(dead_letters::in_context)?;
-        dead_letters::check(new, &to.name)?;
+    if let Some(new) = new_dead_letter_topic {
+        new.open(&client, is_in_cluster).await.map_err(dead_letters::mark_error)?;
+        has_changed = new.await_creation(caller).await.map_err(dead_letters::mark_error)?;
+        dead_letters::check(new, &destination.name)?;
     }
-    let cluster_id = to.open(&client, is_in_cluster).await?;
-    if to.is_new {
-        has_changed |= to.await_creation(caller).await?;
+    let cluster_id = destination.open(&client, is_in_cluster).await?;
+    if destination.is_new {
+        has_changed |= destination.await_creation(caller).await?;
     }
     Ok(Opened { client, cluster_id, has_changed })
 }

@@ -33,20 +33,23 @@ pub async fn store(
     batches: Vec<Batch>,
     memory: Arc<Memory>,
 ) -> Result<Vec<Stored>, RestError> {
-    let count = batches.len();
+    let batch_count = batches.len();
     let mut queues = BTreeMap::<i32, Queue>::new();
-    for (place, mut batch) in batches.into_iter().enumerate() {
+    for (index, mut batch) in batches.into_iter().enumerate() {
         producer.stamp(topic, batch.partition, &mut batch.bytes);
         let queue = queues.entry(batch.partition).or_default();
-        queue.unacknowledged.push_back((place, Outgoing::new(batch, memory.clone())));
+        queue.unacknowledged.push_back((index, Outgoing::new(batch, memory.clone())));
     }
-    let progress =
-        Progress { count, deadline: watch::Sender::new(Instant::now() + BROKER_WAIT_MAX) };
-    let writes = queues.into_values().map(|queue| queue.store(client, topic.as_str(), &progress));
-    let mut writes = stream::iter(Vec::from_iter(writes)).buffer_unordered(PARTITIONS_AT_ONCE_MAX);
+    let deadline = watch::Sender::new(Instant::now() + BROKER_WAIT_MAX);
+    let progress = Progress { batch_count, deadline };
+    let writes: Vec<_> =
+        queues.into_values().map(|queue| queue.store(client, topic.as_str(), &progress)).collect();
+    let mut writes = stream::iter(writes).buffer_unordered(PARTITIONS_AT_ONCE_MAX);
+
+    // The map by index restores the order that the batches have in the request.
     let mut stored = BTreeMap::new();
-    while let Some(of_partition) = writes.next().await {
-        stored.extend(of_partition?);
+    while let Some(stored_in_partition) = writes.next().await {
+        stored.extend(stored_in_partition?);
     }
     Ok(stored.into_values().collect())
 }
@@ -60,13 +63,13 @@ struct Queue {
     sent: VecDeque<send::Sent>,
     /// Whether the partition has no room for another producer. Its batches then go without a
     /// producer id, and each is sent once.
-    is_plain: bool,
+    omits_producer_id: bool,
 }
 
 /// The state that the partitions of one request share.
 struct Progress {
     /// The number of the request's batches.
-    count: usize,
+    batch_count: usize,
     /// The request's deadline, which an acknowledgement for any partition renews. Partitions share
     /// connections whose responses come in order, so the last partition waits for all others.
     deadline: watch::Sender<Instant>,
@@ -77,6 +80,7 @@ impl Progress {
         *self.deadline.borrow()
     }
 
+    /// Waits until the deadline passes without having been renewed.
     async fn stalled(&self) {
         while Instant::now() < self.deadline() {
             sleep_until(self.deadline()).await;
@@ -85,65 +89,70 @@ impl Progress {
 }
 
 impl Queue {
+    /// Stores the partition's batches, and resends them after a change of leader.
     async fn store(
         mut self,
         client: &Client,
         topic: &str,
         progress: &Progress,
     ) -> Result<Vec<(usize, Stored)>, RestError> {
-        let mut last_error = None::<String>;
+        // This is the cause of the last failure, as long as the oldest batch is being resent.
+        let mut last_error: Option<String> = None;
         while !self.unacknowledged.is_empty() {
             let outcome = tokio::select! {
                 biased;
-                outcome = self.store_next(client, topic) => Some(outcome),
-                () = progress.stalled() => None,
-            };
-            let may_resend = !self.is_plain && Instant::now() < progress.deadline();
-            let is_first_try = self.stored.is_empty() && last_error.is_none();
-            match outcome {
-                Some(Ok(())) => {
-                    progress.deadline.send_replace(Instant::now() + BROKER_WAIT_MAX);
-                    last_error = None;
-                }
-                Some(Err(error))
-                    if may_resend
-                        && is_first_try
-                        && error.code() == Some(ErrorCode::PolicyViolation) =>
-                {
-                    self.is_plain = true;
-                }
-                Some(Err(error)) if may_resend && is_change_of_leader(&error) => {
-                    last_error = Some(error.to_string());
-                    self.sent.clear();
-                    sleep(RESEND_PAUSE).await;
-                    client.forget_leaders();
-                }
-                Some(Err(error)) if last_error.is_none() => {
-                    return Err(send::failure(error, progress.count));
-                }
-                // The try before may have stored the batch.
-                Some(Err(error)) => return Err(send::in_doubt(&error.to_string())),
-                None => {
+                outcome = self.store_next(client, topic) => outcome,
+                () = progress.stalled() => {
                     let cause = last_error.unwrap_or_else(|| send::timed_out().message);
                     return Err(send::in_doubt(&cause));
                 }
+            };
+            let Err(error) = outcome else {
+                progress.deadline.send_replace(Instant::now() + BROKER_WAIT_MAX);
+                last_error = None;
+                continue;
+            };
+
+            let may_resend = !self.omits_producer_id && Instant::now() < progress.deadline();
+            let is_first_try = self.stored.is_empty() && last_error.is_none();
+            let is_producer_refused = error.code() == Some(ErrorCode::PolicyViolation);
+            if may_resend && is_first_try && is_producer_refused {
+                self.omits_producer_id = true;
+            } else if may_resend && is_change_of_leader(&error) {
+                last_error = Some(error.to_string());
+                self.sent.clear();
+                sleep(RESEND_PAUSE).await;
+                client.forget_leaders();
+            } else if last_error.is_none() {
+                return Err(send::failure(error, progress.batch_count));
+            } else {
+                // An earlier try may have stored the batch.
+                return Err(send::in_doubt(&error.to_string()));
             }
         }
         Ok(self.stored)
     }
 
+    /// Sends as many batches as may be in flight, and waits for the oldest one's acknowledgement.
     async fn store_next(&mut self, client: &Client, topic: &str) -> Result<(), ClientError> {
         // A partition that doesn't know the producer takes any sequence number. It could refuse the
         // first batch and take the second, so the first goes alone.
-        let window = if self.stored.is_empty() || self.is_plain { 1 } else { UNACKNOWLEDGED_MAX };
+        let window =
+            if self.stored.is_empty() || self.omits_producer_id { 1 } else { UNACKNOWLEDGED_MAX };
         while self.sent.len() < window.min(self.unacknowledged.len()) {
-            let batch = self.unacknowledged[self.sent.len()].1.clone();
-            let batch = if self.is_plain { batch.without_producer() } else { batch };
-            self.sent.push_back(send::send(client, topic, batch).await?);
+            let (_, first_unsent) = &self.unacknowledged[self.sent.len()];
+            let mut batch = first_unsent.clone();
+            if self.omits_producer_id {
+                batch = batch.without_producer();
+            }
+            let sent = send::send(client, topic, batch).await?;
+            self.sent.push_back(sent);
         }
-        let stored = send::receive(self.sent.pop_front().expect("a batch has been sent")).await?;
-        let (place, _) = self.unacknowledged.pop_front().expect("the batch was unacknowledged");
-        self.stored.push((place, stored));
+
+        let oldest = self.sent.pop_front().expect("a batch has been sent");
+        let stored = send::receive(oldest).await?;
+        let (index, _) = self.unacknowledged.pop_front().expect("the batch was unacknowledged");
+        self.stored.push((index, stored));
         Ok(())
     }
 }

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
-use super::embedded::Embedded;
 use super::invalid::{LISTED_BYTES_MAX, Listed, Tally};
 use super::send::Stored;
-use super::v3::{self, Summary};
+use super::v3::{self, FieldSummary, Summary};
 use crate::format::names::TopicName;
 use crate::query::time::utc;
 
@@ -72,64 +71,82 @@ impl WriteSummary {
 
     /// An upper bound for the size of the response to a write of `batches` batches.
     pub fn bytes_max(&self, batches: usize) -> usize {
-        let names = self.topic.len() + self.cluster_id.len();
-        FRAME_BYTES_MAX
-            + self.reading().len()
-            + self.invalid.as_ref().map_or(0, |_| TALLY_BYTES_MAX)
-            + match &self.form {
-                Form::V3(records) => records.len() * (V3_ENTRY_BYTES_MAX + names),
-                _ if self.is_short => SHORT_ENTRIES_MAX * ENTRY_BYTES_MAX,
-                Form::Plain(_) => batches * ENTRY_BYTES_MAX,
-                Form::V2(records) => records.len() * ENTRY_BYTES_MAX,
+        let entries_bytes = match &self.form {
+            Form::V3(records) => {
+                let names_bytes = self.topic.len() + self.cluster_id.len();
+                records.len() * (V3_ENTRY_BYTES_MAX + names_bytes)
             }
+            _ if self.is_short => SHORT_ENTRIES_MAX * ENTRY_BYTES_MAX,
+            Form::Plain(_) => batches * ENTRY_BYTES_MAX,
+            Form::V2(records) => records.len() * ENTRY_BYTES_MAX,
+        };
+        let tally_bytes = if self.invalid.is_some() { TALLY_BYTES_MAX } else { 0 };
+        FRAME_BYTES_MAX + self.read_as_field().len() + tally_bytes + entries_bytes
     }
 
     /// Renders the response body. A topic name needs no JSON escapes.
     pub fn render(&self, stored: &[Stored]) -> String {
         let mut out = String::with_capacity(self.bytes_max(stored.len()));
-        let entries_max = match (self.is_short, self.causes()) {
-            (false, _) => usize::MAX,
-            (true, []) => SHORT_ENTRIES_MAX,
-            (true, _) => SHORT_ENTRIES_WITH_CAUSES_MAX,
-        };
-        let count: i64 = stored.iter().map(|it| i64::from(it.records)).sum();
+        let entries_max = self.entries_max();
+        let total_records = count_records(stored);
         let mut offsets = Offsets::new(stored);
         let written = match &self.form {
-            Form::Plain(_) => self.plain(&mut out, &offsets, entries_max),
-            Form::V2(records) if records.len() <= entries_max => {
-                self.v2(&mut out, count, records.iter().map(|it| Some(offsets.take((*it)?))))
+            Form::Plain(_) => self.write_plain(&mut out, total_records, &offsets, entries_max),
+            Form::V2(partitions) if partitions.len() <= entries_max => {
+                let entries = partitions
+                    .iter()
+                    .map(|partition| partition.map(|partition| offsets.take(partition)));
+                self.write_v2(&mut out, total_records, entries)
             }
+            // There are too many records to list, so each partition gets one entry.
             Form::V2(_) => {
-                let firsts = offsets.0.values().map(|own| Some(own[0]));
-                self.v2(&mut out, count, firsts.take(entries_max))
+                let first_batches = offsets.by_partition.values().map(|batches| Some(batches[0]));
+                self.write_v2(&mut out, total_records, first_batches.take(entries_max))
             }
-            Form::V3(records) => self.v3(&mut out, records, offsets),
+            Form::V3(records) => self.write_v3(&mut out, records, offsets),
         };
         written.expect("a string takes any text");
         out
     }
 
-    fn plain(&self, out: &mut String, offsets: &Offsets, entries_max: usize) -> std::fmt::Result {
-        let count =
-            |own: &VecDeque<Stored>| own.iter().map(|it| i64::from(it.records)).sum::<i64>();
-        let records: i64 = offsets.0.values().map(count).sum();
-        write!(out, r#"{{"topic":"{}","records":{records},"offsets":["#, self.topic)?;
-        for (index, (partition, own)) in offsets.0.iter().take(entries_max).enumerate() {
-            let comma = if index == 0 { "" } else { "," };
-            let offset = own[0].base_offset;
-            let records = count(own);
-            write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
-            write!(out, r#""records":{records}}}"#)?;
+    /// The most entries in a plain or v2 response.
+    fn entries_max(&self) -> usize {
+        if !self.is_short {
+            usize::MAX
+        } else if self.causes().is_empty() {
+            SHORT_ENTRIES_MAX
+        } else {
+            SHORT_ENTRIES_WITH_CAUSES_MAX
         }
-        write!(out, "]{}", self.reading())?;
-        self.tally(out)?;
+    }
+
+    fn write_plain(
+        &self,
+        out: &mut String,
+        total_records: i64,
+        offsets: &Offsets,
+        entries_max: usize,
+    ) -> std::fmt::Result {
+        write!(out, r#"{{"topic":"{}","records":{total_records},"offsets":["#, self.topic)?;
+        let partitions = offsets.by_partition.iter().take(entries_max);
+        for (index, (partition, batches)) in partitions.enumerate() {
+            if 0 < index {
+                out.push(',');
+            }
+            let offset = batches[0].base_offset;
+            let records = count_records(batches);
+            write!(out, r#"{{"partition":{partition},"offset":{offset},"records":{records}}}"#)?;
+        }
+        write!(out, "]{}", self.read_as_field())?;
+
+        self.write_tally(out)?;
         if let Some(warning) = self.warning {
             write!(out, r#","warning":"{warning}""#)?;
         }
         writeln!(out, "}}")
     }
 
-    fn v2(
+    fn write_v2(
         &self,
         out: &mut String,
         records: i64,
@@ -137,7 +154,9 @@ impl WriteSummary {
     ) -> std::fmt::Result {
         out.push_str(r#"{"offsets":["#);
         for (index, entry) in entries.enumerate() {
-            out.push_str(if index == 0 { "" } else { "," });
+            if 0 < index {
+                out.push(',');
+            }
             let Some(Stored { partition, base_offset, .. }) = entry else {
                 out.push_str(V2_INVALID);
                 continue;
@@ -149,22 +168,22 @@ impl WriteSummary {
         if self.invalid.is_some() {
             write!(out, r#","records":{records}"#)?;
         }
-        self.tally(out)?;
+        self.write_tally(out)?;
         out.write_char('}')
     }
 
     /// The field `read_as`, or nothing if the body is not CSV.
-    fn reading(&self) -> String {
+    fn read_as_field(&self) -> String {
         let Form::Plain(Some(reading)) = &self.form else { return String::new() };
         format!(r#","read_as":{}"#, serde_json::Value::from(reading.as_str()))
     }
 
     fn causes(&self) -> &[Listed] {
-        self.invalid.as_ref().map(|it| it.listed.as_slice()).unwrap_or_default()
+        self.invalid.as_ref().map(|tally| tally.listed.as_slice()).unwrap_or_default()
     }
 
     /// Appends the fields about invalid records, if the request tolerates such records.
-    fn tally(&self, out: &mut String) -> std::fmt::Result {
+    fn write_tally(&self, out: &mut String) -> std::fmt::Result {
         let Some(tally) = &self.invalid else { return Ok(()) };
         write!(out, r#","invalid":{}"#, tally.count)?;
         if let Some(topic) = &self.dead_letter_topic {
@@ -174,22 +193,20 @@ impl WriteSummary {
         write!(out, r#","errors":{errors}"#)
     }
 
-    fn v3(
+    fn write_v3(
         &self,
         out: &mut String,
         records: &[Option<Summary>],
         mut offsets: Offsets,
     ) -> std::fmt::Result {
         let cluster = serde_json::Value::from(self.cluster_id.as_str()).to_string();
-        let mut causes = self.causes().iter().map(|it| format!("line {}: {}", it.line, it.cause));
+        let mut causes =
+            self.causes().iter().map(|entry| format!("line {}: {}", entry.line, entry.cause));
         for record in records {
             let Some(record) = record else {
                 let message = causes.next().unwrap_or_else(|| "invalid record".to_owned());
-                write!(
-                    out,
-                    "{}\r\n",
-                    serde_json::json!({ "error_code": 400, "message": message })
-                )?;
+                let error = serde_json::json!({ "error_code": 400, "message": message });
+                write!(out, "{error}\r\n")?;
                 continue;
             };
             let Stored { partition, base_offset, log_append_time, .. } =
@@ -198,39 +215,48 @@ impl WriteSummary {
             write!(out, r#"{{"error_code":200,"cluster_id":{cluster},"#)?;
             write!(out, r#""topic_name":"{}","partition_id":{partition},"#, self.topic)?;
             write!(out, r#""offset":{base_offset},"timestamp":"{time}""#)?;
-            v3_data(out, "key", record.key)?;
-            v3_data(out, "value", record.value)?;
+            write_v3_field(out, "key", record.key)?;
+            write_v3_field(out, "value", record.value)?;
             out.push_str("}\r\n");
         }
         Ok(())
     }
 }
 
-fn v3_data(out: &mut String, name: &str, data: Option<(Embedded, usize)>) -> std::fmt::Result {
-    let Some((kind, size)) = data else { return Ok(()) };
-    write!(out, r#","{name}":{{"type":"{}","size":{size}}}"#, v3::type_name(kind))
+fn write_v3_field(out: &mut String, name: &str, field: Option<FieldSummary>) -> std::fmt::Result {
+    let Some(FieldSummary { encoding, size }) = field else { return Ok(()) };
+    write!(out, r#","{name}":{{"type":"{}","size":{size}}}"#, v3::type_name(encoding))
+}
+
+fn count_records<'a>(batches: impl IntoIterator<Item = &'a Stored>) -> i64 {
+    batches.into_iter().map(|batch| i64::from(batch.records)).sum()
 }
 
 /// The stored batches of each partition. Other producers' batches may lie between them in the log.
-struct Offsets(BTreeMap<i32, VecDeque<Stored>>);
+struct Offsets {
+    by_partition: BTreeMap<i32, VecDeque<Stored>>,
+}
 
 impl Offsets {
     fn new(stored: &[Stored]) -> Offsets {
-        let mut partitions: BTreeMap<i32, VecDeque<Stored>> = BTreeMap::new();
+        let mut by_partition: BTreeMap<i32, VecDeque<Stored>> = BTreeMap::new();
         for batch in stored {
-            partitions.entry(batch.partition).or_default().push_back(*batch);
+            by_partition.entry(batch.partition).or_default().push_back(*batch);
         }
-        Offsets(partitions)
+        Offsets { by_partition }
     }
 
-    /// Consumes the partition's next record, and returns the rest of its batch from that record on.
+    /// Consumes the partition's next record. Returns the rest of its batch from that record on, so
+    /// `base_offset` is the record's offset.
     fn take(&mut self, partition: i32) -> Stored {
-        let own = self.0.get_mut(&partition).expect("every record is in a batch");
-        let next = own[0];
-        (own[0].base_offset, own[0].records) = (next.base_offset + 1, next.records - 1);
-        if own[0].records == 0 {
-            own.pop_front();
+        let batches = self.by_partition.get_mut(&partition).expect("every record is in a batch");
+        let first_batch = &mut batches[0];
+        let rest_of_batch = *first_batch;
+        first_batch.base_offset += 1;
+        first_batch.records -= 1;
+        if first_batch.records == 0 {
+            batches.pop_front();
         }
-        next
+        rest_of_batch
     }
 }

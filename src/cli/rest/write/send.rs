@@ -48,8 +48,9 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn new(Batch { partition, records, bytes, .. }: Batch, memory: Arc<Memory>) -> Outgoing {
-        Outgoing { partition, records, bytes: Bytes::from_owner(Counted { bytes, _share: memory }) }
+    pub fn new(batch: Batch, memory: Arc<Memory>) -> Outgoing {
+        let bytes = Bytes::from_owner(Counted { bytes: batch.bytes, _reservation: memory });
+        Outgoing { partition: batch.partition, records: batch.records, bytes }
     }
 
     /// Returns a copy of the batch without producer id, epoch and sequence number.
@@ -80,10 +81,14 @@ pub async fn reach_leaders(
     topic: &str,
     batches: &[Batch],
 ) -> Result<(), RestError> {
-    let numbers = BTreeSet::from_iter(batches.iter().map(|it| it.partition));
-    let wanted = Vec::from_iter(numbers.into_iter().map(|it| TopicPartition::new(topic, it)));
-    for (_, found) in client.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await? {
-        found?;
+    let indexes: BTreeSet<i32> = batches.iter().map(|batch| batch.partition).collect();
+    let partitions: Vec<TopicPartition> =
+        indexes.into_iter().map(|index| TopicPartition::new(topic, index)).collect();
+    // The offsets don't matter, only that each leader responds without an error.
+    let responses =
+        client.lookup_offsets(&partitions, timestamp::EARLIEST, Asker::Consumer).await?;
+    for (_, response) in responses {
+        response?;
     }
     Ok(())
 }
@@ -103,10 +108,13 @@ pub async fn store(
     let mut stored: Vec<Stored> = Vec::with_capacity(count);
     while stored.len() < count {
         let step = async {
-            for batch in unsent.by_ref().take(IN_FLIGHT_MAX - sent.len()) {
-                sent.push_back(send(client, topic, Outgoing::new(batch, memory.clone())).await?);
+            let room = IN_FLIGHT_MAX - sent.len();
+            for batch in unsent.by_ref().take(room) {
+                let outgoing = Outgoing::new(batch, memory.clone());
+                sent.push_back(send(client, topic, outgoing).await?);
             }
-            receive(sent.pop_front().expect("a batch is unacknowledged")).await
+            let oldest = sent.pop_front().expect("a batch is unacknowledged");
+            receive(oldest).await
         };
         match timeout_at(deadline, step).await {
             Ok(Ok(batch)) => stored.push(batch),
@@ -127,11 +135,8 @@ pub fn timed_out() -> RestError {
 }
 
 /// Sends a batch to its partition's leader.
-pub async fn send(
-    client: &Client,
-    topic: &str,
-    Outgoing { partition, records, bytes }: Outgoing,
-) -> Result<Sent, ClientError> {
+pub async fn send(client: &Client, topic: &str, batch: Outgoing) -> Result<Sent, ClientError> {
+    let Outgoing { partition, records, bytes } = batch;
     let to = Target { topic, partition, acks: Acks::All };
     let request = client.send_batch(to, bytes, PRODUCE_TIMEOUT_MS).await?;
     Ok(Sent { partition, records, request })
@@ -147,13 +152,11 @@ pub async fn receive(sent: Sent) -> Result<Stored, ClientError> {
 /// Converts a failed Produce into an HTTP error. A 4xx promises that nothing is stored, which is
 /// certain only for a request of one batch. Other requests get a 503; if the topic's settings have
 /// changed, their retry gets the 4xx before any append.
-pub fn failure(error: ClientError, batches: usize) -> RestError {
-    let may_pass = error.is_retriable();
+pub fn failure(error: ClientError, batch_count: usize) -> RestError {
+    let is_retriable = error.is_retriable();
     let refusal = RestError::from(error);
-    match batches == 1 && !may_pass && refusal.status.is_client_error() {
-        true => refusal,
-        false => in_doubt(&refusal.message),
-    }
+    let is_nothing_stored = batch_count == 1 && !is_retriable && refusal.status.is_client_error();
+    if is_nothing_stored { refusal } else { in_doubt(&refusal.message) }
 }
 
 /// 503: some of the request's batches may be stored, and others not.

@@ -47,22 +47,28 @@ impl Writer<'_> {
             if let Some(topic) = &self.dead_letter_topic {
                 let reaching =
                     send::reach_leaders(&self.client, topic.as_str(), &batches.dead_letters);
-                reaching.await.map_err(dead_letters::in_context)?;
+                reaching.await.map_err(dead_letters::mark_error)?;
             }
             send::reach_leaders(&self.client, self.topic.as_str(), &batches.valid).await?;
-            // On a link of its own, where a request that is given up holds up no other.
-            let new_id = async { caller.client().await.ok()?.init_producer_id().await.ok() };
+            // The id is requested through a second client. If the request times out, it then does
+            // not delay the batches on the first client's link.
+            let new_id = async {
+                let client = caller.client().await.ok()?;
+                client.init_producer_id().await.ok()
+            };
             Ok(producers.take(new_id).await)
         };
         let mut producer = gateway.before_storing(reaching).await?;
         self.deadline = Instant::now() + BROKER_WAIT_MAX;
         let stored = self.store_both(batches, producer.as_mut()).await;
         if let Some(producer) = producer {
-            producers.give_back(producer, stored.is_ok());
+            let is_acknowledged = stored.is_ok();
+            producers.give_back(producer, is_acknowledged);
         }
         stored
     }
 
+    /// Stores the dead letters, if there are any, and then the valid records.
     async fn store_both(
         &mut self,
         batches: Batches,
@@ -72,10 +78,10 @@ impl Writer<'_> {
             return self.store_in(self.topic, batches.valid, producer).await;
         };
         let stored = self.store_in(topic, batches.dead_letters, producer.as_deref_mut()).await;
-        stored.map_err(dead_letters::in_context)?;
+        stored.map_err(dead_letters::mark_error)?;
         self.deadline = Instant::now() + BROKER_WAIT_MAX;
         match self.store_in(self.topic, batches.valid, producer).await {
-            // A 4xx would promise that nothing is stored.
+            // A 4xx would promise that nothing is stored, but the dead letters are.
             Err(error) if error.status.is_client_error() => Err(send::in_doubt(&error.message)),
             stored => stored,
         }

@@ -19,33 +19,39 @@ pub fn parse(
 ) -> Result<Vec<Option<i32>>, RestError> {
     parameters.refuse_fields()?;
     let records = match envelope::records(body) {
+        // If invalid records are tolerated, one malformed element must not fail the whole body.
         Err(error) if intake.invalid.is_some() => envelope::bare_records(body).ok_or(error)?,
         records => records?,
     };
-    let before = &body[..records.as_ptr().addr() - body.as_ptr().addr()];
+    // `records` is a slice of `body`, so their addresses give its position.
+    let records_start = records.as_ptr().addr() - body.as_ptr().addr();
+    let before = &body[..records_start];
     let lines_before = u64_of(memchr::memchr_iter(b'\n', before).count());
     if !records.starts_with(b"[") {
-        return Err(RestError::bad_request("records is not an array").at(lines_before + 1));
+        return Err(RestError::bad_request("records is not an array").at_line(lines_before + 1));
     }
     let headers = parameters.headers();
     let mut partitions = Vec::new();
-    let mut key = Vec::new();
-    let mut value = Vec::new();
+    let mut key_buffer = Vec::new();
+    let mut value_buffer = Vec::new();
     let add = |intake: &mut Intake<'_>, parsed: Parsed<'_>| {
         let line = parsed.line;
         intake.memory.charge_scratch(2 * parsed.value.len())?;
         let element: Element<'_> = embedded::object(parsed.value, line, r#"{"value":...}"#)?;
+        let key = embedded.decode(element.key, &mut key_buffer, line, "the key")?;
+        let value = embedded.decode(element.value, &mut value_buffer, line, "the value")?;
         intake.push(&Record {
             line,
             partition: element.partition.or(parameters.partition),
             timestamp: parameters.timestamp,
-            key: embedded.decode(element.key, &mut key, line, "the key")?.or(parameters.key()),
-            value: embedded.decode(element.value, &mut value, line, "the value")?,
+            key: key.or(parameters.key()),
+            value,
             headers: &headers,
         })
     };
-    let options = embedded::options(intake.batcher.to);
-    intake
-        .read(records, options, lines_before, add, |memory, it| memory.push(&mut partitions, it))?;
+    let options = embedded::options(intake.batcher.destination);
+    intake.read(records, options, lines_before, add, |memory, partition| {
+        memory.push(&mut partitions, partition)
+    })?;
     Ok(partitions)
 }

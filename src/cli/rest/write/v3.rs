@@ -24,11 +24,32 @@ const HEADER_GROWTH_MAX: usize = 16;
 pub struct Summary {
     pub partition: i32,
     pub timestamp: Timestamp,
-    /// The key's encoding and its size in bytes.
-    pub key: Option<(Embedded, usize)>,
-    pub value: Option<(Embedded, usize)>,
+    pub key: Option<FieldSummary>,
+    pub value: Option<FieldSummary>,
 }
 
+/// The data that the response reports for a key or a value.
+#[derive(Clone, Copy)]
+pub struct FieldSummary {
+    pub encoding: Embedded,
+    /// The decoded size in bytes.
+    pub size: usize,
+}
+
+/// A decoded key or value.
+#[derive(Clone, Copy)]
+struct Field<'a> {
+    encoding: Embedded,
+    bytes: &'a [u8],
+}
+
+impl Field<'_> {
+    fn summary(self) -> FieldSummary {
+        FieldSummary { encoding: self.encoding, size: self.bytes.len() }
+    }
+}
+
+/// The JSON object of one record.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Element<'a> {
@@ -43,6 +64,7 @@ struct Element<'a> {
     value: Option<&'a RawValue>,
 }
 
+/// The JSON object of a record header.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NamedValue<'a> {
@@ -51,6 +73,7 @@ struct NamedValue<'a> {
     value: Option<&'a RawValue>,
 }
 
+/// The JSON object of a key or a value.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Data<'a> {
@@ -73,13 +96,13 @@ type OwnedHeader = (String, Option<Vec<u8>>);
 /// invalid record.
 pub fn parse(body: &[u8], intake: &mut Intake<'_>) -> Result<Vec<Option<Summary>>, RestError> {
     let mut summaries = Vec::new();
-    let mut key = Vec::new();
-    let mut value = Vec::new();
+    let mut key_buffer = Vec::new();
+    let mut value_buffer = Vec::new();
     intake.read(
         body,
-        embedded::options(intake.batcher.to),
+        embedded::options(intake.batcher.destination),
         0,
-        |intake, parsed| add(&parsed, &mut key, &mut value, intake),
+        |intake, parsed| add_record(&parsed, &mut key_buffer, &mut value_buffer, intake),
         |memory, summary| memory.push(&mut summaries, summary),
     )?;
     if summaries.is_empty() {
@@ -99,7 +122,8 @@ pub fn type_name(embedded: Embedded) -> &'static str {
     }
 }
 
-fn add(
+/// Decodes one record object, and adds the record to the intake.
+fn add_record(
     parsed: &Parsed<'_>,
     key_buffer: &mut Vec<u8>,
     value_buffer: &mut Vec<u8>,
@@ -107,61 +131,73 @@ fn add(
 ) -> Result<Summary, RestError> {
     let line = parsed.line;
     let element: Element<'_> = embedded::object(parsed.value, line, EXAMPLE)?;
-    let header_bytes = element.headers.map_or(0, |it| it.get().len());
+    let header_bytes = element.headers.map_or(0, |json| json.get().len());
     intake.memory.charge_scratch(2 * parsed.value.len() + HEADER_GROWTH_MAX * header_bytes)?;
-    let owned = element.headers.map(|it| headers(it, line)).transpose()?.unwrap_or_default();
+
+    let owned_headers = match element.headers {
+        Some(json) => decode_headers(json, line)?,
+        None => Vec::new(),
+    };
     let headers: Vec<Header<'_>> =
-        owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
-    let key = data(element.key, key_buffer, line, "the key")?;
-    let value = data(element.value, value_buffer, line, "the value")?;
-    let timestamp = element.timestamp.map(|it| time(it, line)).transpose()?;
+        owned_headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    let key = decode_field(element.key, key_buffer, line, "the key")?;
+    let value = decode_field(element.value, value_buffer, line, "the value")?;
+    let timestamp = element.timestamp.map(|json| decode_timestamp(json, line)).transpose()?;
+
     let partition = intake.push(&Record {
         line,
         partition: element.partition_id,
         timestamp,
-        key: key.map(|it| it.1),
-        value: value.map(|it| it.1),
+        key: key.map(|field| field.bytes),
+        value: value.map(|field| field.bytes),
         headers: &headers,
     })?;
     Ok(Summary {
         partition,
         timestamp: timestamp.unwrap_or(intake.batcher.now()),
-        key: key.map(|(kind, bytes)| (kind, bytes.len())),
-        value: value.map(|(kind, bytes)| (kind, bytes.len())),
+        key: key.map(Field::summary),
+        value: value.map(Field::summary),
     })
 }
 
-fn data<'b>(
+/// Decodes a key or a value into `buffer`. `line` and `what` locate it in an error message.
+fn decode_field<'b>(
     json: Option<&RawValue>,
     buffer: &'b mut Vec<u8>,
     line: u64,
     what: &str,
-) -> Result<Option<(Embedded, &'b [u8])>, RestError> {
+) -> Result<Option<Field<'b>>, RestError> {
     let Some(json) = json else { return Ok(None) };
     let example = r#"{"type":"JSON","data":...}"#;
-    let invalid = |why: &str| RestError::bad_request(format!("{what} {why}")).at(line);
+    let invalid = |why: &str| RestError::bad_request(format!("{what} {why}")).at_line(line);
     let Data { kind, data, subject, subject_name_strategy, schema_id, schema_version, schema } =
         embedded::object(json.get().as_bytes(), line, example)?;
     if subject.or(subject_name_strategy).or(schema_id).or(schema_version).or(schema).is_some() {
         return Err(invalid("names a schema or a subject, but there is no schema registry"));
     }
-    let name = kind.as_ref().map_or("", |it| &*it.0);
-    let kinds = [Embedded::Json, Embedded::Base64, Embedded::Text];
-    match kinds.into_iter().find(|it| type_name(*it).eq_ignore_ascii_case(name)) {
-        Some(kind) => Ok(kind.decode(data, buffer, line, what)?.map(|bytes| (kind, bytes))),
-        None if kind.is_none() && data.is_none() => Ok(None),
-        None if kind.is_none() => Err(invalid(&format!("has no type; write it as {example}"))),
-        None => Err(invalid(&format!(
+    let Some(Text(name)) = kind else {
+        if data.is_none() {
+            return Ok(None);
+        }
+        return Err(invalid(&format!("has no type; write it as {example}")));
+    };
+    let mut encodings = [Embedded::Json, Embedded::Base64, Embedded::Text].into_iter();
+    let Some(encoding) =
+        encodings.find(|&encoding| type_name(encoding).eq_ignore_ascii_case(&name))
+    else {
+        return Err(invalid(&format!(
             "has the type {}; without a schema registry the types are JSON, BINARY and STRING",
-            quoted(name)
-        ))),
-    }
+            quoted(&name)
+        )));
+    };
+    let bytes = encoding.decode(data, buffer, line, what)?;
+    Ok(bytes.map(|bytes| Field { encoding, bytes }))
 }
 
-fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
+fn decode_headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
     let example = r#"{"name":"...","value":"BASE64"}"#;
     let listed: Vec<&RawValue> = serde_json::from_str(json.get()).map_err(|_| {
-        RestError::bad_request(format!("headers is not an array of {example}")).at(line)
+        RestError::bad_request(format!("headers is not an array of {example}")).at_line(line)
     })?;
     let header = |json: &RawValue| -> Result<OwnedHeader, RestError> {
         let NamedValue { name, value } = embedded::object(json.get().as_bytes(), line, example)?;
@@ -173,9 +209,13 @@ fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
     listed.into_iter().map(header).collect()
 }
 
-fn time(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
-    let text = serde_json::from_str::<Text<'_>>(json.get());
-    let text = text.as_ref().map_or(json.get(), |it| &*it.0);
+/// Decodes a timestamp, which is a JSON string or a number.
+fn decode_timestamp(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
+    let string = serde_json::from_str::<Text<'_>>(json.get());
+    let text: &str = match &string {
+        Ok(Text(text)) => text,
+        Err(_) => json.get(),
+    };
     // The parser's message would advise `time_format`, which this route lacks.
     ingest::event_time(text).map_err(|_| {
         let cause = format!(
@@ -183,6 +223,6 @@ fn time(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
              2026-11-30T14:00:00Z",
             quoted(text)
         );
-        RestError::bad_request(cause).at(line)
+        RestError::bad_request(cause).at_line(line)
     })
 }

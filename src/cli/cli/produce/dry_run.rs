@@ -18,7 +18,7 @@ use crate::cli::output;
 use crate::query::time::utc;
 use crate::units::Timestamp;
 
-/// The records that are shown of each input.
+/// The most records that are shown of each input.
 const RECORDS_SHOWN_MAX: u64 = 10;
 
 pub(super) async fn run(options: &Produce, mut interrupt: Interrupt) -> Result<(), CommandError> {
@@ -36,20 +36,25 @@ pub(super) async fn run(options: &Produce, mut interrupt: Interrupt) -> Result<(
     Ok(())
 }
 
+/// The dry run of one input.
 struct Preview<'a> {
     options: &'a Produce,
     input: &'a Input,
     cursor: &'a mut Cursor,
+    /// Whether the input is a regular file, which is read to its end.
     is_regular: bool,
+    /// The number of valid records so far.
     records: u64,
+    /// The number of invalid records so far.
     skipped: u64,
 }
 
 impl Preview<'_> {
     async fn read(&mut self) -> Result<(), CommandError> {
-        match self.options.structure.is_wanted() {
-            true => self.read_structured().await,
-            false => self.read_lines().await,
+        if self.options.structure.is_wanted() {
+            self.read_structured().await
+        } else {
+            self.read_lines().await
         }
     }
 
@@ -58,21 +63,24 @@ impl Preview<'_> {
         let input = self.input;
         let common_key = options.format.key.as_deref().map(str::as_bytes);
         let mut chunks = structured::read(input.clone(), options.structure.clone());
-        let mut is_told = false;
-        while (self.wants_more() || !is_told)
+        let mut has_shown_format = false;
+        while (self.wants_more() || !has_shown_format)
             && let Some(chunk) = chunks.recv().await
         {
             let chunk = chunk?;
             if let Some(reading) = &chunk.reading {
                 output::say(&format!("reading {input} as {reading}"));
-                is_told = true;
+                has_shown_format = true;
             }
             if !chunk.skipped.is_empty() {
                 output::say(&format!("{input}: {}", chunk.skipped));
             }
             for record in chunk.records() {
                 match record {
-                    Ok(it) => self.show((it.key.or(common_key), Some(it.value)), it.timestamp)?,
+                    Ok(parsed) => {
+                        let key = parsed.key.or(common_key);
+                        self.show(Fields { key, value: Some(parsed.value) }, parsed.timestamp)?;
+                    }
                     Err(error) => self.refuse(error.line, &error.cause)?,
                 }
             }
@@ -86,21 +94,21 @@ impl Preview<'_> {
         let reading = if options.format.whole { "one value" } else { "lines" };
         output::say(&format!("reading {input} as {reading}"));
         let mut chunks = input::read(input.clone(), options);
-        let mut number = 0;
+        let mut line_number = 0;
         while self.wants_more()
             && let Some(chunk) = chunks.recv().await
         {
             let chunk =
                 chunk.map_err(|source| CommandError::Input { name: input.to_string(), source })?;
-            if number == 0 {
+            if line_number == 0 {
                 hints::check_lines(options, input, &chunk)?;
             }
             for line in options.format.lines(&chunk) {
-                number += 1;
+                line_number += 1;
                 match options.format.fields(line) {
                     Ok(Some(fields)) => self.show(fields, None)?,
                     Ok(None) => {}
-                    Err(why) => self.refuse(number, &why)?,
+                    Err(why) => self.refuse(line_number, &why)?,
                 }
             }
         }
@@ -111,15 +119,11 @@ impl Preview<'_> {
         self.is_regular || self.records < RECORDS_SHOWN_MAX
     }
 
-    /// Counts a record, and returns whether `--skip-records` leaves it out.
-    fn pass_record(&mut self) -> bool {
+    /// Handles an invalid record, which is an error unless it is to be skipped.
+    fn refuse(&mut self, line: u64, why: &dyn std::fmt::Display) -> Result<(), CommandError> {
         let is_left_out = self.cursor.is_left_out();
         self.cursor.advance();
-        is_left_out
-    }
-
-    fn refuse(&mut self, line: u64, why: &dyn std::fmt::Display) -> Result<(), CommandError> {
-        if self.pass_record() {
+        if is_left_out {
             return Ok(());
         }
         self.skipped += 1;
@@ -127,12 +131,12 @@ impl Preview<'_> {
         refuse(self.options, self.input, line, &format!("{why}{hint}"))
     }
 
-    fn show(
-        &mut self,
-        (key, value): Fields<'_>,
-        time: Option<Timestamp>,
-    ) -> Result<(), CommandError> {
-        if self.pass_record() {
+    /// Counts a valid record, and prints it if it is among the first.
+    fn show(&mut self, fields: Fields<'_>, time: Option<Timestamp>) -> Result<(), CommandError> {
+        let Fields { key, value } = fields;
+        let is_left_out = self.cursor.is_left_out();
+        self.cursor.advance();
+        if is_left_out {
             return Ok(());
         }
         self.records += 1;
@@ -140,12 +144,12 @@ impl Preview<'_> {
             return Ok(());
         }
         let line = if self.options.json {
-            let ms = time.map(|it| it.0);
+            let ms = time.map(|time| time.0);
             let key = as_json(key);
             let value = as_json(value);
             json!({ "timestamp": ms, "key": key, "value": value }).to_string()
         } else {
-            let time = time.map_or_else(|| "(now)".to_owned(), |it| utc(it.0));
+            let time = time.map_or_else(|| "(now)".to_owned(), |time| utc(time.0));
             format!("{time}\t{}\t{}", escaped(key), escaped(value))
         };
         output::print(&mut io::stdout(), &(line + "\n"))
@@ -165,19 +169,22 @@ impl Preview<'_> {
     }
 }
 
-/// Has the same form as in `consume --json`.
+/// Converts a key or a value to JSON, in the same form as `consume --json` does.
 fn as_json(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(std::str::from_utf8).transpose() {
+    let Some(bytes) = bytes else { return Value::Null };
+    match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
-        Err(_) => json!({ "base64": bytes.map(|it| STANDARD.encode(it)) }),
+        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
     }
 }
 
 /// Escapes control characters and the bytes that aren't UTF-8.
 fn escaped(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "(null)".to_owned() };
-    let parts = bytes.utf8_chunks();
-    parts
-        .map(|it| output::printable(it.valid()) + &it.invalid().escape_ascii().to_string())
-        .collect()
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += &output::printable(chunk.valid());
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
 }

@@ -7,14 +7,15 @@ use crate::cli::args::{Input, Produce};
 use crate::cli::command::CommandError;
 use crate::cli::output;
 
-/// Looks at the first chunk of an input that is cut into lines, and says if it is something else.
+/// Checks `start`, the first chunk of an input that is sent line by line. If the input does not
+/// look like lines of text, this prints a warning or a hint, or fails.
 pub(super) fn check_lines(
     options: &Produce,
     input: &Input,
     start: &[u8],
 ) -> Result<(), CommandError> {
-    let bad = |why| CommandError::Usage(format!("{input}, line 1: {why}"));
-    if let Some(warning) = options.format.sniff(start).map_err(bad)? {
+    let usage_error = |why| CommandError::Usage(format!("{input}, line 1: {why}"));
+    if let Some(warning) = options.format.sniff(start).map_err(usage_error)? {
         output::say(&format!("warning: {input} {warning}"));
     }
     if options.structure.format().is_none() && !options.format.raw && !options.format.whole {
@@ -30,9 +31,10 @@ pub(super) fn for_text_as_file(error: CommandError, options: &Produce) -> Comman
     if is_path || source.kind() != io::ErrorKind::NotFound {
         return CommandError::Input { name, source };
     }
-    let echo = match name.chars().all(char::is_alphanumeric) {
-        true => format!("echo {name}"),
-        false => format!(r"printf '%s\n' '{}'", name.replace('\'', r"'\''")),
+    let echo = if name.chars().all(char::is_alphanumeric) {
+        format!("echo {name}")
+    } else {
+        format!(r"printf '%s\n' '{}'", name.replace('\'', r"'\''"))
     };
     let text = format!(
         "{source}; the arguments after the topic are files, so send a text with: {echo} | \
@@ -42,15 +44,19 @@ pub(super) fn for_text_as_file(error: CommandError, options: &Produce) -> Comman
     CommandError::Input { name, source: io::Error::new(source.kind(), text) }
 }
 
+/// Returns a hint if the extension or the first line suggests CSV, or JSON that spans lines.
 fn for_structure(input: &Input, start: &[u8]) -> Option<String> {
-    let line = structured::content(start).take_while(|byte| !matches!(byte, b'\n' | b'\r'));
-    let line = Vec::from_iter(line.filter(|byte| !byte.is_ascii_whitespace()));
+    let line: Vec<u8> = structured::content(start)
+        .take_while(|byte| !matches!(byte, b'\n' | b'\r'))
+        .filter(|byte| !byte.is_ascii_whitespace())
+        .collect();
     match (input::extension(input).as_str(), line.as_slice()) {
         (extension @ ("csv" | "tsv" | "tab" | "psv"), _) => Some(format!(
             "{input} is sent line by line, its header too; --input-format {}, --key-field or \
              --time-field sends its rows",
             if extension.starts_with('t') { "tsv" } else { "csv" }
         )),
+        // The line holds a whole JSON value, so sending line by line is right.
         (_, [b'{', .., b'}']) | ("ndjson" | "jsonl", [b'[', .., b']']) => None,
         ("json" | "geojson", [b'[' | b'{', ..]) | (_, [b'[' | b'{'] | [b'[', b'{', ..]) => {
             Some(format!(

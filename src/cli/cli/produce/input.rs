@@ -13,27 +13,32 @@ use crate::cli::args::{Input, Produce};
 use crate::cli::command::CommandError;
 use crate::ingest::{Charset, RECORD_BYTES_MAX, Transcoder};
 
-/// Bytes that are read at once.
+/// The most bytes that are read at once.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
-/// Chunks that wait to be sent.
+/// The most chunks that wait in the channel.
 pub(super) const CHUNKS_MAX: usize = 4;
 
-/// Whole lines, or why there are no more.
+/// One or more whole lines, or the error that ends the input.
 pub(super) type Chunk = io::Result<Vec<u8>>;
 
 /// Fails for a file that can't be read, before anything is created or sent.
 pub(super) fn check(input: &Input) -> Result<(), CommandError> {
     let Input::File(path) = input else { return Ok(()) };
-    let checked = path.metadata().and_then(|found| match found.file_type() {
-        kind if kind.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-        kind if kind.is_file() => File::open(path).map(drop),
-        // A pipe can be opened only once.
-        _ => Ok(()),
+    let checked = path.metadata().and_then(|metadata| {
+        if metadata.is_dir() {
+            return Err(io::ErrorKind::IsADirectory.into());
+        }
+        // Only a regular file is opened as a test, since a pipe can be opened only once.
+        if metadata.is_file() {
+            File::open(path)?;
+        }
+        Ok(())
     });
     checked.map_err(|source| CommandError::Input { name: input.to_string(), source })
 }
 
-/// Standard input is opened without its buffer, which would hide bytes from [`is_ready`].
+/// Opens the input. Standard input is opened without its buffer, which would hide bytes from
+/// [`is_ready`].
 pub(super) fn open(input: &Input) -> io::Result<File> {
     match input {
         Input::StandardInput => io::stdin().as_fd().try_clone_to_owned().map(File::from),
@@ -41,19 +46,20 @@ pub(super) fn open(input: &Input) -> io::Result<File> {
     }
 }
 
-/// The extension of a file's name in small letters, or an empty text.
+/// Returns the extension of a file's name in lower case, or an empty string if there is none.
 pub(super) fn extension(input: &Input) -> String {
     let Input::File(path) = input else { return String::new() };
-    path.extension().and_then(|it| it.to_str()).unwrap_or_default().to_ascii_lowercase()
+    let extension = path.extension().and_then(|extension| extension.to_str());
+    extension.unwrap_or_default().to_ascii_lowercase()
 }
 
 /// Whether the input is a regular file, which has an end and never pauses.
 pub(super) fn is_regular(input: &Input) -> bool {
-    let found = match input {
+    let metadata = match input {
         Input::StandardInput => open(input).and_then(|file| file.metadata()),
         Input::File(path) => path.metadata(),
     };
-    found.is_ok_and(|it| it.is_file())
+    metadata.is_ok_and(|metadata| metadata.is_file())
 }
 
 /// Waits until a read would not block. Returns false if the deadline comes first.
@@ -65,29 +71,31 @@ pub(super) fn is_ready(source: &File, deadline: Instant) -> io::Result<bool> {
     Ok(ready > 0)
 }
 
-/// How an input is cut into chunks.
+/// The way in which an input is cut into chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Cut {
-    /// It is a single one.
+    /// The whole input is one chunk.
     Whole,
-    /// After lines; one beyond [`RECORD_BYTES_MAX`] is an error.
+    /// Chunks end at line ends. A line longer than [`RECORD_BYTES_MAX`] is an error.
     Lines,
-    /// After lines. A line beyond [`RECORD_BYTES_MAX`] loses its middle, but stays too large to
-    /// send.
+    /// Chunks end at line ends. A line longer than [`RECORD_BYTES_MAX`] loses its middle, but stays
+    /// too large to send, so that it is skipped as invalid.
     AnyLines,
 }
 
 impl Cut {
     fn of(options: &Produce) -> Cut {
-        match (options.format.whole, options.skip_invalid) {
-            (true, _) => Cut::Whole,
-            (false, false) => Cut::Lines,
-            (false, true) => Cut::AnyLines,
+        if options.format.whole {
+            Cut::Whole
+        } else if options.skip_invalid {
+            Cut::AnyLines
+        } else {
+            Cut::Lines
         }
     }
 }
 
-/// The input in chunks.
+/// Starts reading the input on another thread, and returns the channel of its chunks.
 pub(super) fn read(input: Input, options: &Produce) -> mpsc::Receiver<Chunk> {
     let cut = Cut::of(options);
     let charset = options.structure.encoding.unwrap_or(Charset::UTF_8);
@@ -95,7 +103,7 @@ pub(super) fn read(input: Input, options: &Produce) -> mpsc::Receiver<Chunk> {
     tokio::task::spawn_blocking(move || {
         let sent = open(&input).and_then(|file| send_chunks(file, cut, charset, &sender));
         if let Err(error) = sent {
-            // Nobody is left to be told when the command has ended.
+            // The send fails only if the command has ended, and then the error no longer matters.
             let _ = sender.blocking_send(Err(error));
         }
     });
@@ -106,33 +114,38 @@ fn send_chunks(
     mut input: impl Read,
     cut: Cut,
     charset: Charset,
-    to: &mpsc::Sender<Chunk>,
+    sender: &mpsc::Sender<Chunk>,
 ) -> io::Result<()> {
     let is_whole = cut == Cut::Whole;
     let mut transcoder = (charset != Charset::UTF_8).then(|| Transcoder::new(charset));
-    let mut rest = Vec::new();
+    let mut unsent = Vec::new();
     loop {
-        let start = rest.len();
-        let is_last = read_some(&mut input, &mut rest)? == 0;
+        let new_start = unsent.len();
+        let is_last = read_some(&mut input, &mut unsent)? == 0;
         let mut converted = Ok(());
         if let Some(transcoder) = &mut transcoder {
-            let piece = rest.split_off(start);
-            converted = transcoder.push(&piece, is_last, &mut rest);
+            let new_bytes = unsent.split_off(new_start);
+            converted = transcoder.push(&new_bytes, is_last, &mut unsent);
         }
-        let has_lines = !is_whole && rest[start..].contains(&b'\n');
-        if has_lines && to.blocking_send(Ok(split_lines(&mut rest))).is_err() {
-            return Ok(());
+
+        // The lines before an encoding error are sent before that error is returned.
+        if !is_whole && unsent[new_start..].contains(&b'\n') {
+            let lines = take_whole_lines(&mut unsent);
+            if sender.blocking_send(Ok(lines)).is_err() {
+                return Ok(());
+            }
         }
         converted.map_err(io::Error::other)?;
+
         if is_last {
-            if is_whole || !rest.is_empty() {
-                let _ = to.blocking_send(Ok(rest));
+            if is_whole || !unsent.is_empty() {
+                let _ = sender.blocking_send(Ok(unsent));
             }
             return Ok(());
         }
         if cut == Cut::AnyLines {
-            rest.truncate(RECORD_BYTES_MAX);
-        } else if rest.len() > RECORD_BYTES_MAX {
+            unsent.truncate(RECORD_BYTES_MAX);
+        } else if unsent.len() > RECORD_BYTES_MAX {
             let what = if is_whole { "record" } else { "line" };
             let text = format!("it has a {what} of more than {RECORD_BYTES_MAX} bytes");
             return Err(io::Error::other(text));
@@ -140,29 +153,29 @@ fn send_chunks(
     }
 }
 
-/// Reads what is there, without waiting for a whole chunk.
-pub(super) fn read_some(input: &mut impl Read, rest: &mut Vec<u8>) -> io::Result<usize> {
-    let before = rest.len();
-    rest.resize(before + CHUNK_BYTES, 0);
-    let read = loop {
-        match input.read(&mut rest[before..]) {
+/// Appends the bytes of one read to `buffer`, without waiting for a whole chunk. Returns their
+/// number, which is 0 at the end of the input.
+pub(super) fn read_some(input: &mut impl Read, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    let old_length = buffer.len();
+    buffer.resize(old_length + CHUNK_BYTES, 0);
+    let outcome = loop {
+        match input.read(&mut buffer[old_length..]) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            other => break other,
+            outcome => break outcome,
         }
     };
-    rest.truncate(before + *read.as_ref().unwrap_or(&0));
-    read
+    let bytes_read = outcome.as_ref().copied().unwrap_or(0);
+    buffer.truncate(old_length + bytes_read);
+    outcome
 }
 
-/// Takes the whole lines out of `rest`.
-fn split_lines(rest: &mut Vec<u8>) -> Vec<u8> {
-    match rest.iter().rposition(|byte| *byte == b'\n') {
-        Some(last) => {
-            let begun = rest.split_off(last + 1);
-            std::mem::replace(rest, begun)
-        }
-        None => Vec::new(),
-    }
+/// Takes the whole lines out of `buffer`, and leaves the unfinished last line there.
+fn take_whole_lines(buffer: &mut Vec<u8>) -> Vec<u8> {
+    let Some(last_newline) = buffer.iter().rposition(|byte| *byte == b'\n') else {
+        return Vec::new();
+    };
+    let unfinished_line = buffer.split_off(last_newline + 1);
+    std::mem::replace(buffer, unfinished_line)
 }
 
 #[cfg(test)]

@@ -22,19 +22,19 @@ mod waiting;
 mod window;
 
 use std::io::{self, IsTerminal, Write};
-use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use self::lines::Fields;
 use self::resume::Cursor;
 pub use self::resume::RecordSet;
 use self::rules::{MESSAGE_BYTES_DEFAULT, Rules};
 pub use self::waiting::Wait;
 use self::waiting::Waiter;
-use self::window::{Place, Window};
+use self::window::{Destination, Window};
 use super::args::clients::{Codec, LineFormat};
 use super::args::structure::InputFormat;
 use super::args::{Input, Produce};
@@ -46,13 +46,27 @@ use crate::ingest::{self, Parsed, RECORD_BYTES_MAX};
 use crate::shard::now;
 use crate::units::{Timestamp, usize_of};
 
-/// Input that pauses for so long is no stream that waiting for responses would slow down.
+/// After the input has paused for this time, the command waits for the outstanding responses. Such
+/// input is slow enough that the wait costs no throughput.
 const LULL: Duration = Duration::from_millis(20);
 
-/// Runs the command; SIGINT ends the input, what was read is still sent.
+/// The way in which sending has ended without an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    EndOfInput,
+    Interrupted,
+}
+
+/// The outcome of waiting for input.
+enum Next<T> {
+    Chunk(T),
+    End(Ending),
+}
+
+/// Runs the command. SIGINT ends the input, but the records that were read are still sent.
 ///
 /// # Errors
-/// [`CommandError`]; records before the failure may have been stored.
+/// Any [`CommandError`]. Records before the failure may have been stored.
 pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let interrupt = Interrupt::install()?;
     check(options)?;
@@ -67,12 +81,15 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     }
     let bar = if is_typed { ProgressBar::hidden() } else { output::progress(None) };
     let start = Instant::now();
-    let headers = options.header.iter().map(|it| (it.0.as_bytes(), Some(it.1.as_bytes())));
-    let headers = &headers.collect::<Vec<_>>();
+    let headers: Vec<Header<'_>> = options
+        .header
+        .iter()
+        .map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
+        .collect();
     let cursor = Cursor::new(options.skip_records.as_ref());
     let mut producer = Producer {
         options,
-        headers,
+        headers: &headers,
         window,
         rules,
         cursor,
@@ -86,36 +103,47 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let notes = producer.closing_notes(&sent).await;
     producer.bar.finish_and_clear();
     if is_typed && sent.is_ok() {
-        // Ends the line of the last prompt.
+        // This ends the line of the last prompt.
         output::say("");
     }
+
     let window = producer.window;
-    let skipped = producer.skipped;
-    let elapsed = start.elapsed();
-    if options.json {
-        let mut summary = summary_json(&window, elapsed);
-        if options.skip_invalid {
-            summary["skipped"] = skipped.into();
-        }
-        output::print(&mut io::stdout(), &format!("{summary:#}\n"))?;
-    } else if skipped > 0 {
-        output::say(&format!("{}; {skipped} skipped", summary(&window, elapsed)));
-    } else {
-        output::say(&summary(&window, elapsed));
-    }
+    print_summary(options, &window, producer.skipped, start.elapsed())?;
     for note in &notes {
         output::say(note);
     }
     match sent {
         Ok(_) => Ok(()),
-        Err(error) => Err(command::advise_producer(error, &options.topic, window.largest())),
+        Err(error) => {
+            Err(command::advise_producer(error, &options.topic, window.largest_batch_bytes()))
+        }
     }
 }
 
-/// Fails for what is wrong before anything is created or sent.
+fn print_summary(
+    options: &Produce,
+    window: &Window,
+    skipped: u64,
+    elapsed: Duration,
+) -> Result<(), CommandError> {
+    if options.json {
+        let mut summary = summary_json(window, elapsed);
+        if options.skip_invalid {
+            summary["skipped"] = skipped.into();
+        }
+        output::print(&mut io::stdout(), &format!("{summary:#}\n"))?;
+    } else if skipped > 0 {
+        output::say(&format!("{}; {skipped} skipped", summary(window, elapsed)));
+    } else {
+        output::say(&summary(window, elapsed));
+    }
+    Ok(())
+}
+
+/// Checks the options and the input files, before anything is created or sent.
 fn check(options: &Produce) -> Result<(), CommandError> {
     let LineFormat { key_separator, null_empty, null_marker, raw, whole, .. } = &options.format;
-    let of_lines = [
+    let line_options = [
         ("--key-separator", key_separator.is_some()),
         ("--null-empty", *null_empty),
         ("--null-marker", null_marker.is_some()),
@@ -123,7 +151,7 @@ fn check(options: &Produce) -> Result<(), CommandError> {
         ("--whole", *whole),
     ];
     if options.structure.is_wanted()
-        && let Some((name, _)) = of_lines.into_iter().find(|(_, is_given)| *is_given)
+        && let Some((name, _)) = line_options.into_iter().find(|(_, is_given)| *is_given)
     {
         return Err(CommandError::Usage(format!(
             "{name} is for plain lines, not for JSON or CSV; these have --key-field, and CSV has \
@@ -131,7 +159,8 @@ fn check(options: &Produce) -> Result<(), CommandError> {
         )));
     }
     // Released versions ignore --separator with other formats, and scripts may rely on that.
-    if let Some(name) = options.structure.csv_flag().filter(|name| *name != "--separator")
+    if let Some(name) = options.structure.csv_flag()
+        && name != "--separator"
         && !matches!(options.structure.format(), Some(InputFormat::Csv | InputFormat::Tsv))
     {
         return Err(CommandError::Usage(format!("{name} is for --input-format csv or tsv")));
@@ -139,11 +168,13 @@ fn check(options: &Produce) -> Result<(), CommandError> {
     if let Some(format) = &options.structure.time_format {
         ingest::time_format(format).map_err(CommandError::Usage)?;
     }
-    options.files.iter().try_for_each(|input| {
-        input::check(input).map_err(|error| hints::for_text_as_file(error, options))
-    })
+    for input in &options.files {
+        input::check(input).map_err(|error| hints::for_text_as_file(error, options))?;
+    }
+    Ok(())
 }
 
+/// Connects to the broker, finds or creates the topic, and reads the topic's rules.
 async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError> {
     let (mut settings, security) = options.server.settings()?;
     if let Some(wait) = options.wait {
@@ -155,39 +186,47 @@ async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError>
     let connect = move || async move {
         let address = &options.server.bootstrap;
         let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
-        let found = match options.no_create {
-            true => topic::find(&client, name).await?,
-            false => topic::find_or_create(&client, name).await?,
+        let metadata = if options.no_create {
+            topic::find(&client, name).await?
+        } else {
+            topic::find_or_create(&client, name).await?
         };
-        Ok::<_, CommandError>((client, found))
+        Ok::<_, CommandError>((client, metadata))
     };
     let mut waiter = Waiter::new(options.wait)?;
-    let (client, found) = waiter.retry(tokio::time::Instant::now(), connect).await?;
-    let partitions = topic::partitions_of(&found, options.partition.map(super::wire_number))?;
-    let place = Place {
-        topic: found.name,
-        partitions: partitions.iter().map(|at| at.partition).collect(),
+    let (client, metadata) = waiter.retry(tokio::time::Instant::now(), connect).await?;
+
+    let partitions = topic::partitions_of(&metadata, options.partition.map(super::wire_number))?;
+    let destination = Destination {
+        topic: metadata.name,
+        partitions: partitions.iter().map(|target| target.partition).collect(),
         acks: options.acks.into(),
         codec: options.codec.into(),
     };
     let rules = rules(&client, options).await;
     let batch_bytes = usize_of(u64::from(options.batch_bytes));
     let batch_bytes = batch_bytes.min(rules.bytes_max.unwrap_or(usize::MAX));
-    Ok((Window::start(client, waiter, place, batch_bytes).await?, rules))
+    let window = Window::start(client, waiter, destination, batch_bytes).await?;
+    Ok((window, rules))
 }
 
-/// What is checked before a record is sent. Plain lines are left to the broker, unless bad ones are
-/// to be skipped.
+/// Returns the rules that each record is checked against before it is sent. Plain lines are left to
+/// the broker, unless invalid ones are to be skipped.
 async fn rules(client: &Client, options: &Produce) -> Rules {
     if !options.structure.is_wanted() && !options.skip_invalid {
         return Rules::default();
     }
     let mut rules = Rules::ask(client, options.topic.as_str()).await;
-    // Without either option no line is at fault, and the broker's refusal names them.
-    rules.needs_keys &=
+    // If the keys don't come from the input, a missing key is not the fault of any line. That case
+    // is left to the broker, whose refusal is reported with the options for keys.
+    let input_has_keys =
         options.structure.key_field.is_some() || options.format.key_separator.is_some();
+    if !input_has_keys {
+        rules.needs_keys = false;
+    }
     if options.skip_invalid {
-        // Below the size to which a longer line is shortened, with room for what ends it.
+        // An overlong line is shortened to about `RECORD_BYTES_MAX` when it is read. The limit
+        // stays well below that size, so that such a line is always skipped.
         let bytes_max = rules.bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT);
         rules.bytes_max = Some(bytes_max.min(RECORD_BYTES_MAX / 2));
     } else if options.codec != Codec::None {
@@ -202,13 +241,14 @@ async fn rules(client: &Client, options: &Produce) -> Rules {
     rules
 }
 
+/// The state of the command while it sends its inputs.
 struct Producer<'a> {
     options: &'a Produce,
     headers: &'a [Header<'a>],
     window: Window,
     rules: Rules,
     cursor: Cursor,
-    /// Lines that `--skip-invalid` has left out.
+    /// The number of records that `--skip-invalid` has left out.
     skipped: u64,
     interrupt: Interrupt,
     /// Whether a person types the lines.
@@ -218,36 +258,49 @@ struct Producer<'a> {
 }
 
 impl Producer<'_> {
-    /// Sends all inputs; breaks at an interrupt.
-    async fn send_all(&mut self) -> Result<ControlFlow<()>, CommandError> {
+    /// Sends all inputs, or stops at an interrupt, and waits for the acknowledgements.
+    async fn send_all(&mut self) -> Result<Ending, CommandError> {
         for input in &self.options.files {
-            let sent = match self.options.structure.is_wanted() {
-                true => self.send_structured(input).await,
-                false => self.send(input).await,
+            let sent = if self.options.structure.is_wanted() {
+                self.send_structured(input).await
+            } else {
+                self.send_lines(input).await
             };
             match sent {
-                Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(())) => {
-                    return self.window.finish().await.map(ControlFlow::Break);
+                Ok(Ending::EndOfInput) => {}
+                Ok(Ending::Interrupted) => {
+                    self.window.finish().await?;
+                    return Ok(Ending::Interrupted);
                 }
                 Err(error @ CommandError::Client(_)) => return Err(error),
-                // All lines before a bad one are stored, so that its number says where to go on.
-                Err(error) => return self.window.finish().await.and(Err(error)),
+                // All lines before a bad one are stored, so that its number says where to continue.
+                Err(error) => {
+                    self.window.finish().await?;
+                    return Err(error);
+                }
             }
         }
-        self.window.finish().await.map(ControlFlow::Continue)
+        self.window.finish().await?;
+        Ok(Ending::EndOfInput)
     }
 
     /// The lines to print after the summary. They say how to continue a run that has stopped early.
-    async fn closing_notes(&mut self, sent: &Result<ControlFlow<()>, CommandError>) -> Vec<String> {
-        if let Ok(ControlFlow::Continue(())) = sent {
-            return Vec::from_iter(self.cursor.shortfall().map(|text| format!("warning: {text}")));
+    async fn closing_notes(&mut self, sent: &Result<Ending, CommandError>) -> Vec<String> {
+        let mut notes = Vec::new();
+        if let Ok(Ending::EndOfInput) = sent {
+            if let Some(warning) = self.cursor.shortfall() {
+                notes.push(format!("warning: {warning}"));
+            }
+            return notes;
         }
         if self.is_typed {
-            return Vec::new();
+            return notes;
         }
+
         self.window.collect_responses().await;
-        let mut notes = Vec::from_iter(self.cursor.advice(self.window.unacknowledged()));
+        if let Some(advice) = self.cursor.advice(self.window.unacknowledged()) {
+            notes.push(advice);
+        }
         if let Err(CommandError::Client(error)) = sent
             && (error.wire_code().is_none() || error.is_retriable())
         {
@@ -260,49 +313,52 @@ impl Producer<'_> {
         notes
     }
 
-    /// Sends one input; breaks at an interrupt.
-    async fn send(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
+    /// Sends one input of plain lines, until it ends or an interrupt comes.
+    async fn send_lines(&mut self, input: &Input) -> Result<Ending, CommandError> {
         let mut chunks = input::read(input.clone(), self.options);
-        let mut number = 0;
+        let mut line_number = 0;
         loop {
-            let chunk = match self.next(&mut chunks).await? {
-                ControlFlow::Continue(Some(chunk)) => chunk,
-                end => return Ok(end.map_continue(drop)),
+            let chunk = match self.next_chunk(&mut chunks).await? {
+                Next::Chunk(chunk) => chunk,
+                Next::End(ending) => return Ok(ending),
             };
-            let unread = |source| CommandError::Input { name: input.to_string(), source };
-            number = self.push(&chunk.map_err(unread)?, input, number).await?;
+            let chunk =
+                chunk.map_err(|source| CommandError::Input { name: input.to_string(), source })?;
+            line_number = self.push_lines(&chunk, input, line_number).await?;
             self.show_progress();
         }
     }
 
-    /// Sends one input of JSON or CSV; breaks at an interrupt.
-    async fn send_structured(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
-        let options = self.options;
-        let headers = self.headers;
-        let common_key = options.format.key.as_deref().map(str::as_bytes);
-        let mut chunks = structured::read(input.clone(), options.structure.clone());
+    /// Sends one input of JSON or CSV, until it ends or an interrupt comes.
+    ///
+    /// The parser holds back the first records as a *sample*, from which it detects the details of
+    /// the format. Those records have been read, so an interrupt must not lose them.
+    async fn send_structured(&mut self, input: &Input) -> Result<Ending, CommandError> {
+        let mut chunks = structured::read(input.clone(), self.options.structure.clone());
         let first_number = self.cursor.number();
         let mut is_sampling = true;
-        let mut deadline = None;
+        // After an interrupt, this is the time until which the sample may still arrive.
+        let mut sample_deadline = None;
         loop {
-            let next = match deadline {
-                None => self.next(&mut chunks).await?,
+            let next = match sample_deadline {
+                None => self.next_chunk(&mut chunks).await?,
                 Some(deadline) => match tokio::time::timeout_at(deadline, chunks.recv()).await {
-                    Ok(Some(chunk)) if is_sampling => ControlFlow::Continue(Some(chunk)),
-                    _ => return Ok(ControlFlow::Break(())),
+                    Ok(Some(chunk)) if is_sampling => Next::Chunk(chunk),
+                    _ => return Ok(Ending::Interrupted),
                 },
             };
             let chunk = match next {
-                ControlFlow::Continue(Some(chunk)) => chunk?,
-                // The records of the sample have been read, so an interrupt must not lose them.
-                ControlFlow::Break(()) if is_sampling => {
-                    deadline = Some(tokio::time::Instant::now() + structured::SAMPLE_WAIT + LULL);
+                Next::Chunk(chunk) => chunk?,
+                Next::End(Ending::Interrupted) if is_sampling => {
+                    let wait = structured::SAMPLE_WAIT + LULL;
+                    sample_deadline = Some(tokio::time::Instant::now() + wait);
                     continue;
                 }
-                end => return Ok(end.map_continue(drop)),
+                Next::End(ending) => return Ok(ending),
             };
-            is_sampling &= chunk.reading.is_none();
+
             if let Some(reading) = &chunk.reading {
+                is_sampling = false;
                 self.bar.suspend(|| output::say(&format!("reading {input} as {reading}")));
             }
             if !chunk.skipped.is_empty() {
@@ -311,42 +367,34 @@ impl Producer<'_> {
             // A wrong encoding concerns the whole input, so it is refused before any part is sent.
             let is_at_start = self.cursor.number() == first_number && !self.cursor.is_left_out();
             if is_at_start
-                && !options.skip_invalid
+                && !self.options.skip_invalid
                 && let Some(error) = chunk.wrong_encoding()
             {
                 return Err(CommandError::Usage(format!("{input}, {error}")));
             }
-            let now = now();
-            for record in chunk.records() {
-                match record {
-                    Ok(Parsed { key, value, timestamp, line }) => {
-                        let key = key.or(common_key);
-                        let timestamp = timestamp.unwrap_or(now);
-                        let record = NewRecord { timestamp, key, value: Some(value), headers };
-                        self.push_one(&record, input, line, now).await?;
-                    }
-                    Err(error) => self.refuse(input, error.line, &error.cause)?,
-                }
-            }
+
+            self.push_structured(&chunk, input).await?;
             self.show_progress();
         }
     }
 
-    /// The next chunk. While it keeps us waiting the responses are taken in, so that the count is
-    /// right and a refusal is told at once.
-    async fn next<T>(
+    /// Waits for the next chunk of input. If the input pauses, the outstanding responses are
+    /// received, so that the progress bar is right and a refusal is reported at once.
+    async fn next_chunk<T>(
         &mut self,
         chunks: &mut mpsc::Receiver<T>,
-    ) -> Result<ControlFlow<(), Option<T>>, CommandError> {
+    ) -> Result<Next<T>, CommandError> {
         if chunks.is_empty() {
             self.window.flush().await?;
         }
-        let mut is_answered = false;
+        let mut has_paused = false;
         loop {
             tokio::select! {
-                chunk = chunks.recv() => return Ok(ControlFlow::Continue(chunk)),
-                () = self.interrupt.wait() => return Ok(ControlFlow::Break(())),
-                () = tokio::time::sleep(LULL), if !is_answered => is_answered = true,
+                chunk = chunks.recv() => {
+                    return Ok(chunk.map_or(Next::End(Ending::EndOfInput), Next::Chunk));
+                }
+                () = self.interrupt.wait() => return Ok(Next::End(Ending::Interrupted)),
+                () = tokio::time::sleep(LULL), if !has_paused => has_paused = true,
             }
             self.window.await_responses().await?;
             self.show_progress();
@@ -356,35 +404,61 @@ impl Producer<'_> {
         }
     }
 
-    /// Adds the lines that follow line `number`; returns the number of the last.
-    async fn push(
+    /// Adds the records of a chunk of JSON or CSV to the window.
+    async fn push_structured(
+        &mut self,
+        chunk: &structured::Chunk,
+        input: &Input,
+    ) -> Result<(), CommandError> {
+        let headers = self.headers;
+        let common_key = self.options.format.key.as_deref().map(str::as_bytes);
+        let now = now();
+        for record in chunk.records() {
+            match record {
+                Ok(Parsed { key, value, timestamp, line }) => {
+                    let key = key.or(common_key);
+                    let timestamp = timestamp.unwrap_or(now);
+                    let record = NewRecord { timestamp, key, value: Some(value), headers };
+                    self.push_record(&record, input, line, now).await?;
+                }
+                Err(error) => self.refuse(input, error.line, &error.cause)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the lines of a chunk to the window. `line_number` is the number of the last line before
+    /// the chunk. Returns the number of the chunk's last line.
+    async fn push_lines(
         &mut self,
         chunk: &[u8],
         input: &Input,
-        mut number: u64,
+        mut line_number: u64,
     ) -> Result<u64, CommandError> {
         let options = self.options;
         let headers = self.headers;
         let format = &options.format;
-        if number == 0 {
+        if line_number == 0 {
             self.bar.suspend(|| hints::check_lines(options, input, chunk))?;
         }
+
         let timestamp = now();
         for line in format.lines(chunk) {
-            number += 1;
+            line_number += 1;
             match format.fields(line) {
-                Ok(Some((key, value))) => {
+                Ok(Some(Fields { key, value })) => {
                     let record = NewRecord { timestamp, key, value, headers };
-                    self.push_one(&record, input, number, timestamp).await?;
+                    self.push_record(&record, input, line_number, timestamp).await?;
                 }
                 Ok(None) => {}
-                Err(why) => self.refuse(input, number, &why)?,
+                Err(why) => self.refuse(input, line_number, &why)?,
             }
         }
-        Ok(number)
+        Ok(line_number)
     }
 
-    async fn push_one(
+    /// Checks a record against the topic's rules, and adds it to the window.
+    async fn push_record(
         &mut self,
         record: &NewRecord<'_>,
         input: &Input,
@@ -415,6 +489,7 @@ impl Producer<'_> {
         Ok(())
     }
 
+    /// Handles an invalid record, unless `--skip-records` leaves it out anyway.
     fn refuse(
         &mut self,
         input: &Input,

@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-/// The ranges that the advice lists at most.
+/// The most ranges that [`Cursor::advice`] lists.
 const RANGES_SHOWN_MAX: usize = 1_000;
 
 /// A set of records by their numbers. It is written as `120` for the first 120 records, or as
@@ -26,10 +26,12 @@ pub struct RecordSet {
 pub struct InvalidRecordSet;
 
 impl RecordSet {
-    /// Adds numbers. No earlier call has added a range that begins later.
+    /// Adds a range of record numbers. Ranges must be added in the order of their starts.
     pub(super) fn add(&mut self, numbers: Range<u64>) {
+        if numbers.is_empty() {
+            return;
+        }
         match self.ranges.last_mut() {
-            _ if numbers.is_empty() => {}
             Some(last) if numbers.start <= last.end => last.end = last.end.max(numbers.end),
             _ => self.ranges.push(numbers),
         }
@@ -55,7 +57,8 @@ impl FromStr for RecordSet {
     fn from_str(text: &str) -> Result<RecordSet, InvalidRecordSet> {
         let number = |text: &str| text.parse::<u64>().map_err(|_| InvalidRecordSet);
         let mut parts = text.split(',');
-        let mut end = number(parts.next().unwrap_or_default())?.saturating_add(1);
+        let leading_count = number(parts.next().unwrap_or_default())?;
+        let mut end = leading_count.saturating_add(1);
         let mut set = RecordSet::default();
         set.add(1..end);
         for part in parts {
@@ -74,14 +77,19 @@ impl FromStr for RecordSet {
 impl fmt::Display for RecordSet {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut ranges = self.ranges.iter().peekable();
-        let count = ranges.next_if(|range| range.start == 1).map_or(0, |range| range.end - 1);
-        write!(formatter, "{count}")?;
-        ranges.try_for_each(|range| write!(formatter, ",{}-{}", range.start, range.end - 1))
+        let leading_range = ranges.next_if(|range| range.start == 1);
+        let leading_count = leading_range.map_or(0, |range| range.end - 1);
+        write!(formatter, "{leading_count}")?;
+        for range in ranges {
+            write!(formatter, ",{}-{}", range.start, range.end - 1)?;
+        }
+        Ok(())
     }
 }
 
-/// The place of a run in its inputs.
+/// The position of a run in its inputs.
 pub(super) struct Cursor {
+    /// The records that `--skip-records` names.
     left_out: RecordSet,
     /// The number of the current record. Each earlier record was left out or given to the window.
     number: u64,
@@ -117,6 +125,8 @@ impl Cursor {
     /// Says how to continue, unless the run can simply be repeated. `unacknowledged` has the
     /// records that the window has taken and the broker has not confirmed.
     pub(super) fn advice(&self, mut unacknowledged: Vec<Range<u64>>) -> Option<String> {
+        // A record before the current one is done unless it is unacknowledged. From the current
+        // record on, only those are done that `--skip-records` names already.
         unacknowledged.sort_unstable_by_key(|range| range.start);
         let mut done = RecordSet::default();
         let mut start = 1;

@@ -1,5 +1,5 @@
-//! What a topic's configs mean for a record. The broker refuses a whole batch and knows no lines,
-//! so these checks are made here too, where the line can be named or skipped.
+//! Checks records against a topic's configs. The broker refuses a whole batch and knows nothing of
+//! lines, so its checks are made here too, where the line at fault can be named or skipped.
 
 use crate::client::{Client, ConfigEntry};
 use crate::format::batch::HEADER_BYTES;
@@ -14,7 +14,26 @@ pub(super) const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
 const FUTURE: &str = "message.timestamp.after.max.ms";
 const PAST: &str = "message.timestamp.before.max.ms";
 
-/// The limits of a topic. One that isn't known is left to the broker.
+/// The reason why the topic would refuse a record. A `remedy` is the command that lifts the limit.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Violation {
+    #[error("the record has no key, which a compacted topic needs")]
+    MissingKey,
+    /// The record exceeds [`RECORD_BYTES_MAX`]. Its real size is unknown, and no config would help.
+    #[error("{}", Cause::TooLarge(RECORD_BYTES_MAX))]
+    TooLargeToRead,
+    #[error(
+        "the record needs {bytes} bytes, the topic takes {bytes_max}; raise the limit: {remedy}"
+    )]
+    TooLargeForTopic { bytes: usize, bytes_max: usize, remedy: String },
+    #[error(
+        "the time {time} is more than {limit_ms} ms in the {side}, which the topic refuses (a time \
+         without a zone is UTC); allow it: {remedy}"
+    )]
+    TimeOutOfRange { time: String, limit_ms: i64, side: &'static str, remedy: String },
+}
+
+/// The limits of a topic. A limit that is `None` is not checked here, and is left to the broker.
 #[derive(Default)]
 pub(super) struct Rules {
     topic: String,
@@ -24,19 +43,25 @@ pub(super) struct Rules {
     pub needs_keys: bool,
     future_ms_max: Option<i64>,
     past_ms_max: Option<i64>,
-    /// Gone once it has been warned of.
+    /// The topic's retention time. It becomes `None` after the first warning about it.
     retention_ms: Option<i64>,
     is_log_append_time: bool,
 }
 
 impl Rules {
-    /// A user who may write to a topic may lack the right to see its configs.
+    /// Reads the topic's configs. After an error there are no limits, since a user who may write to
+    /// a topic may lack the right to see its configs.
     pub(super) async fn ask(client: &Client, topic: &str) -> Rules {
         let entries = client.describe_configs(topic).await.unwrap_or_default();
         let text = |name| value(&entries, name).unwrap_or_default();
-        let number = |name| text(name).parse::<i64>().ok().filter(|it| *it >= 0);
         let is_log_append_time = text("message.timestamp.type") == "LogAppendTime";
-        let time_limit = |name| number(name).filter(|_| !is_log_append_time);
+        let time_limit = |name| {
+            // With LogAppendTime the broker replaces a record's time, so no limit applies to it.
+            if is_log_append_time {
+                return None;
+            }
+            text(name).parse::<i64>().ok().filter(|ms| *ms >= 0)
+        };
         let deletes = text("cleanup.policy").contains("delete");
         Rules {
             topic: topic.to_owned(),
@@ -44,66 +69,70 @@ impl Rules {
             needs_keys: text("cleanup.policy").contains("compact"),
             future_ms_max: time_limit(FUTURE),
             past_ms_max: time_limit(PAST),
-            retention_ms: time_limit("retention.ms").filter(|_| deletes),
+            retention_ms: if deletes { time_limit("retention.ms") } else { None },
             is_log_append_time,
         }
     }
 
     /// Fails for a record that the broker would refuse.
-    pub(super) fn check(&self, record: &NewRecord<'_>, now: Timestamp) -> Result<(), String> {
+    pub(super) fn check(&self, record: &NewRecord<'_>, now: Timestamp) -> Result<(), Violation> {
         if self.needs_keys && record.key.is_none() {
-            return Err("the record has no key, which a compacted topic needs".to_owned());
+            return Err(Violation::MissingKey);
         }
+
         if let Some(bytes_max) = self.bytes_max {
             let bytes = HEADER_BYTES + record::size(0, 0, record);
             if bytes > RECORD_BYTES_MAX {
-                // Its real size isn't known, and no config would help.
-                return Err(Cause::TooLarge(RECORD_BYTES_MAX).to_string());
+                return Err(Violation::TooLargeToRead);
             }
             if bytes > bytes_max {
-                let remedy = self.set("max.message.bytes", bytes.next_power_of_two());
-                return Err(format!(
-                    "the record needs {bytes} bytes, the topic takes {bytes_max}; raise the \
-                     limit: {remedy}"
-                ));
+                let remedy = self.set_command("max.message.bytes", bytes.next_power_of_two());
+                return Err(Violation::TooLargeForTopic { bytes, bytes_max, remedy });
             }
         }
-        let ahead = record.timestamp.0.saturating_sub(now.0);
-        let (side, name, limit) = match ahead > 0 {
-            true => ("future", FUTURE, self.future_ms_max),
-            false => ("past", PAST, self.past_ms_max),
+
+        let ahead_ms = record.timestamp.0.saturating_sub(now.0);
+        let (side, config_name, limit_ms) = if ahead_ms > 0 {
+            ("future", FUTURE, self.future_ms_max)
+        } else {
+            ("past", PAST, self.past_ms_max)
         };
-        let Some(limit) = limit.filter(|limit| ahead.saturating_abs() > *limit) else {
-            return Ok(());
-        };
-        Err(format!(
-            "the time {} is more than {limit} ms in the {side}, which the topic refuses (a time \
-             without a zone is UTC); allow it: {}",
-            utc(record.timestamp.0),
-            self.set(name, i64::MAX)
-        ))
+        if let Some(limit_ms) = limit_ms
+            && ahead_ms.saturating_abs() > limit_ms
+        {
+            let time = utc(record.timestamp.0);
+            let remedy = self.set_command(config_name, i64::MAX);
+            return Err(Violation::TimeOutOfRange { time, limit_ms, side, remedy });
+        }
+        Ok(())
     }
 
-    /// A warning, for the first time that is older than the topic keeps records.
+    /// Returns a warning for the first record that is older than the topic's retention time.
     pub(super) fn expiry(&mut self, time: Timestamp, now: Timestamp) -> Option<String> {
-        let retention_ms = self.retention_ms.take_if(|ms| now.0.saturating_sub(time.0) > *ms)?;
+        let retention_ms = self.retention_ms?;
+        let age_ms = now.0.saturating_sub(time.0);
+        if age_ms <= retention_ms {
+            return None;
+        }
+        self.retention_ms = None;
         Some(format!(
             "the time {} is older than the topic's retention.ms of {retention_ms}, so such \
              records may be deleted within minutes; keep them: {}",
             utc(time.0),
-            self.set("retention.ms", -1)
+            self.set_command("retention.ms", -1)
         ))
     }
 
-    /// A warning, if the broker replaces the times of records.
+    /// Returns a warning if the broker replaces the times of records.
     pub(super) fn replaced_times(&self) -> Option<String> {
         self.is_log_append_time.then(|| {
-            let remedy = self.set("message.timestamp.type", "CreateTime");
+            let remedy = self.set_command("message.timestamp.type", "CreateTime");
             format!("the topic has LogAppendTime, which replaces --time-field; keep it: {remedy}")
         })
     }
 
-    fn set(&self, name: &str, value: impl std::fmt::Display) -> String {
+    /// Returns the command line that sets one of the topic's configs.
+    fn set_command(&self, name: &str, value: impl std::fmt::Display) -> String {
         format!("uringlog config set topic/{} {name}={value}", self.topic)
     }
 }

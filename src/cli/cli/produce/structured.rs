@@ -16,22 +16,25 @@ use crate::ingest::{
 };
 use crate::units::Timestamp;
 
-/// Records and errors in one chunk.
+/// The most records and errors in one chunk.
 const ENTRIES_MAX: usize = 4_096;
-/// The time for which the first records of a slow input wait for the rest of the sample.
+/// The longest time that the first records of a slow input wait for the rest of the *sample*: the
+/// records from which the parser detects the details of the format.
 pub(super) const SAMPLE_WAIT: Duration = Duration::from_secs(1);
 
 /// Records of an input, and the errors between them.
 #[derive(Default)]
 pub(super) struct Chunk {
-    /// The reading of the input, in one of its first chunks.
+    /// The format that the parser has detected. Only the chunk that ends the sample has it.
     pub reading: Option<Reading>,
     /// The lines that the parser has left out since the chunk before.
     pub skipped: Skipped,
+    /// The keys and values of all records.
     bytes: Vec<u8>,
     entries: Vec<Result<Entry, ParseError>>,
 }
 
+/// A record, with the ranges of its key and value in [`Chunk::bytes`].
 struct Entry {
     key: Option<Range<usize>>,
     value: Range<usize>,
@@ -58,26 +61,35 @@ impl Chunk {
     }
 
     fn push(&mut self, record: Result<Parsed<'_>, Rejected<'_>>) {
-        let mut keep = |bytes: &[u8]| {
-            self.bytes.extend_from_slice(bytes);
-            self.bytes.len() - bytes.len()..self.bytes.len()
+        let entry = match record {
+            Ok(Parsed { key, value, timestamp, line }) => {
+                let key = key.map(|key| self.store(key));
+                let value = self.store(value);
+                Ok(Entry { key, value, timestamp, line })
+            }
+            Err(rejected) => Err(ParseError::from(rejected)),
         };
-        let entry = record.map(|Parsed { key, value, timestamp, line }| Entry {
-            key: key.map(&mut keep),
-            value: keep(value),
-            timestamp,
-            line,
-        });
-        self.entries.push(entry.map_err(ParseError::from));
+        self.entries.push(entry);
+    }
+
+    /// Copies a key or a value into the chunk, and returns its range.
+    fn store(&mut self, field: &[u8]) -> Range<usize> {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(field);
+        start..self.bytes.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.reading.is_none() && self.skipped.is_empty()
     }
 }
 
-/// Why reading ends before the input does.
+/// The reason why reading ends before the input does.
 enum Stop {
     Unreadable(std::io::Error),
     Malformed(ParseError),
     /// The command has ended.
-    Unwanted,
+    CommandEnded,
 }
 
 impl From<ParseError> for Stop {
@@ -86,13 +98,14 @@ impl From<ParseError> for Stop {
     }
 }
 
+/// Collects records into chunks, and sends the chunks to the command.
 struct Outbox {
     open: Chunk,
     sender: mpsc::Sender<Result<Chunk, CommandError>>,
 }
 
 impl Outbox {
-    /// Sends as soon as a chunk is full: few bytes of CSV can become many records.
+    /// Adds a record. A full chunk is sent at once, since a few CSV bytes can become many records.
     fn add(&mut self, record: Result<Parsed<'_>, Rejected<'_>>) -> Result<(), Stop> {
         self.open.push(record);
         let is_full =
@@ -101,17 +114,16 @@ impl Outbox {
     }
 
     fn send(&mut self) -> Result<(), Stop> {
-        if self.open.entries.is_empty()
-            && self.open.reading.is_none()
-            && self.open.skipped.is_empty()
-        {
+        if self.open.is_empty() {
             return Ok(());
         }
-        self.sender.blocking_send(Ok(std::mem::take(&mut self.open))).map_err(|_| Stop::Unwanted)
+        let chunk = std::mem::take(&mut self.open);
+        self.sender.blocking_send(Ok(chunk)).map_err(|_| Stop::CommandEnded)
     }
 }
 
-/// The records of the input. An error in place of a chunk is the last thing to come.
+/// Starts parsing the input on another thread, and returns the channel of its chunks. Nothing
+/// follows an error in the channel.
 pub(super) fn read(
     input: Input,
     structure: Structure,
@@ -120,14 +132,16 @@ pub(super) fn read(
     tokio::task::spawn_blocking(move || {
         let mut outbox = Outbox { open: Chunk::default(), sender };
         let parsed = parse(&input, &structure, &mut outbox);
-        let error = match outbox.send().and(parsed) {
-            Ok(()) | Err(Stop::Unwanted) => return,
+        // The records before an error are sent first.
+        let sent = outbox.send();
+        let error = match sent.and(parsed) {
+            Ok(()) | Err(Stop::CommandEnded) => return,
             Err(Stop::Unreadable(source)) => {
                 CommandError::Input { name: input.to_string(), source }
             }
             Err(Stop::Malformed(error)) => CommandError::Usage(format!("{input}, {error}")),
         };
-        // Nobody is left to be told when the command has ended.
+        // The send fails only if the command has ended, and then the error no longer matters.
         let _ = outbox.sender.blocking_send(Err(error));
     });
     receiver
@@ -142,15 +156,18 @@ fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<()
     let mut is_sampling = true;
     loop {
         let mut parsed = parser.push::<Stop>(&piece, |record| outbox.add(record));
-        if parsed.is_ok() && !has_more {
-            parsed = parser.finish::<Stop>(|record| outbox.add(record));
-        } else if parsed.is_ok()
-            && is_sampling
-            && parser.reading().is_none()
-            && !input::is_ready(&source, deadline).map_err(Stop::Unreadable)?
-        {
-            parsed = parser.settle::<Stop>(|record| outbox.add(record));
+        if parsed.is_ok() {
+            if !has_more {
+                parsed = parser.finish::<Stop>(|record| outbox.add(record));
+            } else if is_sampling && parser.reading().is_none() {
+                // If no more input arrives in time, the parser has to decide on a smaller sample.
+                let is_ready = input::is_ready(&source, deadline).map_err(Stop::Unreadable)?;
+                if !is_ready {
+                    parsed = parser.settle::<Stop>(|record| outbox.add(record));
+                }
+            }
         }
+
         outbox.open.skipped = parser.take_skipped();
         if is_sampling {
             outbox.open.reading = parser.reading();
@@ -165,6 +182,7 @@ fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<()
     }
 }
 
+/// Returns the parser's options. `start` has the first line of the input.
 fn options(input: &Input, structure: &Structure, start: &[u8]) -> Options {
     let format = match structure.format() {
         Some(InputFormat::Lines) => Format::Lines,
@@ -199,12 +217,16 @@ fn read_first_line(source: &mut impl Read, start: &mut Vec<u8>) -> std::io::Resu
     Ok(true)
 }
 
-/// The format by the first line, unless the file's name rules that out.
+/// Guesses the format from the file's extension and the first and last byte of its first line.
 fn guess(input: &Input, start: &[u8]) -> Format {
-    let mut line = content(start).take_while(|byte| !is_line_end(*byte)).filter(|it| *it != b' ');
-    match (input::extension(input).as_str(), line.next(), line.last()) {
+    let mut line =
+        content(start).take_while(|byte| !is_line_end(*byte)).filter(|byte| *byte != b' ');
+    let first_byte = line.next();
+    let last_byte = line.last();
+    match (input::extension(input).as_str(), first_byte, last_byte) {
         ("csv" | "tsv", ..) => Format::Csv,
-        // The name counts where the first line is cut short, but not for a lone brace.
+        // If the first line begins an object and does not end it, the extension decides. But a
+        // line with a lone brace means formatted JSON.
         (_, Some(b'{'), Some(b'}')) | ("ndjson" | "jsonl", Some(b'{'), Some(_)) => Format::Ndjson,
         ("json", ..) | (_, Some(b'{' | b'['), _) => Format::Json,
         ("ndjson" | "jsonl", ..) => Format::Ndjson,
@@ -212,7 +234,7 @@ fn guess(input: &Input, start: &[u8]) -> Format {
     }
 }
 
-/// The bytes after a byte order mark and blank lines, without the zeros of UTF-16.
+/// Returns the bytes after a byte order mark and blank lines, without the zero bytes of UTF-16.
 pub(super) fn content(start: &[u8]) -> impl Iterator<Item = u8> {
     let bytes = start.iter().copied().filter(|byte| *byte != 0);
     bytes.skip_while(|byte| byte.is_ascii_whitespace() || b"\xef\xbb\xbf\xfe\xff".contains(byte))

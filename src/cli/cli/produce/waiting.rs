@@ -1,4 +1,4 @@
-//! `--wait`: further tries while the server is absent.
+//! `--wait`: retries requests while the server is unavailable.
 
 use std::io;
 use std::str::FromStr;
@@ -12,27 +12,30 @@ use crate::client::ClientError;
 use crate::query::time::Span;
 use crate::wire::error::ErrorCode;
 
-/// Pause between two tries.
+/// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The least time that a request gets, however short the wait is.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// How long the server may be absent at a time.
+/// The longest outage of the server that the command waits out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wait(Duration);
 
 impl FromStr for Wait {
     type Err = String;
 
-    /// A span, seconds, or `forever`.
+    /// Parses a time span such as `15m`, a number of seconds, or `forever`.
     fn from_str(text: &str) -> Result<Wait, String> {
         if ["forever", "infinite", "inf", "unlimited", "-1"].contains(&text) {
             return Ok(Wait(Duration::MAX));
         }
-        let span = text.parse::<Span>().ok().map(|span| span.0.unsigned_abs());
-        let seconds = text.parse::<u64>().ok().map(Duration::from_secs);
-        let wait = span.map(Duration::from_millis).or(seconds).map(Wait);
-        wait.ok_or_else(|| format!("{text:?} is no time to wait; write 90s, 15m, 2h or forever"))
+        if let Ok(Span(ms)) = text.parse() {
+            return Ok(Wait(Duration::from_millis(ms.unsigned_abs())));
+        }
+        if let Ok(seconds) = text.parse::<u64>() {
+            return Ok(Wait(Duration::from_secs(seconds)));
+        }
+        Err(format!("{text:?} is no time to wait; write 90s, 15m, 2h or forever"))
     }
 }
 
@@ -43,28 +46,36 @@ impl Wait {
     }
 }
 
-/// Repeats what fails for want of a server. Without `--wait` it repeats nothing.
+/// Retries requests while the server is unavailable. Without `--wait` it retries nothing.
 pub(super) struct Waiter {
+    /// The value of `--wait`, and the signal handler that ends a wait early.
     wait: Option<(Wait, Interrupt)>,
+    /// Whether the warning about the current outage has been printed.
     is_announced: bool,
 }
 
 impl Waiter {
     pub(super) fn new(wait: Option<Wait>) -> Result<Waiter, CommandError> {
-        let wait = wait.map(|wait| Interrupt::install().map(|it| (wait, it))).transpose()?;
+        let wait = match wait {
+            Some(wait) => Some((wait, Interrupt::install()?)),
+            None => None,
+        };
         Ok(Waiter { wait, is_announced: false })
     }
 
-    /// Whether the error is one to wait out. Says so, once for each absence.
-    pub(super) fn notice(&mut self, error: &ClientError) -> bool {
-        let is_waited_for = self.wait.is_some() && is_absence(error);
-        if is_waited_for && !std::mem::replace(&mut self.is_announced, true) {
+    /// Returns whether the error is an outage to wait out. Prints a warning once for each outage.
+    pub(super) fn notice_outage(&mut self, error: &ClientError) -> bool {
+        if self.wait.is_none() || !is_outage(error) {
+            return false;
+        }
+        if !self.is_announced {
+            self.is_announced = true;
             say(&format!("warning: {error}; waiting for the server"));
         }
-        is_waited_for
+        true
     }
 
-    /// Tries until the server answers, the wait that began at `since` is over, or a signal comes.
+    /// Tries until the server responds, the wait that began at `since` is over, or a signal comes.
     pub(super) async fn retry<T, F>(
         &mut self,
         since: Instant,
@@ -73,49 +84,56 @@ impl Waiter {
     where
         F: Future<Output = Result<T, CommandError>>,
     {
-        // With an absence already known, the first try is a wait too.
-        let mut result = match self.is_announced {
-            true => self.limited(since, attempt()).await,
-            false => Some(attempt().await),
+        // If an outage is already known, the wait limits the first try too.
+        let mut outcome = if self.is_announced {
+            self.within_wait(since, attempt()).await
+        } else {
+            Some(attempt().await)
         };
-        let mut last = None;
-        loop {
+        let mut last_error = None;
+        while let Some(result) = outcome {
+            let should_retry = match &result {
+                Err(CommandError::Client(error)) => self.notice_outage(error),
+                _ => false,
+            };
             match result {
-                Some(Err(CommandError::Client(error))) if self.notice(&error) => last = Some(error),
-                Some(result) => {
-                    if std::mem::take(&mut self.is_announced) && result.is_ok() {
+                Err(CommandError::Client(error)) if should_retry => last_error = Some(error),
+                result => {
+                    if self.is_announced && result.is_ok() {
                         say("the server is back");
                     }
+                    self.is_announced = false;
                     return result;
                 }
-                None => {
-                    let what = "waiting for the server".to_owned();
-                    let last = last.as_ref().map(ClientError::to_string).unwrap_or_default();
-                    return Err(ClientError::Timeout { what, after: since.elapsed(), last }.into());
-                }
             }
-            let again = async {
+
+            let next_attempt = async {
                 tokio::time::sleep(PAUSE).await;
                 attempt().await
             };
-            result = self.limited(since, again).await;
+            outcome = self.within_wait(since, next_attempt).await;
         }
+
+        let what = "waiting for the server".to_owned();
+        let last = last_error.as_ref().map(ClientError::to_string).unwrap_or_default();
+        Err(ClientError::Timeout { what, after: since.elapsed(), last }.into())
     }
 
-    /// Nothing if the wait ends first.
-    async fn limited<T>(&mut self, since: Instant, work: impl Future<Output = T>) -> Option<T> {
-        let (wait, interrupt) = self.wait.as_mut()?;
+    /// Runs `work`. Returns `None` if the wait that began at `since` ends first, or a signal comes.
+    async fn within_wait<T>(&mut self, since: Instant, work: impl Future<Output = T>) -> Option<T> {
+        let (Wait(duration), interrupt) = self.wait.as_mut()?;
         tokio::select! {
             biased;
-            done = work => Some(done),
-            () = tokio::time::sleep(wait.0.saturating_sub(since.elapsed())) => None,
+            output = work => Some(output),
+            () = tokio::time::sleep(duration.saturating_sub(since.elapsed())) => None,
             () = interrupt.wait() => None,
         }
     }
 }
 
-/// A wrong certificate, another protocol or a missing topic won't pass with time.
-fn is_absence(error: &ClientError) -> bool {
+/// Whether waiting may cure the error. It won't cure a wrong certificate, another protocol or a
+/// missing topic.
+fn is_outage(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { source, .. } => source.kind() != io::ErrorKind::InvalidData,
         ClientError::Timeout { .. } => true,

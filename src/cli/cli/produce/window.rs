@@ -1,5 +1,5 @@
-//! Batches on their way: which partition a record goes to, how many requests are in flight, and
-//! what happens when one of them fails.
+//! The send window: assigns records to partitions, limits the batches in flight, and resends those
+//! that fail.
 //!
 //! With a producer id (every Kafka gives one) up to [`UNACKNOWLEDGED_MAX`] batches are in flight.
 //! After a retriable error nothing new is sent until all responses have arrived; then the failed
@@ -25,43 +25,45 @@ use crate::format::record::{BatchBuilder, NewRecord};
 use crate::units::{Sequence, u64_of};
 use crate::wire::error::ErrorCode;
 
-/// Where records go.
+/// The topic and the partitions that records go to, with the settings of their batches.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct Destination {
     pub topic: String,
-    /// At least one.
+    /// The partitions to write to. [`Window::start`] refuses an empty list.
     pub partitions: Vec<i32>,
     pub acks: Acks,
     pub codec: Codec,
 }
 
-/// The producing side of the command.
+/// Collects records into batches, and keeps each batch until it is acknowledged.
 pub(super) struct Window {
     client: Client,
     waiter: Waiter,
-    place: Place,
+    destination: Destination,
     batch_bytes: usize,
     identity: Option<ProducerIdentity>,
-    /// For each of the place's partitions.
+    /// One slot for each of the destination's partitions, in the same order.
     slots: Vec<Slot>,
-    /// Slot of records without a key, until its batch is sent.
-    keyless: usize,
+    /// The index of the slot for records without a key. It moves on when that slot's batch is sent.
+    keyless_slot: usize,
     in_flight: VecDeque<InFlight>,
     /// The records of each finished batch that is not acknowledged, by the batch's first record.
-    unanswered: BTreeMap<u64, RecordSet>,
+    unacknowledged_batches: BTreeMap<u64, RecordSet>,
     /// The size of the largest record so far, before compression.
     record_bytes_max: usize,
     records: u64,
     bytes: u64,
     batches: u64,
-    largest: usize,
+    largest_batch_bytes: usize,
 }
 
+/// The state of one partition.
 struct Slot {
+    /// The batch that is being filled.
     open: BatchBuilder,
     /// The records of the open batch, by their numbers in the input.
     numbers: RecordSet,
-    next: Sequence,
+    next_sequence: Sequence,
 }
 
 /// A finished batch, which is kept until it is acknowledged.
@@ -70,7 +72,7 @@ struct Batch {
     bytes: Bytes,
     records: u32,
     /// The number of its first record in the input.
-    first: u64,
+    first_record: u64,
 }
 
 struct InFlight {
@@ -81,73 +83,74 @@ struct InFlight {
 }
 
 impl Window {
-    /// Asks for a producer id, unless there are no responses to be had anyway.
+    /// Creates a window. Asks for a producer id, unless `acks=0` leaves batches unacknowledged.
     pub(super) async fn start(
         client: Client,
         mut waiter: Waiter,
-        place: Place,
+        destination: Destination,
         batch_bytes: usize,
     ) -> Result<Window, CommandError> {
-        if place.partitions.is_empty() {
-            let text = format!("topic {} has no partitions", place.topic);
+        if destination.partitions.is_empty() {
+            let text = format!("topic {} has no partitions", destination.topic);
             return Err(CommandError::Usage(text));
         }
-        let asking = &client;
-        let ask =
-            move || async move { asking.init_producer_id().await.map_err(CommandError::from) };
-        let identity = match place.acks {
+        let client_ref = &client;
+        let request_id =
+            move || async move { client_ref.init_producer_id().await.map_err(CommandError::from) };
+        let identity = match destination.acks {
             Acks::None => None,
-            Acks::Leader | Acks::All => match waiter.retry(Instant::now(), ask).await {
+            Acks::Leader | Acks::All => match waiter.retry(Instant::now(), request_id).await {
                 Ok(identity) => Some(identity),
                 Err(CommandError::Client(ClientError::Unsupported { .. })) => None,
                 Err(error) => return Err(error),
             },
         };
-        let codec = place.codec;
+        let codec = destination.codec;
         let slot = |_: &i32| Slot {
             open: BatchBuilder::new(codec),
             numbers: RecordSet::default(),
-            next: Sequence(0),
+            next_sequence: Sequence(0),
         };
-        let slots = place.partitions.iter().map(slot).collect();
-        // By chance, or a loop of short runs would fill one partition.
-        let keyless = partition_of_key(uuid::Uuid::new_v4().as_bytes(), place.partitions.len());
+        let slots = destination.partitions.iter().map(slot).collect();
+        // The first slot is random. Otherwise many short runs would all fill the same partition.
+        let keyless_slot =
+            partition_of_key(uuid::Uuid::new_v4().as_bytes(), destination.partitions.len());
         Ok(Window {
             client,
             waiter,
-            place,
+            destination,
             batch_bytes,
             identity,
             slots,
-            keyless,
+            keyless_slot,
             in_flight: VecDeque::new(),
-            unanswered: BTreeMap::new(),
+            unacknowledged_batches: BTreeMap::new(),
             record_bytes_max: 0,
             records: 0,
             bytes: 0,
             batches: 0,
-            largest: 0,
+            largest_batch_bytes: 0,
         })
     }
 
-    /// Records that the broker has acknowledged (or, without acks, that were sent).
+    /// The number of acknowledged records. With `acks=0`, a record counts once it is sent.
     pub(super) fn records(&self) -> u64 {
         self.records
     }
 
-    /// Bytes of their batches.
+    /// The total size of the acknowledged batches.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Their batches.
+    /// The number of acknowledged batches.
     pub(super) fn batches(&self) -> u64 {
         self.batches
     }
 
-    /// Bytes of the largest batch that was sent.
-    pub(super) fn largest(&self) -> usize {
-        self.largest
+    /// The size of the largest batch that was sent.
+    pub(super) fn largest_batch_bytes(&self) -> usize {
+        self.largest_batch_bytes
     }
 
     /// Whether the record fills a batch, and is larger than all records before it.
@@ -158,12 +161,15 @@ impl Window {
     /// The numbers of the records that were added and are not acknowledged, in any order.
     pub(super) fn unacknowledged(&self) -> Vec<Range<u64>> {
         let open = self.slots.iter().map(|slot| &slot.numbers);
-        open.chain(self.unanswered.values()).flat_map(RecordSet::ranges).cloned().collect()
+        open.chain(self.unacknowledged_batches.values())
+            .flat_map(RecordSet::ranges)
+            .cloned()
+            .collect()
     }
 
     /// The count of the records that may have been sent and are not acknowledged.
     pub(super) fn records_in_doubt(&self) -> u64 {
-        let ranges = self.unanswered.values().flat_map(RecordSet::ranges);
+        let ranges = self.unacknowledged_batches.values().flat_map(RecordSet::ranges);
         ranges.map(|range| range.end - range.start).sum()
     }
 
@@ -171,15 +177,15 @@ impl Window {
     pub(super) async fn collect_responses(&mut self) {
         while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
             match self.outcome(&batch, sent).await {
-                Ok(()) => self.count(&batch),
-                // The others would wait as long, one after the other.
+                Ok(()) => self.record_acknowledged(&batch),
+                // Each of the remaining batches would wait for a timeout of its own.
                 Err(ClientError::Timeout { .. }) => return,
                 Err(_) => {}
             }
         }
     }
 
-    /// Adds a record to its partition's batch, and sends that first when it would become too large.
+    /// Adds a record to its partition's batch. A batch without room for the record is sent first.
     /// `number` is the record's number in the input.
     pub(super) async fn push(
         &mut self,
@@ -190,6 +196,7 @@ impl Window {
         let open = &self.slots[slot].open;
         if open.count() > 0 && open.size() + record.bytes_max() > self.batch_bytes {
             self.send(slot).await?;
+            // Sending may have moved the slot for records without a key.
             slot = self.slot_of(record.key);
         }
         self.slots[slot].open.push(record);
@@ -201,11 +208,11 @@ impl Window {
     fn slot_of(&self, key: Option<&[u8]>) -> usize {
         match key {
             Some(key) => partition_of_key(key, self.slots.len()),
-            None => self.keyless,
+            None => self.keyless_slot,
         }
     }
 
-    /// Sends what has been collected.
+    /// Sends all open batches.
     pub(super) async fn flush(&mut self) -> Result<(), CommandError> {
         for slot in 0..self.slots.len() {
             if self.slots[slot].open.count() > 0 {
@@ -215,7 +222,7 @@ impl Window {
         Ok(())
     }
 
-    /// Waits until all that was sent is acknowledged.
+    /// Waits until all batches in flight are acknowledged.
     pub(super) async fn await_responses(&mut self) -> Result<(), CommandError> {
         while let Some(oldest) = self.in_flight.pop_front() {
             self.await_response(oldest).await?;
@@ -223,97 +230,109 @@ impl Window {
         Ok(())
     }
 
-    /// Sends what has been collected and waits for all responses.
+    /// Sends all open batches, and waits for all responses.
     pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
         self.flush().await?;
         self.await_responses().await?;
-        if self.place.acks == Acks::None {
-            self.delivered().await?;
+        if self.destination.acks == Acks::None {
+            self.await_delivery().await?;
         }
         Ok(())
     }
 
-    /// Without acks nothing tells whether a batch has left yet, and the end of the process would
-    /// take it along. A broker answers what comes behind the batches on their connection after it
-    /// has taken them, so one question for each partition is enough.
-    async fn delivered(&self) -> Result<(), CommandError> {
-        for partition in &self.place.partitions {
-            self.client.list_offsets(&self.place.topic, *partition, timestamp::LATEST).await?;
+    /// Waits until the brokers have received the batches that were sent with `acks=0`. A batch that
+    /// is still in this process would be lost when the process ends.
+    ///
+    /// A broker handles a connection's requests in order. So its response to one later request for
+    /// each partition shows that it has taken the batches.
+    async fn await_delivery(&self) -> Result<(), CommandError> {
+        for partition in &self.destination.partitions {
+            self.client
+                .list_offsets(&self.destination.topic, *partition, timestamp::LATEST)
+                .await?;
         }
         Ok(())
     }
 
+    /// Sends the slot's open batch, after waiting for room in the window.
     async fn send(&mut self, slot: usize) -> Result<(), CommandError> {
         let in_flight_max = if self.identity.is_some() { UNACKNOWLEDGED_MAX } else { 1 };
-        let partition = self.place.partitions[slot];
-        let holds_back = |it: &InFlight| it.is_alone && it.batch.partition == partition;
-        while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(holds_back) {
+        let partition = self.destination.partitions[slot];
+        let blocks_partition = |sent: &InFlight| sent.is_alone && sent.batch.partition == partition;
+        while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(blocks_partition) {
             let oldest = self.in_flight.pop_front().expect("at least one is under way");
             self.await_response(oldest).await?;
         }
         // A leader takes any sequence number from a producer that it doesn't know. If it refused
         // the first batch because it was still being elected, the second would take its place.
-        let is_alone = self.slots[slot].next == Sequence(0) && self.client.has_several_brokers();
+        let is_first_batch = self.slots[slot].next_sequence == Sequence(0);
+        let is_alone = is_first_batch && self.client.has_several_brokers();
         let batch = self.close(slot);
-        self.largest = self.largest.max(batch.bytes.len());
-        if self.place.acks == Acks::None {
+        self.largest_batch_bytes = self.largest_batch_bytes.max(batch.bytes.len());
+        if self.destination.acks == Acks::None {
             return self.send_each(vec![batch], Instant::now()).await;
         }
-        let to = Target { topic: &self.place.topic, partition, acks: self.place.acks };
+        let to = Target { topic: &self.destination.topic, partition, acks: self.destination.acks };
         let sent = self.client.send_batch(to, batch.bytes.clone(), self.client.timeout_ms()).await;
         self.in_flight.push_back(InFlight { batch, is_alone, sent });
         Ok(())
     }
 
-    /// Takes the slot's batch, with the next sequence numbers.
-    fn close(&mut self, slot: usize) -> Batch {
-        let own = &mut self.slots[slot];
-        let mut builder = std::mem::replace(&mut own.open, BatchBuilder::new(self.place.codec));
+    /// Finishes the slot's open batch, and gives it the partition's next sequence numbers.
+    fn close(&mut self, slot_index: usize) -> Batch {
+        let slot = &mut self.slots[slot_index];
+        let mut builder =
+            std::mem::replace(&mut slot.open, BatchBuilder::new(self.destination.codec));
         let records = u32::try_from(builder.count()).expect("a count is not negative");
         if let Some(identity) = self.identity {
-            builder = builder.with_producer(identity.id, identity.epoch, own.next);
-            own.next = own.next.plus(records);
+            builder = builder.with_producer(identity.id, identity.epoch, slot.next_sequence);
+            slot.next_sequence = slot.next_sequence.plus(records);
         }
-        let numbers = std::mem::take(&mut own.numbers);
-        let first = numbers.ranges().first().expect("an empty batch is not sent").start;
-        self.unanswered.insert(first, numbers);
-        if slot == self.keyless {
-            self.keyless = (slot + 1) % self.slots.len();
+
+        let numbers = std::mem::take(&mut slot.numbers);
+        let first_record = numbers.ranges().first().expect("an empty batch is not sent").start;
+        self.unacknowledged_batches.insert(first_record, numbers);
+        if slot_index == self.keyless_slot {
+            self.keyless_slot = (slot_index + 1) % self.slots.len();
         }
         Batch {
-            partition: self.place.partitions[slot],
+            partition: self.destination.partitions[slot_index],
             bytes: builder.build().freeze(),
             records,
-            first,
+            first_record,
         }
     }
 
-    /// Waits for the oldest batch's response; see to it that it and those behind it get through.
+    /// Waits for the oldest batch's response. After a retriable error, this also waits for all
+    /// later batches in flight, and resends those that have failed.
     async fn await_response(&mut self, oldest: InFlight) -> Result<(), CommandError> {
         let since = Instant::now();
-        match self.outcome(&oldest.batch, oldest.sent).await {
-            Ok(()) => self.count(&oldest.batch),
-            Err(error) if self.waiter.notice(&error) || error.is_retriable() => {
-                let mut failed = vec![oldest.batch];
-                if matches!(error, ClientError::Timeout { .. }) {
-                    // The others would wait as long, one after the other.
-                    failed.extend(self.in_flight.drain(..).map(|it| it.batch));
-                }
-                while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
-                    match self.outcome(&batch, sent).await {
-                        Ok(()) => self.count(&batch),
-                        Err(error) if error.is_retriable() || is_gap(&error) => failed.push(batch),
-                        Err(error) => return Err(error.into()),
-                    }
-                }
-                self.send_each(failed, since).await?;
-            }
-            Err(error) => return Err(error.into()),
+        let Err(error) = self.outcome(&oldest.batch, oldest.sent).await else {
+            self.record_acknowledged(&oldest.batch);
+            return Ok(());
+        };
+        let is_outage = self.waiter.notice_outage(&error);
+        if !is_outage && !error.is_retriable() {
+            return Err(error.into());
         }
-        Ok(())
+
+        let mut failed = vec![oldest.batch];
+        if matches!(error, ClientError::Timeout { .. }) {
+            // Each of the remaining batches would wait for a timeout of its own.
+            failed.extend(self.in_flight.drain(..).map(|in_flight| in_flight.batch));
+        }
+        while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
+            match self.outcome(&batch, sent).await {
+                Ok(()) => self.record_acknowledged(&batch),
+                Err(error) if error.is_retriable() || is_gap(&error) => failed.push(batch),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.send_each(failed, since).await
     }
 
-    /// Sends batches one by one. The server has not been heard of `since` then.
+    /// Sends batches one at a time, with retries. `--wait` counts from `since` for the first batch,
+    /// and from the previous success for each later one.
     async fn send_each(
         &mut self,
         batches: Vec<Batch>,
@@ -322,18 +341,19 @@ impl Window {
         for batch in batches {
             let client = &self.client;
             let bytes = &batch.bytes;
-            let acks = self.place.acks;
-            let to = Target { topic: &self.place.topic, partition: batch.partition, acks };
+            let acks = self.destination.acks;
+            let to = Target { topic: &self.destination.topic, partition: batch.partition, acks };
             let attempt = move || async move {
                 stored(client.produce(to, bytes.clone()).await).map_err(CommandError::Client)
             };
             self.waiter.retry(since, attempt).await?;
-            self.count(&batch);
+            self.record_acknowledged(&batch);
             since = Instant::now();
         }
         Ok(())
     }
 
+    /// Waits for a batch's acknowledgement, up to the client's timeout.
     async fn outcome(
         &self,
         batch: &Batch,
@@ -352,11 +372,11 @@ impl Window {
         }
     }
 
-    fn count(&mut self, batch: &Batch) {
+    fn record_acknowledged(&mut self, batch: &Batch) {
         self.records += u64::from(batch.records);
         self.bytes += u64_of(batch.bytes.len());
         self.batches += 1;
-        self.unanswered.remove(&batch.first);
+        self.unacknowledged_batches.remove(&batch.first_record);
     }
 }
 

@@ -1,7 +1,7 @@
-//! Records from the write cache to a socket.
+//! Sends records from the write cache to a socket.
 //!
 //! The kernel copies them during a call that never waits, so a chunk is in use only for that call.
-//! While a slow reader's socket is full its chunks may be evicted; the file has the bytes then.
+//! While a slow reader's socket is full, its chunks may be evicted. The file has the bytes then.
 
 use std::io::{self, IoSlice};
 
@@ -22,7 +22,8 @@ const PARTS_MAX: usize = 16;
 const RESPONSE_PARTS_MAX: usize = 64;
 
 /// Sends as much of a response as is in memory and fits into the socket, with one call and no copy,
-/// and takes that off. An error is left for whoever sends the rest.
+/// and removes those bytes from `parts`. An error is ignored, since sending the rest will meet it
+/// too.
 pub(super) fn send_start(socket: &Socket, parts: &mut ResponseParts) {
     let mut left = send_in_memory(socket, parts).unwrap_or(0);
     for part in parts.iter_mut() {
@@ -40,13 +41,20 @@ pub(super) fn send_start(socket: &Socket, parts: &mut ResponseParts) {
     parts.retain(|part| part.length() != 0);
 }
 
+/// The slice's bytes in the write cache, if none of them has been evicted.
+fn wholly_cached(slice: &ReadSlice) -> Option<CachedSuffix> {
+    let cached = slice.cached();
+    (cached.start() == slice.at).then_some(cached)
+}
+
+/// Makes one call with the parts before the first one that is not in memory.
 fn send_in_memory(socket: &Socket, parts: &[ResponsePart]) -> Result<usize, Errno> {
     let slices = parts.iter().filter_map(|part| match part {
         ResponsePart::Bytes(_) | ResponsePart::Remote(_) => None,
         ResponsePart::Slice(slice) => Some(slice),
     });
-    let whole = slices.map_while(|slice| Some(slice.cached()).filter(|it| it.start() == slice.at));
-    let cached: SmallVec<[CachedSuffix; 4]> = whole.take(RESPONSE_PARTS_MAX).collect();
+    let cached: SmallVec<[CachedSuffix; 4]> =
+        slices.map_while(wholly_cached).take(RESPONSE_PARTS_MAX).collect();
     if cached.is_empty() {
         return Ok(0);
     }
@@ -67,7 +75,7 @@ fn send_in_memory(socket: &Socket, parts: &[ResponsePart]) -> Result<usize, Errn
     sendmsg(socket, &pieces, &mut SendAncillaryBuffer::default(), flags)
 }
 
-/// Sends and takes off the start of a slice for as long as that start is cached.
+/// Sends the start of a slice for as long as it is cached, and shortens the slice accordingly.
 pub(super) async fn send(
     socket: &Socket,
     slice: &mut ReadSlice,
@@ -88,9 +96,12 @@ pub(super) async fn send(
     Ok(())
 }
 
-/// `None` if the slice is empty, or its first byte is not cached.
+/// Makes one call. Returns `None` if the slice is empty, or its first byte is not cached.
 fn send_now(socket: &Socket, slice: &ReadSlice) -> Option<Result<ByteCount, Errno>> {
-    let cached = Some(slice.cached()).filter(|it| it.start() == slice.at && 0 < slice.length.0)?;
+    if slice.length.0 == 0 {
+        return None;
+    }
+    let cached = wholly_cached(slice)?;
     let parts: SmallVec<[_; PARTS_MAX]> =
         cached.parts().take(PARTS_MAX).map(IoSlice::new).collect();
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;

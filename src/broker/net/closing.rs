@@ -24,16 +24,16 @@ const SILENCE: Duration = Duration::from_millis(200);
 /// it reads. It is as long as a stop waits at all, since a producer may pause for seconds.
 const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(5);
 
-/// The longest wait for a producer's end. It may be in the middle of a large request.
+/// The longest wait for a producer to close its half. It may be in the middle of a large request.
 const LINGER_OF_PRODUCER_MAX: Duration = Duration::from_secs(30);
 
-/// The longest wait for another client's end. It can repeat its requests without harm.
+/// The longest wait for any other client, which can repeat its requests without harm.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
 /// The pause between two checks of the socket.
 const POLL_BACKOFF: Backoff = Backoff::from_millis(10, 80);
 
-/// Every connection has such a buffer, also in a server with little memory.
+/// The buffer for discarded input. It is small, because all connections may close at once.
 const DISCARD_BYTES: usize = 4 << 10;
 
 /// The facts that decide when one connection may be closed.
@@ -51,7 +51,7 @@ pub(super) struct Closing {
 }
 
 impl Closing {
-    /// Begins the closing; `false` if it has begun before.
+    /// Begins the closing. Returns `false` if it has begun before.
     pub fn begin(&self) -> bool {
         !self.has_begun.replace(true)
     }
@@ -70,7 +70,7 @@ impl Closing {
         self.has_pipelined.set(true);
     }
 
-    /// Discards input until the client's end. `is_working` says whether answers are due. TLS
+    /// Discards input until the client closes. `is_working` says whether responses are due. TLS
     /// records are not decrypted, since nothing more is read from the session.
     pub async fn discard(&self, socket: &Socket, is_working: bool) {
         self.is_sending.set(is_working && self.has_pipelined.get());
@@ -94,7 +94,7 @@ impl Closing {
         let end = Instant::now() + longest;
         let mut pause = POLL_BACKOFF.first;
         while Instant::now() < end {
-            // First, so that input which is already there has been seen.
+            // The wait comes before the check, so that `discard` has seen any input that is there.
             let _ = tokio::time::timeout(pause, self.peer_ended.raised()).await;
             pause = POLL_BACKOFF.after(pause);
             let is_idle = !self.is_sending.get() && silence <= last_progress.elapsed();

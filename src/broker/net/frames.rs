@@ -1,4 +1,4 @@
-//! Receiving frames: a small first read, then straight into a buffer of the frame's full size.
+//! Receives frames: a small first read, and then reads into a buffer of the frame's full size.
 //!
 //! The large buffer is not touched before bytes arrive, so a frame that is only announced costs
 //! address space, not memory; and a large batch is never copied on its way from the socket, except
@@ -19,47 +19,47 @@ const SMALL_BYTES_MAX: usize = 20 << 10;
 
 const LENGTH_BYTES: usize = size_of::<i32>();
 
-/// So much of a frame tells whether it is pipelined.
+/// The first so many bytes of a frame tell whether it is pipelined.
 const KIND_BYTES: usize = 4;
 
 /// The first bytes of each HTTP method, and of the preface of HTTP/2.
 const HTTP_STARTS: [&[u8; LENGTH_BYTES]; 10] =
     [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"TRAC", b"PRI "];
 
-/// Why no further frame can be had from a connection.
+/// The reason why a connection yields no further frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The announced length is negative or over the limit.
     #[error("frame length {length} is outside 0..={limit} (socket.request.max.bytes)")]
     Length {
-        /// As announced.
+        /// The length that the frame announces.
         length: i32,
-        /// The limit.
+        /// The largest length that is allowed.
         limit: u64,
     },
-    /// Too large for a client that has not logged in.
+    /// The frame is too large for a client that has not logged in.
     #[error(
         "a frame of {length} bytes came before the login; sasl.server.max.receive.size is {limit}"
     )]
     BeforeLogin {
-        /// As announced.
+        /// The length that the frame announces.
         length: usize,
-        /// The limit.
+        /// The largest length that is allowed.
         limit: u64,
     },
-    /// A TLS handshake.
+    /// The client has begun a TLS handshake.
     #[error("the client speaks TLS on a plaintext port; see its security.protocol")]
     Tls,
-    /// An HTTP request.
+    /// The client has sent an HTTP request.
     #[error("HTTP on the Kafka port; use the port of --rest for records or of --http for status")]
     Http,
     /// The peer left in the middle of a frame.
     #[error("the peer closed the connection {missing} bytes before a frame's end")]
     Cut {
-        /// Bytes that never came.
+        /// The number of bytes that never came.
         missing: u64,
     },
-    /// No memory for a frame of this size.
+    /// A buffer of this size cannot be allocated.
     #[error("no memory for a frame of {0} bytes")]
     NoMemory(u64),
     /// The socket failed.
@@ -70,7 +70,7 @@ pub enum FrameError {
 /// One connection's receiving side.
 pub struct FrameReader<'a> {
     transport: &'a Transport,
-    /// Bytes of the next frames that came with an earlier read.
+    /// The bytes of the next frames that came with an earlier read.
     head: ReadAhead<'a>,
     /// Whether the last frame was small and pipelined, so that more such may wait in the socket.
     expects_many: bool,
@@ -78,7 +78,7 @@ pub struct FrameReader<'a> {
 }
 
 impl<'a> FrameReader<'a> {
-    /// A reader that has received `head` already; frames over `limit` bytes are refused.
+    /// Makes a reader that has already received `head`. It refuses frames over `limit` bytes.
     pub fn new(
         transport: &'a Transport,
         head: Vec<u8>,
@@ -93,17 +93,17 @@ impl<'a> FrameReader<'a> {
         FIRST_READ_BYTES < self.head.bytes().len()
     }
 
-    /// What was received behind the last frame.
+    /// Returns the bytes that were received after the last frame.
     pub fn into_head(self) -> Vec<u8> {
         self.head.bytes().to_vec()
     }
 
-    /// The frame whose length has come, and what it holds of the budget. `progress` is called
-    /// whenever bytes came, and around a wait for the budget: with `true` when the client owes the
-    /// rest of a frame.
+    /// Receives the frame whose length [`FrameReader::length`] has returned, and charges it to the
+    /// budget. `progress` is called whenever bytes have come, and around a wait for the budget. Its
+    /// argument says whether the server waits for the client to send the rest of a frame.
     ///
     /// # Errors
-    /// [`FrameError`]: the connection is of no more use.
+    /// Any [`FrameError`], after which the connection must be closed.
     pub async fn frame(
         &mut self,
         length: usize,
@@ -115,7 +115,7 @@ impl<'a> FrameReader<'a> {
         self.admit(length, budget, &mut charge, &is_pipelined, &progress).await?;
         let mut frame = Vec::new();
         // A large frame's last read brings the next one's length along, which saves a read each.
-        // TLS would decrypt a whole record for it.
+        // With TLS that would cost the decryption of a whole record.
         let reads_on = FIRST_READ_BYTES < length && !self.transport.is_encrypted();
         let room = if reads_on { length + LENGTH_BYTES } else { length };
         frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
@@ -128,7 +128,7 @@ impl<'a> FrameReader<'a> {
         }
         while frame.len() < length {
             if charge.must_wait() {
-                // It is the shard that keeps the client waiting: the frame isn't stalled.
+                // The shard keeps the client waiting, so the frame does not count as stalled.
                 progress(false);
                 charge.wait(is_pipelined(&frame)).await;
                 progress(true);
@@ -183,7 +183,7 @@ impl<'a> FrameReader<'a> {
             charge.reserve(length);
         } else if charge.must_wait() {
             self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), progress).await?;
-            // A frame that was read ahead as a whole would not meet the wait below.
+            // A frame that was read ahead as a whole never reaches the wait in `frame`.
             if FIRST_READ_BYTES < length {
                 progress(false);
                 charge.wait(is_pipelined(&self.head.bytes()[LENGTH_BYTES..])).await;
@@ -192,7 +192,8 @@ impl<'a> FrameReader<'a> {
         Ok(())
     }
 
-    /// Receives until so many bytes are there; `false` when the peer is done and none is.
+    /// Receives until `head` has so many bytes. Returns `false` if the peer closes between two
+    /// frames.
     async fn fill_head(
         &mut self,
         bytes: usize,
@@ -213,7 +214,7 @@ impl<'a> FrameReader<'a> {
         Ok(true)
     }
 
-    /// The length of the next frame; `None` when the peer is done.
+    /// Receives the length of the next frame. Returns `None` if the peer has closed the connection.
     pub async fn length(&mut self, progress: &impl Fn(bool)) -> Result<Option<usize>, FrameError> {
         if self.expects_many && self.head.bytes().len() <= LENGTH_BYTES {
             if self.head.bytes().len() < LENGTH_BYTES {
@@ -230,7 +231,8 @@ impl<'a> FrameReader<'a> {
         let prefix = self.head.bytes().first_chunk::<LENGTH_BYTES>().expect("four bytes are there");
         let length = i32::from_be_bytes(*prefix);
         match usize::try_from(length) {
-            // These few lengths near 352 MiB are given up, should the limit allow them.
+            // A TLS record's header reads as a length near 352 MiB, which is refused whatever the
+            // limit is.
             _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
             Ok(bytes) if u64_of(bytes) <= self.limit.0 => Ok(Some(bytes)),
             _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),

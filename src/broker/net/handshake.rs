@@ -1,5 +1,5 @@
 //! TLS handshakes, on a thread of their own. Each costs a signature, and anybody can ask for
-//! thousands; a shard sees only the connections that got through.
+//! thousands; a shard sees only the connections whose handshake has succeeded.
 
 use std::io;
 
@@ -13,16 +13,17 @@ use crate::net::tls_session::TlsSession;
 use crate::security::quoted;
 use crate::tasks;
 
-/// A new connection, and the shard that its socket wants for it. Bounded by `max.connections`.
+/// The queue of new connections, each with the shard that its listener prefers. `max.connections`
+/// bounds it.
 pub(super) type Handshakes = mpsc::UnboundedSender<(Arrival, Option<usize>)>;
 
-/// The thread ends with the sender.
+/// Starts the thread, which ends when the returned sender is dropped.
 pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let work = async move {
         while let Some((arrival, shard)) = receiver.recv().await {
-            tasks::spawn(greet(dispatcher.clone(), arrival, shard));
+            tasks::spawn(secure_and_dispatch(dispatcher.clone(), arrival, shard));
         }
     };
     std::thread::Builder::new()
@@ -31,11 +32,14 @@ pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
     Ok(sender)
 }
 
-async fn greet(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
+async fn secure_and_dispatch(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
     let peer = arrival.peer;
     let policy = arrival.peer_state.policy.clone();
-    let late = |_| Err(io::Error::other("it took longer than uringlog.login.timeout.ms"));
-    match tokio::time::timeout(policy.timeout, shake(arrival)).await.unwrap_or_else(late) {
+    let outcome = match tokio::time::timeout(policy.timeout, handshake(arrival)).await {
+        Ok(outcome) => outcome,
+        Err(_) => Err(io::Error::other("it took longer than uringlog.login.timeout.ms")),
+    };
+    match outcome {
         Ok(Some(arrival)) => dispatcher.dispatch(dispatcher.choose(shard), arrival),
         Ok(None) => {}
         Err(error) => {
@@ -45,7 +49,8 @@ async fn greet(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
     }
 }
 
-async fn shake(arrival: Arrival) -> io::Result<Option<Arrival>> {
+/// Returns the connection with its TLS session, or `None` if the client has left without a word.
+async fn handshake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     let policy = arrival.peer_state.policy.clone();
     let tls = policy.tls.as_ref().expect("others need no handshake");
     arrival.stream.set_nonblocking(true)?;

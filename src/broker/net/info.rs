@@ -1,4 +1,4 @@
-//! What a request knows of its connection.
+//! The facts about a connection that its requests can read and change.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell, RefMut};
@@ -13,17 +13,17 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use crate::net::listener_policy::{Admission, ListenerPolicy, PeerState};
 use crate::net::shard_affinity::ShardAffinity;
 
-/// Who is connected.
+/// A handle to one connection, for the service.
 #[derive(Clone)]
 pub struct ConnectionInfo {
     /// The client's address.
     pub peer: SocketAddr,
-    /// Unique in the shard's lifetime.
+    /// A number that is unique in the shard's lifetime.
     pub id: u64,
     pub(super) state: Rc<State>,
 }
 
-/// What requests leave behind for the next ones.
+/// The state that lasts from one request to the next.
 pub(super) struct State {
     socket: Weak<OwnedFd>,
     muted_until: Cell<Option<Instant>>,
@@ -41,74 +41,76 @@ impl ConnectionInfo {
         socket: Weak<OwnedFd>,
         peer_state: PeerState,
     ) -> ConnectionInfo {
-        let (muted_until, affinity, session, request_memory) = Default::default();
         let state = State {
             socket,
-            muted_until,
-            affinity,
-            session,
-            request_memory,
+            muted_until: Cell::new(None),
+            affinity: Cell::default(),
+            session: Cell::new(0),
+            request_memory: Cell::new(0),
             peer_state: peer_state.into(),
         };
         ConnectionInfo { peer, id, state: Rc::new(state) }
     }
 
-    /// Who the client is, as Kafka writes it: `User:ANONYMOUS` until it has proved a name.
+    /// The client's principal in Kafka's form. It is `User:ANONYMOUS` until the client has proved a
+    /// name.
     pub fn principal(&self) -> Arc<str> {
         self.state.peer_state.borrow().principal.clone()
     }
 
-    /// The client has proved who it is. That is before its first request with an effect, and holds
-    /// for the life of the connection.
+    /// Sets the name that the client has proved. This happens before its first request with an
+    /// effect, and holds for the life of the connection.
     pub fn set_principal(&self, principal: Arc<str>) {
         self.state.peer_state.borrow_mut().principal = principal;
     }
 
-    /// The listener that it came by.
+    /// The rules of the connection's listener.
     pub fn policy(&self) -> Arc<ListenerPolicy> {
         self.state.peer_state.borrow().policy.clone()
     }
 
-    /// Whether its requests are served.
+    /// Whether the connection's requests are served.
     pub fn admission(&self) -> Admission {
         self.state.peer_state.borrow().admission
     }
 
-    /// A login has begun, succeeded or failed.
+    /// Records that a login has begun, succeeded or failed.
     pub fn admit(&self, admission: Admission) {
         self.state.peer_state.borrow_mut().admission = admission;
     }
 
-    /// The service's state of the login; nothing else here may be called while it is held.
+    /// Borrows the service's state of the login. No other method may be called during the borrow.
     pub fn login<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
         RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| kept(&mut peer_state.login))
     }
 
-    /// What the service remembers of its requests; held as [`ConnectionInfo::login`] is.
+    /// Borrows the service's notes on earlier requests, under the rule of
+    /// [`ConnectionInfo::login`].
     pub fn notes<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
         RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| kept(&mut peer_state.notes))
     }
 
-    /// The token with which the service hears of the connection's end, on whichever shard.
+    /// The token that [`Service::ended`](super::Service::ended) gets when the connection ends, on
+    /// whichever shard.
     pub fn token(&self) -> RefMut<'_, Option<u64>> {
         RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| &mut peer_state.token)
     }
 
     /// Whether the client has closed its side. Nobody reads the socket while a request waits.
     pub fn has_hung_up(&self) -> bool {
-        self.state.socket.upgrade().is_none_or(|socket| {
-            poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
-        })
+        let Some(socket) = self.state.socket.upgrade() else { return true };
+        let mut watched = [PollFd::new(&socket, PollFlags::RDHUP)];
+        let no_wait = Timespec::default();
+        poll(&mut watched, Some(&no_wait)) == Ok(1)
     }
 
-    /// No further request is read from this connection before then (KIP-219): its client has used
-    /// up its share.
+    /// Reads no further request before `then`, because the client has used up its quota (KIP-219).
     pub fn mute_until(&self, then: Instant) {
         let later = self.state.muted_until.get().map_or(then, |before| before.max(then));
         self.state.muted_until.set(Some(later));
     }
 
-    /// A request wants records of these shards.
+    /// Notes the shards whose partitions a request needs. They decide whether the connection moves.
     pub fn wants(&self, mut shards: impl Iterator<Item = usize>) {
         if let Some(first) = shards.next() {
             let only = shards.all(|shard| shard == first).then_some(first);
@@ -116,18 +118,18 @@ impl ConnectionInfo {
         }
     }
 
-    /// The request that is being taken in holds so many bytes beside its frame, until it is
-    /// answered. They count only under a memory budget.
+    /// Notes that the current request holds so many bytes beside its frame until its response has
+    /// left. They count only under a memory budget.
     pub fn note_memory(&self, bytes: usize) {
         self.state.request_memory.set(bytes);
     }
 
-    /// The fetch session that it has used last.
+    /// The id of the fetch session that the connection has used last.
     pub fn session(&self) -> &Cell<i32> {
         &self.state.session
     }
 
-    /// Waits until it may be read.
+    /// Waits until the connection may be read again.
     pub(super) async fn unmuted(&self) {
         while let Some(until) = self.state.muted_until.take() {
             tokio::time::sleep_until(until.into()).await;
@@ -135,6 +137,7 @@ impl ConnectionInfo {
     }
 }
 
+/// Returns the value in a slot of the service, and creates it at the first use.
 fn kept<T: Any + Send + Default>(place: &mut Option<Box<dyn Any + Send>>) -> &mut T {
     let value = place.get_or_insert_with(|| Box::new(T::default()));
     value.downcast_mut().expect("a service keeps one type in each place")

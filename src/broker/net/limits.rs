@@ -1,5 +1,5 @@
-//! How many connections there may be, and how fast they may come: for the broker, for a listener
-//! and for an address, whichever shards serve them. Time is an argument.
+//! Limits the number and the rate of connections: for the broker, for a listener and for an
+//! address, whichever shards serve them. Time is an argument.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,31 +9,32 @@ use std::time::{Duration, Instant};
 /// The connections that a rate allows in this time may come at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// How soon a listener that is held asks again.
+/// The interval at which listeners check whether [`ConnectionLimits::hold`] has ended.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
 
 /// The inter-broker listener has one in so many of the descriptors for connections.
 const INTER_BROKER_FRACTION: u32 = 4;
 
-/// Those who are counted together.
+/// A set of connections that are counted together.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Scope {
-    /// All, but for those of [`LimitRules::inter_broker`].
+    /// All connections except those of [`LimitRules::inter_broker`].
     Broker,
-    /// Those instead.
+    /// The connections of the inter-broker listener.
     InterBroker,
-    /// By its number.
+    /// The connections of the listener with this number.
     Listener(usize),
-    /// In its canonical form; `None` stands for each address without a limit of its own.
+    /// The connections from an address, in its canonical form. `None` stands for each address
+    /// without a limit of its own.
     Address(Option<IpAddr>),
 }
 
 /// The limits that are set.
 #[derive(Default)]
 pub struct LimitRules {
-    /// Connections at a time.
+    /// The most connections that may be open at a time.
     pub open_max: HashMap<Scope, u32>,
-    /// New ones a second.
+    /// The most new connections in a second.
     pub rates: HashMap<Scope, u32>,
     /// The listener of other brokers. It is counted apart, so that clients of the other listeners
     /// can't keep followers out.
@@ -56,7 +57,8 @@ impl LimitRules {
     }
 }
 
-/// The rules and the counts; cheap to clone. Locked only when a connection begins or ends.
+/// The rules and the counts. This is cheap to clone, and is locked only when a connection begins or
+/// ends.
 #[derive(Clone, Default)]
 pub struct ConnectionLimits(Arc<Mutex<Ledger>>);
 
@@ -64,13 +66,14 @@ pub struct ConnectionLimits(Arc<Mutex<Ledger>>);
 struct Ledger {
     rules: LimitRules,
     open: HashMap<Scope, u32>,
-    /// When the connections so far will have been paid for at the scope's rate.
+    /// The rate limit, as a virtual clock: each connection moves its scopes' times ahead by one
+    /// over the rate. A scope may run at most [`BURST`] ahead of the real time.
     paid_at: HashMap<Scope, Instant>,
     swept: Option<Instant>,
     is_held: bool,
 }
 
-/// A connection's place, free again when this is dropped.
+/// Counts one connection in its scopes until it is dropped.
 pub(super) struct Permit {
     limits: ConnectionLimits,
     scopes: [Scope; 3],
@@ -93,7 +96,7 @@ pub enum Excess {
 }
 
 impl ConnectionLimits {
-    /// For connections from now on; those that are open stay.
+    /// Replaces the rules for new connections. Open connections stay.
     pub fn enforce(&self, rules: LimitRules) {
         self.ledger().rules = rules;
     }
@@ -103,29 +106,35 @@ impl ConnectionLimits {
         self.ledger().is_held = true;
     }
 
-    /// They are accepted again.
+    /// Lets new connections be accepted again.
     pub fn release(&self) {
         self.ledger().is_held = false;
     }
 
-    /// Each scope that has a limit: its open connections, and the limit.
+    /// Returns `(scope, open connections, limit)` for each scope that has a limit.
     pub fn usage(&self) -> Vec<(Scope, u32, u32)> {
         let Ledger { rules, open, .. } = &*self.ledger();
-        let open_max = &rules.open_max;
-        let idle = open_max.keys().filter(|scope| !open.contains_key(scope)).map(|it| (it, &0));
-        let limited = |(&scope, &open): (&Scope, &u32)| {
-            Some((scope, open, rules.descriptor_cap(scope).or(rule(open_max, scope))?))
-        };
-        open.iter().chain(idle).filter_map(limited).collect()
+        let idle_scopes = rules.open_max.keys().filter(|scope| !open.contains_key(scope));
+        let mut usage = Vec::new();
+        for &scope in open.keys().chain(idle_scopes) {
+            let limit = rules.descriptor_cap(scope).or(rule(&rules.open_max, scope));
+            if let Some(limit) = limit {
+                let count = open.get(&scope).copied().unwrap_or(0);
+                usage.push((scope, count, limit));
+            }
+        }
+        usage
     }
 
-    /// How long this listener must not accept.
+    /// The time for which this listener must not accept.
     pub(super) fn pause(&self, listener: usize, now: Instant) -> Duration {
         let ledger = self.ledger();
         if ledger.is_held {
             return HELD_PAUSE;
         }
-        ledger.wait(ledger.widest(listener), now).max(ledger.wait(Scope::Listener(listener), now))
+        let for_broker = ledger.wait(ledger.widest(listener), now);
+        let for_listener = ledger.wait(Scope::Listener(listener), now);
+        for_broker.max(for_listener)
     }
 
     pub(super) fn admit(
@@ -152,7 +161,9 @@ impl ConnectionLimits {
             return Err(Excess::Rate(wait));
         }
         ledger.sweep(now);
-        scopes.into_iter().for_each(|scope| ledger.enter(scope, now));
+        for scope in scopes {
+            ledger.enter(scope, now);
+        }
         Ok(Permit { limits: self.clone(), scopes })
     }
 
@@ -161,6 +172,7 @@ impl ConnectionLimits {
     }
 }
 
+/// The limit of a scope, or else that of the scope from which it takes its default.
 fn rule(rules: &HashMap<Scope, u32>, scope: Scope) -> Option<u32> {
     let default = match scope {
         Scope::Address(_) => Scope::Address(None),
@@ -171,25 +183,30 @@ fn rule(rules: &HashMap<Scope, u32>, scope: Scope) -> Option<u32> {
 }
 
 impl Ledger {
-    /// Where the broker's own limits count a connection of this listener.
+    /// The scope in which the broker-wide limits count a connection of this listener.
     fn widest(&self, listener: usize) -> Scope {
         if self.rules.inter_broker == Some(listener) { Scope::InterBroker } else { Scope::Broker }
     }
 
-    /// When one more would have been paid for.
+    /// The scope's virtual time after one more connection, or `None` if it has no rate.
     fn next(&self, scope: Scope, now: Instant) -> Option<Instant> {
         let cost = Duration::from_secs(1) / rule(&self.rules.rates, scope)?.max(1);
         Some(self.paid_at.get(&scope).map_or(now, |at| now.max(*at)) + cost)
     }
 
+    /// The time until the scope's rate allows another connection.
     fn wait(&self, scope: Scope, now: Instant) -> Duration {
         self.next(scope, now).unwrap_or(now).saturating_duration_since(now + BURST)
     }
 
     fn enter(&mut self, scope: Scope, now: Instant) {
         *self.open.entry(scope).or_default() += 1;
-        self.paid_at.extend(self.next(scope, now).map(|at| (scope, at)));
+        if let Some(time) = self.next(scope, now) {
+            self.paid_at.insert(scope, time);
+        }
     }
+
+    /// Forgets the virtual times that have passed, at most once a second.
 
     fn sweep(&mut self, now: Instant) {
         if self.swept.is_none_or(|at| at + BURST < now) {
@@ -204,7 +221,9 @@ impl Drop for Permit {
         let open = &mut self.limits.ledger().open;
         for scope in self.scopes {
             let others = open.remove(&scope).expect("it was counted") - 1;
-            open.extend((others != 0).then_some((scope, others)));
+            if others != 0 {
+                open.insert(scope, others);
+            }
         }
     }
 }
@@ -220,10 +239,10 @@ mod tests {
         let rates = [(Scope::Address(None), 2), (Scope::Listener(0), 4)].into();
         limits.enforce(LimitRules { rates, ..LimitRules::default() });
         let refusal = |peer: &str, at| limits.admit(0, peer.parse().expect("legal"), at).err();
-        assert_eq!(["127.0.0.1"; 2].map(|it| refusal(it, now)), [None, None]);
+        assert_eq!(["127.0.0.1"; 2].map(|peer| refusal(peer, now)), [None, None]);
         assert_eq!(refusal("::ffff:127.0.0.1", now), Some(Excess::Rate(BURST / 2)));
-        assert_eq!(["::1"; 2].map(|it| refusal(it, now)), [None, None]);
-        assert_eq!([0, 1].map(|it| limits.pause(it, now)), [BURST / 4, Duration::ZERO]);
+        assert_eq!(["::1"; 2].map(|peer| refusal(peer, now)), [None, None]);
+        assert_eq!([0, 1].map(|listener| limits.pause(listener, now)), [BURST / 4, Duration::ZERO]);
         assert_eq!(refusal("::1", now + BURST * 2), None);
         let ledger = limits.ledger();
         assert_eq!((ledger.open.len(), ledger.paid_at.len()), (0, 2));
@@ -253,7 +272,7 @@ mod tests {
         });
         let admit = |listener| limits.admit(listener, IpAddr::from([127, 0, 0, 1]), now);
         let _client = admit(0).expect("it is the first");
-        assert_eq!([0, 1].map(|it| limits.pause(it, now)), [BURST, Duration::ZERO]);
+        assert_eq!([0, 1].map(|listener| limits.pause(listener, now)), [BURST, Duration::ZERO]);
         let _follower = admit(1).expect("it is counted apart");
         for listener in 0..3 {
             assert_eq!(admit(listener).err(), Some(Excess::Count("max.connections", 1)));

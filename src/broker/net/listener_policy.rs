@@ -1,4 +1,4 @@
-//! What a listener asks of its clients, and how far one of them has come.
+//! A listener's rules for its clients, and the state of one client's login.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -11,22 +11,23 @@ use crate::security::principal::ANONYMOUS;
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
 
-/// The network's part of a listener; the default is a first one in plain text, open to all.
+/// The settings and counters of a listener. The default is listener 0, in plain text and open to
+/// all.
 #[derive(Default)]
 pub struct ListenerPolicy {
-    /// Its place among the listeners.
+    /// The listener's position in the list of listeners.
     pub number: usize,
-    /// `None`: plain text.
+    /// The TLS settings, or `None` for plain text.
     pub tls: Option<Arc<ServerTls>>,
-    /// Whether its clients are the REST port's, which waits for the producer's quota itself.
+    /// Whether the listener serves the REST port, which waits for the producer's quota itself.
     pub is_in_process: bool,
-    /// The largest frame before the login; `None`: there is no login.
+    /// The largest frame before the login, or `None` if the listener has no login.
     pub login_bytes_max: Option<ByteCount>,
-    /// For the TLS handshake, and again for each login.
+    /// The time limit of the TLS handshake, and again of each login.
     pub timeout: Duration,
     /// `connection.failed.authentication.delay.ms`.
     pub refusal_delay: Duration,
-    /// The permits for TLS handshakes in which the client sends much; `None`: any number.
+    /// The permits for TLS handshakes in which the client sends much. `None` means no limit.
     pub large_handshakes: Option<Semaphore>,
     /// TLS handshakes that failed or took too long.
     pub failed_handshakes: Counter,
@@ -39,12 +40,12 @@ pub struct ListenerPolicy {
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// One more.
+    /// Counts one event.
     pub fn count(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many.
+    /// The number of events so far.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -53,24 +54,26 @@ impl Counter {
 /// Whether a connection's requests are served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
-    /// Not yet: its login must be over by then, and its frames are small and come one at a time.
+    /// The client must have logged in by this time. Until then its frames are small, and are served
+    /// one at a time.
     Pending(Instant),
-    /// As long as it lives.
+    /// Requests are served for as long as the connection lasts.
     Granted,
-    /// Until its session ends.
+    /// Requests are served until this time, when the login's session ends.
     Until(Instant),
-    /// No more: it ends when the responses that are due have left.
+    /// No further request is served. The connection ends when the responses that are due have left.
     Refused,
 }
 
-/// Who is at the other end. It moves from shard to shard as one value, so no part can be lost.
+/// The client's identity and state. It moves from shard to shard as one value, so no part can be
+/// lost.
 pub(super) struct PeerState {
     pub policy: Arc<ListenerPolicy>,
     pub principal: Arc<str>,
     pub admission: Admission,
     /// The service's state of the login.
     pub login: Option<Box<dyn Any + Send>>,
-    /// What the service remembers of its requests.
+    /// The service's notes on earlier requests.
     pub notes: Option<Box<dyn Any + Send>>,
     /// The service's name for the connection, if it wants to hear of its end.
     pub token: Option<u64>,
@@ -78,8 +81,11 @@ pub(super) struct PeerState {
 
 impl PeerState {
     pub fn new(policy: Arc<ListenerPolicy>) -> PeerState {
-        let pending = |_| Admission::Pending(Instant::now() + policy.timeout);
-        let admission = policy.login_bytes_max.map_or(Admission::Granted, pending);
+        let admission = if policy.login_bytes_max.is_some() {
+            Admission::Pending(Instant::now() + policy.timeout)
+        } else {
+            Admission::Granted
+        };
         PeerState {
             policy,
             principal: ANONYMOUS.into(),
@@ -90,7 +96,7 @@ impl PeerState {
         }
     }
 
-    /// For the next shard.
+    /// Takes the state out, for the shard to which the connection moves.
     pub fn depart(&mut self) -> PeerState {
         let policy = self.policy.clone();
         let principal = self.principal.clone();

@@ -36,7 +36,8 @@ const SPLICED_BYTES_MAX: u64 = 8 << 20;
 const SOCKET_BUFFER_BYTES_MIN: u64 = 128 << 10;
 /// The kernel lets a socket buffer grow to about this size by itself.
 const SOCKET_BUFFER_BYTES_MAX: u64 = 4 << 20;
-/// A shard with so large a share leaves all sizes to the kernel. A size that is set ends the
+/// A shard with so much memory for sockets leaves all sizes to the kernel. A size that is set ends
+/// the
 /// kernel's tuning and is capped at `net.core.rmem_max`, which slows clients that are far away.
 const SOCKET_SHARE_BYTES_AMPLE: u64 = 32 << 20;
 
@@ -44,26 +45,26 @@ const SOCKET_SHARE_BYTES_AMPLE: u64 = 32 << 20;
 /// in it when a consumer stops reading.
 const UNSENT_FRACTION: u64 = 8;
 
-/// A shard's shares of the memory budget.
+/// A shard's portions of the memory budget.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkMemory {
-    /// For records that were read in order to be sent.
+    /// The bytes for records that were read in order to be sent.
     pub responses: ByteCount,
-    /// For responses that were built in memory, and have not left.
+    /// The bytes for responses that were built in memory, and have not left.
     pub unread: ByteCount,
-    /// For TLS records on their way in.
+    /// The bytes for incoming TLS records.
     pub tls_records: ByteCount,
-    /// For large frames of clients that have not logged in.
+    /// The bytes for large frames of clients that have not logged in.
     pub logins: ByteCount,
-    /// For pages of the page cache that sockets refer to.
+    /// The bytes for pages of the page cache that sockets refer to.
     pub splices: ByteCount,
-    /// For the kernel's socket buffers.
+    /// The bytes for the kernel's socket buffers.
     pub sockets: ByteCount,
 }
 
-/// How much of a shard's shares its responses leave free.
+/// The memory that a shard's responses hold, and the limits on it.
 pub(super) struct ResponseMemory {
-    shares: NetworkMemory,
+    portions: NetworkMemory,
     gathered: Cell<u64>,
     spliced: Cell<u64>,
     /// The bytes of responses that were built in memory, and have not left.
@@ -75,7 +76,7 @@ pub(super) struct ResponseMemory {
 
 /// One connection's use of [`ResponseMemory`].
 pub(super) struct ResponseAccount {
-    /// `None` without a memory budget.
+    /// The shard's counts, or `None` without a memory budget.
     shard: Option<Rc<ResponseMemory>>,
     spliced: Cell<u64>,
     unread: Cell<u64>,
@@ -91,9 +92,9 @@ pub(super) struct Piece<'a> {
 }
 
 impl ResponseMemory {
-    pub fn new(shares: NetworkMemory) -> Rc<ResponseMemory> {
+    pub fn new(portions: NetworkMemory) -> Rc<ResponseMemory> {
         Rc::new(ResponseMemory {
-            shares,
+            portions,
             gathered: Cell::new(0),
             spliced: Cell::new(0),
             unread: Cell::new(0),
@@ -102,13 +103,13 @@ impl ResponseMemory {
         })
     }
 
-    /// How many responses wait to be built.
+    /// The number of responses that wait to be built.
     pub fn waiting(&self) -> u64 {
         u64_of(self.waiting.borrow().len())
     }
 
     fn has_room(&self) -> bool {
-        self.unread.get() < self.shares.unread.0
+        self.unread.get() < self.portions.unread.0
     }
 }
 
@@ -140,19 +141,19 @@ impl ResponseAccount {
         Unread(self)
     }
 
-    /// Whether other responses wait for the memory of this connection's.
+    /// Whether other responses wait for the memory that this connection's response holds.
     pub fn keeps_others_waiting(&self) -> bool {
         0 < self.unread.get() && self.shard.as_ref().is_some_and(|shard| 0 < shard.waiting())
     }
 
-    /// The piece for the next response.
+    /// Reserves memory for gathering the next response. The less is left, the smaller the piece is.
     pub fn piece(&self) -> Piece<'_> {
         let Some(shard) = self.shard.as_deref() else {
             return Piece { bytes: usize_of(PIECE_BYTES_MAX), charged_to: None };
         };
-        let left = shard.shares.responses.0.saturating_sub(shard.gathered.get());
+        let left = shard.portions.responses.0.saturating_sub(shard.gathered.get());
         let bytes = (left / PIECE_FRACTION).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        shard.gathered.update(|it| it + COPIES_OF_A_PIECE * bytes);
+        shard.gathered.update(|total| total + COPIES_OF_A_PIECE * bytes);
         Piece { bytes: usize_of(bytes), charged_to: Some(shard) }
     }
 
@@ -161,29 +162,30 @@ impl ResponseAccount {
     pub fn admit_splice(&self, length: ByteCount) -> bool {
         let Some(shard) = &self.shard else { return true };
         let more = (length.0 + FOLIO_BYTES_MAX).min(SPLICED_BYTES_MAX - self.spliced.get());
-        let fits = shard.spliced.get() + more <= shard.shares.splices.0;
+        let fits = shard.spliced.get() + more <= shard.portions.splices.0;
         if fits {
-            shard.spliced.update(|it| it + more);
-            self.spliced.update(|it| it + more);
+            shard.spliced.update(|total| total + more);
+            self.spliced.update(|total| total + more);
         }
         fits
     }
 
-    /// The client's next request shows that it has read the last response.
+    /// Stops counting the spliced bytes. It is called at the client's next request, which shows
+    /// that the last response was read.
     pub fn release_spliced(&self) {
         if let Some(shard) = &self.shard {
-            shard.spliced.update(|it| it - self.spliced.take());
+            shard.spliced.update(|total| total - self.spliced.take());
         }
     }
 }
 
 impl Piece<'_> {
-    /// Whether a memory budget counts it.
+    /// Whether a memory budget counts this piece.
     pub fn is_limited(&self) -> bool {
         self.charged_to.is_some()
     }
 
-    /// Whether the share is so nearly spent that pieces cannot shrink any further.
+    /// Whether the memory is so nearly spent that pieces cannot shrink any further.
     pub fn is_smallest(&self) -> bool {
         u64_of(self.bytes) == PIECE_BYTES_MIN
     }
@@ -201,7 +203,9 @@ impl Drop for Unread<'_> {
         shard.unread.update(|unread| unread - self.0.unread.take());
         if shard.has_room() {
             // The newest goes first, so that a crowd that never reads delays a request only once.
-            shard.waiting.take().into_values().rev().for_each(Waker::wake);
+            for waker in shard.waiting.take().into_values().rev() {
+                waker.wake();
+            }
         }
     }
 }
@@ -209,7 +213,7 @@ impl Drop for Unread<'_> {
 impl Drop for Piece<'_> {
     fn drop(&mut self) {
         if let Some(shard) = self.charged_to {
-            shard.gathered.update(|it| it - COPIES_OF_A_PIECE * u64_of(self.bytes));
+            shard.gathered.update(|total| total - COPIES_OF_A_PIECE * u64_of(self.bytes));
         }
     }
 }
@@ -219,8 +223,8 @@ impl Drop for Piece<'_> {
 pub struct SocketBuffers(u64);
 
 impl SocketBuffers {
-    /// `None` if the share is large enough to leave the size to the kernel. It is a power of two,
-    /// so that it seldom changes.
+    /// Divides `share` among the connections. The size is a power of two, so that it seldom
+    /// changes. Returns `None` if there is enough memory to leave the size to the kernel.
     pub fn of(share: ByteCount, connections: usize) -> Option<SocketBuffers> {
         let bytes = (share.0 / u64_of(connections.max(1))).max(SOCKET_BUFFER_BYTES_MIN);
         let is_short = share.0 < SOCKET_SHARE_BYTES_AMPLE && bytes < SOCKET_BUFFER_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! A connection moves to the shard that has nearly all that it asks for, between two frames.
+//! Between two frames, a connection moves to the shard that serves nearly all of its requests.
 
 use std::net::TcpStream;
 
@@ -7,20 +7,24 @@ use crate::net::accept::Arrival;
 use crate::net::connection::Connection;
 use crate::net::server::{Server, Service};
 
-/// The shard that the connection is to move to, and its socket for the way. Everything that it has
-/// asked for is over by then, so nothing that it asks for there can overtake.
+/// Returns the shard to which the connection should move, and a copy of its socket. All its
+/// requests have finished by then, so no request on the new shard can overtake them.
 pub(super) async fn better_shard<S>(
     server: &Server<S>,
     connection: &Connection,
 ) -> Option<(usize, TcpStream)> {
     let affinity = &connection.info.state.affinity;
-    let shard =
-        affinity.get().shard().filter(|it| server.options.follows && *it != server.shard)?;
+    let shard = affinity.get().shard()?;
+    if !server.options.follows || shard == server.shard {
+        return None;
+    }
+    // The score starts anew, whether or not the move succeeds.
     affinity.take();
     if !connection.comes_to_rest().await || !server.dispatcher.is_alive(shard) {
         return None;
     }
-    Some((shard, connection.transport.socket.descriptor().try_clone().ok()?.into()))
+    let descriptor = connection.transport.socket.descriptor().try_clone().ok()?;
+    Some((shard, descriptor.into()))
 }
 
 /// Hands the connection to that shard, with the bytes of its next frames that have come already.

@@ -9,11 +9,12 @@ use std::io;
 
 use crate::net::transport::Transport;
 
-/// What the first read of a frame asks for: its length, its header and small requests whole.
+/// The size of a frame's first read. It brings the length and the header, and a small request
+/// whole.
 pub const FIRST_READ_BYTES: usize = 512;
 
 const LARGE_BYTES: usize = 64 << 10;
-/// Only a connection that has to wait in the middle of its requests keeps a buffer from the others.
+/// Few buffers suffice, because a connection keeps one only while it waits between two requests.
 const LARGE_BUFFERS_MAX: usize = 4;
 
 /// The large buffers of a shard that are not lent. Each gets its memory when it is first used.
@@ -64,7 +65,7 @@ impl ReadAhead<'_> {
         }
     }
 
-    /// Takes what the socket has now, if a large buffer is free.
+    /// Receives all bytes that the socket has now, if a large buffer is free.
     pub fn receive_much(&mut self, transport: &Transport) -> io::Result<()> {
         let Some(mut buffer) = self.lender.0.borrow_mut().pop() else { return Ok(()) };
         buffer.clear();
@@ -72,12 +73,15 @@ impl ReadAhead<'_> {
         buffer.append(self.own());
         let received = transport.receive_now(&mut buffer);
         self.large = Some((buffer, 0));
+        // This returns the large buffer at once if only few bytes have come.
         self.consume(0);
         received.map(drop)
     }
 
     fn give_back(&mut self) {
-        self.lender.0.borrow_mut().extend(self.large.take().map(|(buffer, _)| buffer));
+        if let Some((buffer, _)) = self.large.take() {
+            self.lender.0.borrow_mut().push(buffer);
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Answers, and how they leave: bytes are sent, large slices of files are spliced, small ones are
-//! read and sent with what stands around them.
+//! Responses, and the ways in which they are sent. Large slices of files are spliced. Small ones
+//! are read, and sent together with the bytes around them.
 
 use std::future::Future;
 use std::io;
@@ -18,10 +18,10 @@ use crate::shard::{ReadError, ReadSlice};
 use crate::tiered::slice::RemoteSlice;
 use crate::units::{byte_count, usize_of};
 
-/// Longer answers leave in pieces, which count against the memory for responses.
+/// Longer responses leave in pieces, which count against the memory for responses.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// The measured memory of a TLS answer that is stalled with the smallest piece.
+/// The measured memory of a TLS response that is stalled with the smallest piece.
 const STALLED_TLS_RESPONSE_BYTES: usize = 16 << 10;
 
 /// A piece of a response's frame.
@@ -55,19 +55,21 @@ pub(crate) fn is_bytes(parts: &ResponseParts) -> bool {
     parts.iter().all(|part| matches!(part, ResponsePart::Bytes(_)))
 }
 
-/// The pieces of one response, in order. Most answers have one, and each is moved several times.
+/// The pieces of one response, in order. Only one is stored inline: most responses have one, and
+/// each is moved several times.
 pub type ResponseParts = SmallVec<[ResponsePart; 1]>;
 
-/// What is still in flight of a request that was answered.
+/// The work of a request that goes on after its response has left.
 pub type Rest = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What becomes of a request.
+/// The outcome of a request.
 pub enum Response {
-    /// This frame, size prefix included. Its length is fixed: a failure while it is being sent
+    /// This frame is sent. It includes the size prefix. Its length is fixed: a failure while it is
+    /// being sent
     /// ends the connection.
     Parts(ResponseParts),
-    /// This frame, before all of what the request asked for is done: its bytes stay charged until
-    /// the rest is over.
+    /// This frame is sent before the request's work is done. The request's bytes count against the
+    /// budget until the [`Rest`] is over.
     Early(ResponseParts, Rest),
     /// Nothing is sent (Produce with acks=0).
     Nothing,
@@ -84,14 +86,14 @@ impl Response {
     }
 }
 
-/// A response that is there, or one that comes.
+/// The service's immediate result for a request: a response, or a future of one.
 pub enum Reply {
-    /// There.
+    /// The response is complete.
     Ready(Response),
-    /// Comes; later requests of the connection are answered after it.
+    /// The request has taken effect, and its response comes later. Later responses wait for it.
     Later(Pin<Box<dyn Future<Output = Response>>>),
-    /// The request has not taken effect: its connection hands nothing more on until it has, and
-    /// this has become another reply.
+    /// The request has not taken effect yet. Its connection starts no further request until this
+    /// future has returned another reply.
     Blocking(Pin<Box<dyn Future<Output = Reply>>>),
 }
 
@@ -101,7 +103,7 @@ impl Reply {
         match self {
             Reply::Ready(_) | Reply::Blocking(_) => self,
             Reply::Later(mut response) => {
-                // Whoever waits for it later registers itself.
+                // No waker is needed, because the task that awaits the response polls it again.
                 let mut context = Context::from_waker(Waker::noop());
                 match response.as_mut().poll(&mut context) {
                     Poll::Ready(response) => Reply::Ready(response),
@@ -111,7 +113,7 @@ impl Reply {
         }
     }
 
-    /// The reply of a request that has taken effect.
+    /// Waits until the request has taken effect, and returns its reply.
     pub(crate) async fn unblocked(mut self) -> Reply {
         while let Reply::Blocking(reply) = self {
             self = reply.await;
@@ -119,7 +121,7 @@ impl Reply {
         self
     }
 
-    /// The response, as soon as it is there.
+    /// Waits for the response.
     pub(crate) async fn response(self) -> Response {
         match self.unblocked().await {
             Reply::Ready(response) => response,
@@ -143,7 +145,7 @@ pub enum ResponseError {
     Read(#[from] ReadError),
 }
 
-/// The bytes of small responses that have nothing else, in one piece. They need none of [`send`].
+/// Joins the parts if they are few bytes and no slices. Such a response can bypass [`send`].
 pub(crate) fn take_small(parts: &mut ResponseParts) -> Option<Bytes> {
     let length = parts.iter().map(ResponsePart::length).sum();
     match &mut parts[..] {
@@ -160,10 +162,10 @@ pub(crate) fn take_small(parts: &mut ResponseParts) -> Option<Bytes> {
     }
 }
 
-/// Sends a response; `progress` is called whenever bytes went.
+/// Sends a response, and calls `progress` whenever bytes have left.
 ///
 /// # Errors
-/// [`ResponseError`]: the frame is cut, the connection has to be closed.
+/// Any [`ResponseError`]. The frame is incomplete then, so the connection has to be closed.
 pub async fn send(
     transport: &Transport,
     mut parts: ResponseParts,
@@ -171,13 +173,14 @@ pub async fn send(
 ) -> Result<(), ResponseError> {
     // A follower that keeps up gets all that is produced, and all of it from the write cache.
     let is_uncommitted =
-        |it: &ResponsePart| matches!(it, ResponsePart::Slice(it) if !it.is_immutable());
+        |part: &ResponsePart| matches!(part, ResponsePart::Slice(slice) if !slice.is_immutable());
     if !transport.is_encrypted() && parts.iter().any(is_uncommitted) {
         cached::send_start(&transport.socket, &mut parts);
     }
     // A slow reader holds no more of the records in memory than this.
     let piece = transport.memory.piece();
     let _unread = transport.memory.hold_unread(unread_bytes(transport, &parts, &piece));
+    // Small parts are gathered, and leave together once they fill a piece.
     let mut gathered = ResponseParts::with_capacity(parts.len());
     let mut bytes = 0;
     for part in parts {
@@ -234,27 +237,28 @@ pub async fn send(
     Ok(())
 }
 
-/// The memory of a response that no share of its connection or of its pieces covers.
+/// The memory of a response that neither its connection's allowance nor its piece covers.
 fn unread_bytes(transport: &Transport, parts: &ResponseParts, piece: &Piece<'_>) -> usize {
     let in_memory = parts.iter().filter(|part| matches!(part, ResponsePart::Bytes(_)));
     let in_memory = in_memory.map(ResponsePart::length).sum();
     if SMALL_BYTES_MAX < in_memory {
         in_memory
     } else if transport.is_encrypted() && piece.is_smallest() {
-        // The session takes all of a TLS connection's own share.
+        // The TLS session alone takes the connection's whole allowance.
         STALLED_TLS_RESPONSE_BYTES
     } else {
         0
     }
 }
 
-/// `false` when what is left of the slice can't be spliced now, and has to be copied.
+/// Sends a slice from the cache and the file. Returns `false` if its rest has to be copied.
 async fn splice(
     Transport { socket, memory, .. }: &Transport,
     slice: &mut ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, ResponseError> {
-    // Not afterwards: the client would wake once more for the response's last bytes.
+    // Other tasks get their turn before a large slice. A pause after it would delay the response's
+    // last bytes, and wake the client once more.
     if !slice.is_small() {
         runtime::yield_to_reactor().await;
     }
@@ -281,6 +285,7 @@ async fn splice(
     Ok(true)
 }
 
+/// Sends the parts in one call. `splice_follows` lets the kernel join them with the next bytes.
 async fn send_gathered(
     transport: &Transport,
     parts: ResponseParts,
@@ -295,7 +300,7 @@ async fn send_gathered(
     Ok(())
 }
 
-/// Parts as one run of bytes; a single part of bytes is not copied.
+/// Joins the parts into one buffer, reading the slices. A single part of bytes is not copied.
 async fn gather(mut parts: ResponseParts) -> Result<Option<Bytes>, ResponseError> {
     if parts.len() <= 1 {
         return match parts.pop() {

@@ -1,4 +1,4 @@
-//! Large slices of the plain-file engine, from file to socket without a copy.
+//! Sends the plain-file engine's large slices from file to socket without a copy.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::units::usize_of;
 /// Other connections get their turn between calls: a cold file holds the shard while it is read.
 const CALL_BYTES_MAX: u64 = 2 << 20;
 
-/// `false` when the slice has to be copied, and nothing was sent.
+/// Sends a slice. Returns `false`, without having sent anything, if the slice has to be copied.
 pub(super) async fn send(
     socket: &Socket,
     slice: &ReadSlice,

@@ -29,28 +29,29 @@ use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
 use crate::units::ByteCount;
 
-/// What answers requests. The broker is one; tests have smaller ones.
+/// The protocol that a server speaks. The broker implements it, and tests have smaller services.
 pub trait Service: 'static {
-    /// Whether the request may be handed on while answers before it are still due. `frame` is the
+    /// Whether the request may start while responses to earlier ones are still due. `frame` is the
     /// frame without its length, or as much of it as has come.
     fn is_pipelined(&self, frame: &[u8]) -> bool;
 
-    /// Takes a request in. A pipelined one has taken effect (its batches are appended) when this
+    /// Starts a request. A pipelined one has taken effect (its batches are appended) when this
     /// returns, or when a [`Reply::Blocking`] is over; the response may come later.
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply;
 
-    /// A connection moves to another shard: what the service there has to know of it.
+    /// Returns the state that the service of another shard needs when a connection moves there.
     fn pack(&self, _connection: &ConnectionInfo) -> Box<dyn Any + Send> {
         Box::new(())
     }
 
-    /// A connection has come from another shard, with what [`Service::pack`] gave there.
+    /// Takes over a connection from another shard, with the result of [`Service::pack`] there.
     fn unpack(&self, _connection: &ConnectionInfo, _service_state: Box<dyn Any + Send>) {}
 
-    /// A connection that had a [`ConnectionInfo::token`] has ended, and its requests are over.
+    /// Is called when a connection with a [`ConnectionInfo::token`] has ended and its requests are
+    /// over.
     fn ended(self: &Rc<Self>, _token: u64) {}
 
-    /// A connection ends because of what its client has sent: says so where an operator looks.
+    /// Reports to the operator that a connection is closed because of what its client has sent.
     fn rejected(&self, peer: SocketAddr, reason: &str) {
         logger::warn!(target: LOGGER, %peer, reason, "connection closed");
     }
@@ -61,14 +62,14 @@ pub trait Service: 'static {
 pub struct NetworkOptions {
     /// `socket.request.max.bytes`.
     pub frame_bytes_max: ByteCount,
-    /// Bytes of frames that may be held by all connections together.
+    /// The bytes of frames that all connections together may hold.
     pub frames_bytes_max: ByteCount,
-    /// `None` without a memory budget.
+    /// The network's portions of the memory budget, or `None` without a budget.
     pub memory: Option<NetworkMemory>,
-    /// Whether a connection moves to the shard that has nearly all that it asks for.
+    /// Whether a connection moves to the shard that serves nearly all of its requests.
     pub follows: bool,
-    /// Responses of one connection that may be in flight together; beyond that it isn't read. At
-    /// least 1.
+    /// The shard stops reading from a connection with so many responses in flight. It is at least
+    /// 1.
     pub pipeline_max: usize,
     /// `connections.max.idle.ms`.
     pub idle_ms: u64,
@@ -88,22 +89,23 @@ impl Default for NetworkOptions {
 }
 
 /// While the budget is spent, a connection whose frame makes no progress for this long is closed,
-/// so that it can't keep the others waiting. So is one that takes no responses to its backlog.
+/// so that it can't keep the others waiting. So is one that does not read its responses while the
+/// backlog fills the budget.
 const STALLED_FRAME: Duration = Duration::from_secs(10);
 
 /// While responses wait for memory, a client that takes nothing of a large one for this long is
 /// closed.
 const UNREAD_RESPONSE: Duration = Duration::from_secs(1);
 
-/// How long a stop waits for clients to take the responses that are ready.
+/// The time that a stop waits for clients to take the responses that are ready.
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// How often a stop looks whether all connections have ended.
+/// The interval at which a stop checks whether all connections have ended.
 const STOP_LOOK_EVERY: Duration = Duration::from_millis(2);
 
 const LOGIN_FRAMES_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 
-/// How often idle connections are looked for.
+/// The interval between two searches for idle connections.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Server<S> {
@@ -113,7 +115,7 @@ pub(crate) struct Server<S> {
     pub service: Rc<S>,
     pub options: NetworkOptions,
     pub budget: Budget,
-    /// For large frames of clients that have not logged in.
+    /// The budget for large frames of clients that have not logged in.
     pub login_budget: Budget,
     pub read_buffers: LargeBuffers,
     response_memory: Option<Rc<ResponseMemory>>,
@@ -148,8 +150,8 @@ pub fn serve<S: Service>(
 }
 
 impl<S: Service> Serving<S> {
-    /// Takes no further request, answers those that were taken, and closes all connections. What is
-    /// left after `grace` is cut off.
+    /// Takes no further request, answers those that were taken, and closes all connections.
+    /// Responses that have not left after `grace` are dropped.
     pub async fn stop(self, grace: Duration) {
         self.stop_after_storing(grace, Duration::ZERO).await;
     }
@@ -161,7 +163,9 @@ impl<S: Service> Serving<S> {
         let began = Instant::now();
         let mut deadline = began + grace;
         server.stopping.set(true);
-        server.all().iter().for_each(Connection::stop_reading);
+        for connection in server.all() {
+            connection.stop_reading();
+        }
         while !server.connections.borrow().is_empty() && Instant::now() < deadline {
             let is_storing = server.connections.borrow().values().any(|open| open.is_storing());
             let extends = is_storing && began.elapsed() < storing_max;
@@ -171,8 +175,13 @@ impl<S: Service> Serving<S> {
             }
         }
         let left = server.all();
-        left.iter().for_each(|connection| connection.give_up());
-        let mut unanswered = left.iter().filter(|it| it.is_working() && !grace.is_zero());
+        for connection in &left {
+            connection.give_up();
+        }
+        if grace.is_zero() {
+            return;
+        }
+        let mut unanswered = left.iter().filter(|connection| connection.is_working());
         if let Some(first) = unanswered.next() {
             let peer = first.info.peer;
             let others = unanswered.count();
@@ -186,7 +195,7 @@ impl<S: Service> Serving<S> {
 }
 
 impl<S: Service> Server<S> {
-    /// Only what the client has done wrong is worth a line that everyone sees.
+    /// Logs why a connection is closed. Only a fault of the client gets a warning.
     pub(super) fn reject(&self, peer: SocketAddr, error: &FrameError) {
         match error {
             FrameError::Length { .. }
@@ -234,7 +243,9 @@ impl<S: Service> Server<S> {
             Ok(socket) => socket,
             Err(error) => {
                 self.service.rejected(peer, &error.to_string());
-                peer_state.token.into_iter().for_each(|it| self.service.ended(it));
+                if let Some(token) = peer_state.token {
+                    self.service.ended(token);
+                }
                 return self.dispatcher.left(self.shard);
             }
         };
@@ -254,7 +265,8 @@ impl<S: Service> Server<S> {
         }
         self.connections.borrow_mut().insert(id, connection.clone());
         self.size_socket_buffers(&connection);
-        // One that has moved here may still have answers on their way to its client.
+        // A connection that has moved here may still have responses on their way to its client, so
+        // a stop closes it in order.
         if self.is_stopping() {
             connection.stop_reading();
         }
@@ -268,13 +280,16 @@ impl<S: Service> Server<S> {
     /// Divides the share for socket buffers anew, now that there is one more connection.
     fn size_socket_buffers(&self, newest: &Connection) {
         let connections = self.connections.borrow();
-        let wanted =
-            self.options.memory.and_then(|it| SocketBuffers::of(it.sockets, connections.len()));
-        let has_changed = self.socket_buffers.replace(wanted) != wanted;
-        match wanted {
-            Some(size) if has_changed => connections.values().for_each(|it| it.size_buffers(size)),
-            Some(size) => newest.size_buffers(size),
-            None => {}
+        let Some(memory) = self.options.memory else { return };
+        let size = SocketBuffers::of(memory.sockets, connections.len());
+        let previous_size = self.socket_buffers.replace(size);
+        let Some(size) = size else { return };
+        if previous_size == Some(size) {
+            newest.size_buffers(size);
+        } else {
+            for connection in connections.values() {
+                connection.size_buffers(size);
+            }
         }
     }
 
@@ -288,7 +303,7 @@ impl<S: Service> Server<S> {
         self.engine.core().stats.memory_wait_seconds.add(u64::from(0 < waiting));
     }
 
-    /// The connection is over, or another shard's.
+    /// Removes a connection that has ended or has moved to another shard.
     pub fn forget(&self, connection: &Connection) {
         self.connections.borrow_mut().remove(&connection.info.id);
         self.socket_guards.borrow_mut().remove(&connection.info.id);
@@ -300,7 +315,7 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// Closes connections that nothing moves on.
+/// Closes idle and stalled connections, and updates the statistics, once a second.
 async fn sweep<S: Service>(server: Rc<Server<S>>) {
     while !server.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -308,23 +323,24 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
         server.engine.core().stats.connections_refused.add(refused);
         server.count_waiting();
         for connection in server.all() {
-            close_if_still(&server, &connection);
+            close_if_inactive(&server, &connection);
         }
     }
 }
 
-fn close_if_still<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
+fn close_if_inactive<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
     // A connection that is closing ends by itself, unless its client takes no responses.
     if connection.is_closing() && !connection.is_sending() {
         return;
     }
     let peer = connection.info.peer;
-    let still = connection.last_progress().elapsed();
-    let is_idle = Duration::from_millis(server.options.idle_ms) < still && !connection.is_storing();
+    let silence = connection.last_progress().elapsed();
+    let is_idle =
+        Duration::from_millis(server.options.idle_ms) < silence && !connection.is_storing();
     let stalled = is_stalled(server, connection);
     if matches!(connection.info.admission(), Admission::Pending(end) if end < Instant::now()) {
         server.service.rejected(peer, "no login within uringlog.login.timeout.ms");
-    } else if UNREAD_RESPONSE < still && connection.transport.memory.keeps_others_waiting() {
+    } else if UNREAD_RESPONSE < silence && connection.transport.memory.keeps_others_waiting() {
         server.service.rejected(peer, "it does not read a large response, and memory is short");
     } else if is_idle || stalled {
         logger::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
@@ -438,7 +454,7 @@ mod tests {
             let mut response = [0; 4];
             client.read_exact(&mut response).await.expect("answered");
             assert_eq!(response, [1, 2, 3, 4]);
-            while server.all().iter().any(|it| it.is_working()) {
+            while server.all().iter().any(|connection| connection.is_working()) {
                 tokio::task::yield_now().await;
             }
             assert_eq!(server.budget.used(), ByteCount(4), "the answer has left, the bytes stay");

@@ -1,13 +1,14 @@
-//! Whether nearly all that a connection asks for belongs to one shard: then it moves there, and
-//! nothing has to be handed over any more.
+//! Finds out whether nearly all requests of a connection are for one shard. The connection then
+//! moves there, which saves a cross-shard call for each request.
 
-/// Requests for one shard that it takes. A move costs about as much as a few cross-shard calls.
+/// Each request for the same shard scores one, and the connection moves at this score. A move costs
+/// about as much as a few cross-shard calls.
 const SCORE_MAX: u32 = 64;
 
-/// What a request takes off that asks for anything else: more than one in nine keep it where it is.
+/// Any other request loses so much. If more than one in nine do, the connection stays where it is.
 const OTHER_WEIGHT: u32 = 8;
 
-/// Where a connection's requests went lately.
+/// The shard that most of a connection's recent requests were for, and its score.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ShardAffinity {
     shard: usize,
@@ -15,7 +16,7 @@ pub struct ShardAffinity {
 }
 
 impl ShardAffinity {
-    /// With one more request: for this shard alone, or for several.
+    /// Counts a request for one shard alone, or with `None` a request for several.
     pub fn after(self, shard: Option<usize>) -> ShardAffinity {
         match shard {
             Some(shard) if shard == self.shard || self.score == 0 => {
@@ -46,9 +47,9 @@ mod tests {
     #[test]
     fn a_connection_moves_only_to_a_shard_that_has_nearly_everything() {
         assert_eq!(first_move(|_| Some(3)), Some((64, 3)));
-        assert_eq!(first_move(|it| Some(if it % 20 == 0 { 1 } else { 3 })), Some((109, 3)));
-        assert_eq!(first_move(|it| Some(if it % 5 == 0 { 1 } else { 3 })), None);
-        assert_eq!(first_move(|it| Some(it % 2)), None);
+        assert_eq!(first_move(|number| Some(if number % 20 == 0 { 1 } else { 3 })), Some((109, 3)));
+        assert_eq!(first_move(|number| Some(if number % 5 == 0 { 1 } else { 3 })), None);
+        assert_eq!(first_move(|number| Some(number % 2)), None);
         assert_eq!(first_move(|_| None), None);
     }
 }

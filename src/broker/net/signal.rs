@@ -14,7 +14,9 @@ pub(super) struct Signal {
 impl Signal {
     pub fn raise(&self) {
         self.is_raised.set(true);
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 
     pub fn raised(&self) -> impl Future<Output = ()> {
@@ -22,8 +24,11 @@ impl Signal {
             if self.is_raised.take() {
                 return Poll::Ready(());
             }
-            let known = self.waker.take().filter(|it| it.will_wake(context.waker()));
-            self.waker.set(known.or_else(|| Some(context.waker().clone())));
+            let waker = match self.waker.take() {
+                Some(known) if known.will_wake(context.waker()) => known,
+                _ => context.waker().clone(),
+            };
+            self.waker.set(Some(waker));
             Poll::Pending
         })
     }

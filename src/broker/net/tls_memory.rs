@@ -57,7 +57,7 @@ impl TlsMemory {
         self.streams.clone().try_acquire_owned().ok()
     }
 
-    /// How many connections wait for a permit.
+    /// The number of connections that wait for a permit.
     pub fn waiting(&self) -> u64 {
         self.waiting.get()
     }

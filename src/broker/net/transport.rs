@@ -1,4 +1,4 @@
-//! A connection's bytes, as they are or through TLS. The handshake is over by now.
+//! Sends and receives a connection's bytes, in plain text or through TLS after the handshake.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io;
@@ -14,31 +14,32 @@ use crate::net::tls_session::{Decrypted, SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 
-/// What is encrypted at a time, so that a large response neither doubles nor holds the shard.
+/// The bytes that are encrypted at a time. The limit keeps a large response from being in memory
+/// twice, and from blocking the shard.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
-/// How often in a row bytes are taken without waiting before other connections get their turn. The
-/// ring's receives complete once a turn; taking frames by them alone gives a plan one batch,
-/// whatever a client has in flight, and group commit dies (28 us of CPU a batch instead of 12).
+/// A connection makes so many non-blocking receives in a row before others get their turn. The
+/// ring's receives complete only once a turn. With those alone each plan would get one batch,
+/// however many the client has in flight, at 28 us of CPU a batch instead of 12.
 const RECEIVES_NOW_MAX: u32 = 64;
 
-/// One task receives by it, and one sends.
+/// A connection's socket and TLS session, which its receiving and its sending task share.
 pub struct Transport {
     pub socket: Socket,
     pub coalescing: WakeupCoalescing,
     pub(super) memory: ResponseAccount,
     is_encrypted: bool,
-    /// `None` in plain text, and after the connection has moved on.
+    /// The session. It is `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
-    /// `None` without a memory budget.
+    /// The shard's permits for TLS records, or `None` without a memory budget.
     tls_memory: Option<Rc<TlsMemory>>,
-    /// Since when a receive has been waiting while the session has the permit for records.
+    /// The start of the current receive, if the session holds a permit for records.
     receiving_since: Cell<Option<Instant>>,
-    /// How many more receives don't wait.
+    /// The number of non-blocking receives that are left. See [`RECEIVES_NOW_MAX`].
     receives_now: Cell<u32>,
     /// Whether the last receive has emptied the socket, so that another would find nothing.
     is_drained: Cell<bool>,
-    /// The bytes of the last receive; 0 after a wait for many.
+    /// The bytes of the last receive. A coalesced wait resets it to 0.
     received: Cell<usize>,
 }
 
@@ -65,12 +66,12 @@ impl Transport {
         }
     }
 
-    /// If so, nothing may be spliced into the socket.
+    /// Whether the connection has TLS, so that nothing may be spliced into its socket.
     pub fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }
 
-    /// For the next shard, with all that was received and not read.
+    /// Takes the TLS session out for another shard, with the bytes that were received and not read.
     pub fn depart(&self) -> Option<Box<TlsSession>> {
         self.tls.take()
     }
@@ -106,13 +107,14 @@ impl Transport {
         }
     }
 
-    /// Whether it has the permit for TLS records while others wait for one.
+    /// Whether the connection has a permit for TLS records while others wait for one.
     pub fn holds_scarce_record(&self) -> bool {
         self.tls_memory.as_ref().is_some_and(|memory| 0 < memory.waiting())
             && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
     }
 
-    /// For how long the client has sent nothing, if it [holds](Transport::holds_scarce_record) a
+    /// The time for which the client has sent nothing, if it
+    /// [holds](Transport::holds_scarce_record) a
     /// permit and owes bytes.
     pub fn silence_in_scarce_record(&self) -> Option<Duration> {
         let since = self.receiving_since.get()?;
@@ -122,7 +124,7 @@ impl Transport {
     /// Waits until bytes may have come, if the last receive has emptied the socket.
     pub async fn readable(&self) -> io::Result<()> {
         if self.is_drained.take() {
-            // After a wait in vain for many bytes, any byte ends the next one.
+            // If the last coalesced wait has brought nothing, any byte ends this wait.
             if self.coalescing.is_due() && 0 < self.received.take() {
                 self.coalescing.take(&self.socket).await?;
             } else {
@@ -141,7 +143,9 @@ impl Transport {
         self.receives_now.set(left);
         let received = self.socket.receive_now(buffer)?;
         self.is_drained.set(received != Some(0) && buffer.len() < buffer.capacity());
-        self.received.update(|it| received.unwrap_or(it));
+        if let Some(bytes) = received {
+            self.received.set(bytes);
+        }
         Ok(received)
     }
 
@@ -159,19 +163,21 @@ impl Transport {
         Ok(())
     }
 
-    /// Ends the sending half, after TLS's closing word. The peer still gets all that was sent.
+    /// Ends the sending half, after TLS's `close_notify`. The peer still gets all that was sent.
     pub async fn end_sending(&self) {
-        let closing_word = self.tls.borrow_mut().as_mut().and_then(|tls| tls.close_notify().ok());
+        let close_notify = self.tls.borrow_mut().as_mut().and_then(|tls| tls.close_notify().ok());
         // Either fails only if the peer is gone, which the receiving half sees as well.
-        if let Some(records) = closing_word {
+        if let Some(records) = close_notify {
             let _ = self.socket.send(records.into()).await;
         }
         let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write);
     }
 
-    /// Ends the connection, with TLS's closing word if that can leave at once.
+    /// Ends the connection, with TLS's `close_notify` if that can leave at once.
     pub fn shut_down(&self) {
-        if let Some(tls) = self.tls.borrow_mut().as_mut().filter(|it| !it.is_sending) {
+        if let Some(tls) = self.tls.borrow_mut().as_mut()
+            && !tls.is_sending
+        {
             let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
             // A peer that misses it sees the end of the stream all the same.
             let _ = rustix::net::send(&self.socket, &tls.close_notify().unwrap_or_default(), flags);
@@ -180,7 +186,7 @@ impl Transport {
     }
 
     fn tls(&self) -> RefMut<'_, Box<TlsSession>> {
-        RefMut::map(self.tls.borrow_mut(), |it| it.as_mut().expect("it moves only when idle"))
+        RefMut::map(self.tls.borrow_mut(), |tls| tls.as_mut().expect("it moves only when idle"))
     }
 
     async fn permit_records(&self) {
@@ -217,7 +223,7 @@ impl Transport {
         }
     }
 
-    /// Without waiting as long as there is something and it is this connection's turn, by the
+    /// Receives without blocking while the connection has such receives left, and through the
     /// runtime otherwise.
     async fn receive_raw(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         while self.is_drained.get() || 0 < self.receives_now.get() {

@@ -26,7 +26,7 @@ const LENGTH_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub struct WakeupCoalescing {
-    /// How many of the newest requests are small and unanswered.
+    /// The number of the newest requests that are small and have no response yet.
     unanswered: Cell<usize>,
     /// Whether bytes ended the last wait before the responses were out. Where those come within the
     /// turn, coalescing would only cost its system calls.
@@ -36,7 +36,7 @@ pub struct WakeupCoalescing {
 
 impl WakeupCoalescing {
     pub fn request_taken(&self, bytes: usize) {
-        self.unanswered.update(|it| if bytes <= REQUEST_BYTES_MAX { it + 1 } else { 0 });
+        self.unanswered.update(|count| if bytes <= REQUEST_BYTES_MAX { count + 1 } else { 0 });
     }
 
     pub fn response_left(&self, unsent: usize) {
@@ -44,10 +44,10 @@ impl WakeupCoalescing {
         if UNANSWERED_MIN <= self.unanswered.get() {
             self.answered.notify_waiters();
         }
-        self.unanswered.update(|it| it.min(unsent));
+        self.unanswered.update(|count| count.min(unsent));
     }
 
-    /// An ordinary wait for the socket is over.
+    /// Notes that an ordinary wait for the socket is over.
     pub fn woken(&self) {
         self.is_woken_early.set(0 < self.unanswered.get());
     }
@@ -56,7 +56,8 @@ impl WakeupCoalescing {
         self.is_woken_early.get() && UNANSWERED_MIN <= self.unanswered.get()
     }
 
-    /// Right after the socket was found empty.
+    /// Waits for many bytes, a response or the time limit. The socket must just have been found
+    /// empty.
     pub async fn take(&self, socket: &Socket) -> io::Result<()> {
         let answered = tokio::time::timeout(LENGTH_MAX, self.answered.notified());
         socket.await_bytes(WAKING_BYTES, answered).await
@@ -73,7 +74,9 @@ mod tests {
 
     fn after(requests: &[usize]) -> WakeupCoalescing {
         let coalescing = WakeupCoalescing::default();
-        requests.iter().for_each(|it| coalescing.request_taken(*it));
+        for &bytes in requests {
+            coalescing.request_taken(bytes);
+        }
         coalescing.woken();
         coalescing
     }

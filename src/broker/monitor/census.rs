@@ -1,4 +1,5 @@
-//! One shard's copy of what it holds in memory. No file is touched and no partition opened.
+//! A census is one shard's copy of the figures that it holds in memory. Taking it touches no file
+//! and opens no partition.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,78 +27,87 @@ use crate::monitor::unserved::Unserved;
 use crate::shard::{Partition, ShardStats, now, runtime};
 use crate::units::{BrokerId, Offset, PartitionId, Timestamp, TopicId, u64_of};
 
-/// A census lets clients have their turn after so long.
+/// A census yields to the shard's other work after running for this long.
 const SLICE: Duration = Duration::from_micros(500);
 
-/// Bounds on the guess at what a consumer skips, which must be quick and reads no record.
+/// Bounds for [`estimate_skipped_offsets`], which must be quick and reads no record.
 const PRODUCERS_SAMPLED: usize = 64;
 const MARKERS_MAX: usize = 8;
 const ABORTED_MAX: usize = 16;
 
-/// What one shard has.
+/// The figures of one shard.
 pub struct Census {
     pub stats: ShardStats,
     pub image: Arc<Image>,
-    /// With what was set at run time.
+    /// The settings, including those that were changed at run time.
     pub config: Arc<ServerConfig>,
-    /// How much of their limits the shard's coordinators use.
+    /// The part of their limits that the shard's coordinators use.
     pub usages: Vec<Usage>,
-    /// Descriptors of its cache of open files.
+    /// The number of descriptors in the shard's cache of open files.
     pub cached_descriptors: usize,
     pub mismatches: Vec<Mismatches>,
-    pub partitions: Vec<(TopicId, PartitionId, Figures)>,
+    pub partitions: Vec<PartitionCensus>,
     pub groups: Vec<Progress>,
     pub shares: ShareCensus,
-    /// Coordinators whose groups are missing above.
-    pub coordinators_loading: usize,
-    /// Partitions of `__transaction_state` that answer no producer yet.
+    /// The number of group coordinators that are not loaded. `groups` lacks their groups.
+    pub group_coordinators_loading: usize,
+    /// The number of partitions of `__transaction_state` that serve no producer yet.
     pub transaction_coordinators_loading: usize,
     pub transactions: Vec<Unfinished>,
-    /// How often a client lacked a right.
+    /// The number of authorization checks that have failed.
     pub denials: u64,
     pub replication: Counts,
-    /// Those that it would have to coordinate.
+    /// The groups that this shard would have to coordinate, but does not serve.
     pub unserved: Unserved,
 }
 
-/// What a partition does; the worst first.
+/// A partition in a census.
+pub struct PartitionCensus {
+    pub topic_id: TopicId,
+    pub number: PartitionId,
+    pub figures: Figures,
+}
+
+/// The state of a partition. The worst comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum State {
     Offline,
     ReadOnly,
-    /// Its shard doesn't answer.
+    /// The partition's shard doesn't respond.
     Unknown,
-    /// Nobody has needed it since the start, or it waits for its recovery.
+    /// Nobody has needed the partition since the start, or it waits for its recovery.
     Unopened,
     Serving,
 }
 
-/// What is known of a partition.
+/// The facts that are known about a partition.
 pub struct Figures {
     pub state: State,
-    /// Why it doesn't serve.
+    /// The reason for which the partition is offline or read-only.
     pub cause: Option<String>,
-    /// Whether it has corrupt ranges.
+    /// Whether the log has corrupt ranges.
     pub is_damaged: bool,
     pub log_start: Option<Offset>,
     pub high_watermark: Option<Offset>,
-    /// Where readers of committed records stop.
+    /// The offset at which `read_committed` consumers stop.
     pub last_stable: Option<Offset>,
-    /// So many offsets before that may be markers or aborted records.
+    /// The number of offsets just before `last_stable` that may be markers or aborted records.
     pub skipped: u64,
-    /// As the partition alone knows it; a survey's row has the true age.
+    /// The oldest open transaction, with the age that the partition knows. A survey's row has the
+    /// true age.
     pub transaction: Option<Oldest>,
-    /// Where its log ended when it was opened, if it is older than the start.
+    /// The log end offset at the time of opening, if the partition existed before the server
+    /// started.
     pub opened_end: Option<Offset>,
-    /// How many producers it remembers.
+    /// The number of producers that the log remembers.
     pub producers: usize,
-    /// Its size on the disk.
+    /// The partition's size on the disk.
     pub bytes: Option<u64>,
     /// The whole log, with the segments that are only in the bucket.
     pub segments: Option<Segments>,
     pub tiered: Option<Box<Tiered>>,
     pub traffic: Traffic,
-    /// In a cluster.
+    /// The state of replication. It is `None` on a standalone server.
     pub replica: Option<Box<Replica>>,
 }
 
@@ -121,6 +131,7 @@ impl State {
 }
 
 impl Figures {
+    /// The figures of a partition about which nothing is known.
     pub const NONE: Figures = Figures {
         state: State::Unknown,
         cause: None,
@@ -140,42 +151,19 @@ impl Figures {
     };
 }
 
-/// Runs on the shard.
+/// Takes a census. Runs on the shard.
 pub async fn take(broker: &Rc<BrokerShard>) -> Census {
     let image = broker.image();
     let now = now();
-    let mut pace = Pace(Instant::now() + SLICE);
+    let mut slice = TimeSlice { ends_at: Instant::now() + SLICE };
     let stats = broker.engine.stats().with_channel(&broker.peers.channel);
-    let (groups, coordinators_loading) = groups(broker, &mut pace).await;
-    let shares = shares::take(broker, &mut pace).await;
-    let mut partitions = Vec::new();
-    let unreadable = Unreadable::of(&broker.shared);
-    for topic in image.topics() {
-        let tiering = tiering_of(broker, topic);
-        let is_own =
-            |number: &PartitionId| broker.location_of(topic.id, *number).shard == broker.shard;
-        for number in held(&image, topic, broker.shared.node).filter(is_own) {
-            let mut figures = match broker.open_partition(topic.id, number) {
-                Some(partition) => {
-                    // A replica may have fetched what it lacked at its opening.
-                    let is_old =
-                        broker.openings.is_old((topic.id, number)) && !image.is_of_cluster();
-                    let opened_end = is_old.then(|| partition.opened_end());
-                    let tiered = Tiered::of(&partition, tiering, &unreadable, now).map(Box::new);
-                    Figures { opened_end, tiered, ..of_open(&partition, now) }
-                }
-                None => of_closed(broker, topic, number),
-            };
-            let replica = |it| Replica::of(broker, broker.location_of(topic.id, number), it);
-            figures.replica = topic.registration(number).and_then(replica).map(Box::new);
-            partitions.push((topic.id, number, figures));
-            pace.keep().await;
-        }
-    }
+    let (groups, group_coordinators_loading) = groups(broker, &mut slice).await;
+    let shares = shares::take(broker, &mut slice).await;
+    let partitions = partitions(broker, &image, now, &mut slice).await;
     let mut unfinished = Vec::new();
     for number in broker.coordinators.transactions.partitions() {
         unfinished.extend(transactions::unfinished(broker, number, now));
-        pace.keep().await;
+        slice.yield_if_used_up().await;
     }
     Census {
         stats,
@@ -183,11 +171,11 @@ pub async fn take(broker: &Rc<BrokerShard>) -> Census {
         config: broker.config(),
         usages: limits::of_coordinators(broker),
         cached_descriptors: broker.engine.cached_descriptors(),
-        mismatches: mismatches(broker, &mut pace).await,
+        mismatches: mismatches(broker, &mut slice).await,
         partitions,
         groups,
         shares,
-        coordinators_loading,
+        group_coordinators_loading,
         transaction_coordinators_loading: broker.coordinators.transactions.loading(),
         transactions: unfinished,
         denials: broker.denials.borrow().total,
@@ -196,39 +184,89 @@ pub async fn take(broker: &Rc<BrokerShard>) -> Census {
     }
 }
 
+/// Collects the figures of this shard's partitions, open or not.
+async fn partitions(
+    broker: &BrokerShard,
+    image: &Image,
+    now: Timestamp,
+    slice: &mut TimeSlice,
+) -> Vec<PartitionCensus> {
+    let mut partitions = Vec::new();
+    let unreadable = Unreadable::of(&broker.shared);
+    for topic in image.topics() {
+        let tiering = tiering_of(broker, topic);
+        for number in held_partitions(image, topic, broker.shared.node) {
+            let location = broker.location_of(topic.id, number);
+            if location.shard != broker.shard {
+                continue;
+            }
+            let mut figures = match broker.open_partition(topic.id, number) {
+                Some(partition) => {
+                    // In a cluster the end at the opening proves nothing: a replica may since have
+                    // fetched the records that it lacked.
+                    let has_opened_end =
+                        broker.openings.is_old((topic.id, number)) && !image.is_of_cluster();
+                    let opened_end = has_opened_end.then(|| partition.opened_end());
+                    let tiered = Tiered::of(&partition, tiering, &unreadable, now).map(Box::new);
+                    Figures { opened_end, tiered, ..figures_of_open(&partition, now) }
+                }
+                None => figures_of_closed(broker, topic, number),
+            };
+            if let Some(registration) = topic.registration(number) {
+                figures.replica = Replica::of(broker, location, registration).map(Box::new);
+            }
+            partitions.push(PartitionCensus { topic_id: topic.id, number, figures });
+            slice.yield_if_used_up().await;
+        }
+    }
+    partitions
+}
+
 /// The partitions of a topic that this broker has.
-pub fn held(image: &Image, topic: &Topic, node: BrokerId) -> impl Iterator<Item = PartitionId> {
+pub fn held_partitions(
+    image: &Image,
+    topic: &Topic,
+    node: BrokerId,
+) -> impl Iterator<Item = PartitionId> {
     topic.partitions().filter(move |number| image.role(topic, *number, node) != Role::None)
 }
 
-async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize) {
-    let store = &broker.coordinators.groups;
+/// Returns the shard's consumer groups, and the number of coordinators that are not loaded.
+async fn groups(broker: &BrokerShard, slice: &mut TimeSlice) -> (Vec<Progress>, usize) {
+    let coordinators = &broker.coordinators.groups;
     let mut groups = Vec::new();
     let mut loading = 0;
-    for id in store.partitions() {
-        loading += usize::from(store.look(id, |_| ()).is_none());
-        let mut last = None::<Arc<str>>;
-        while let Some(next) = store.look(id, |it| it.progress_after(last.as_deref())).flatten() {
-            last = Some(next.group.clone());
-            groups.push(next);
-            pace.keep().await;
+    for number in coordinators.partitions() {
+        let is_loaded = coordinators.look(number, |_| ()).is_some();
+        if !is_loaded {
+            loading += 1;
+        }
+        // The groups are copied one at a time, since the coordinator can't be borrowed during a
+        // yield.
+        let mut last_name: Option<Arc<str>> = None;
+        while let Some(Some(progress)) = coordinators
+            .look(number, |coordinator| coordinator.progress_after(last_name.as_deref()))
+        {
+            last_name = Some(progress.group.clone());
+            groups.push(progress);
+            slice.yield_if_used_up().await;
         }
     }
     (groups, loading)
 }
 
 fn unserved(broker: &BrokerShard) -> Unserved {
-    let store = &broker.coordinators.groups;
-    let mut all = Unserved::default();
-    for id in store.partitions() {
-        store.look(id, |coordinator| {
-            all.streams.extend(coordinator.unserved_groups().map(str::to_owned));
+    let coordinators = &broker.coordinators.groups;
+    let mut unserved = Unserved::default();
+    for number in coordinators.partitions() {
+        coordinators.look(number, |coordinator| {
+            unserved.streams.extend(coordinator.unserved_groups().map(str::to_owned));
         });
     }
-    all
+    unserved
 }
 
-fn of_open(partition: &Partition, now: Timestamp) -> Figures {
+fn figures_of_open(partition: &Partition, now: Timestamp) -> Figures {
     let log = partition.cell().log();
     let (state, cause) = match log.state() {
         LogState::Serving => (State::Serving, None),
@@ -237,15 +275,17 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
     };
     let log_start = log.cursors().log_start;
     let high_watermark = log.cursors().high_watermark;
-    // Without a timestamp the time of the file counts, which is an estimate for an unread one.
-    let estimate = |it: SegmentInfo| match it.largest_timestamp == SegmentInfo::UNREAD {
-        true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
-        false => it,
-    };
     let mut segments = log.remote_segments();
     let remote_count = segments.len();
-    segments.extend(log.segments().map(estimate));
-    let bytes = segments[remote_count..].iter().map(|it| it.size.0).sum();
+    for mut segment in log.segments() {
+        // If the largest timestamp has not been read yet, the file's modification time serves as
+        // an estimate. Retention uses that time for a segment without a timestamp.
+        if segment.largest_timestamp == SegmentInfo::UNREAD {
+            segment.largest_timestamp = Timestamp::NONE;
+        }
+        segments.push(segment);
+    }
+    let bytes = segments[remote_count..].iter().map(|segment| segment.size.0).sum();
     let view = RetentionView { segments: &segments, high_watermark, log_start };
     let segments = Segments::of(view, remote_count, log.config(), now);
     Figures {
@@ -255,8 +295,8 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         log_start: Some(log_start),
         high_watermark: Some(high_watermark),
         last_stable: Some(log.last_stable()),
-        skipped: skipped(partition),
-        transaction: log.producers().oldest_open().map(|it| Oldest::of(it, now)),
+        skipped: estimate_skipped_offsets(partition),
+        transaction: log.producers().oldest_open().map(|open| Oldest::of(open, now)),
         opened_end: None,
         producers: log.producers().len(),
         bytes: Some(bytes),
@@ -267,63 +307,81 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
     }
 }
 
-/// Each transactional producer may have left a marker just before the last stable offset, and
-/// aborted transactions may end among those.
-fn skipped(partition: &Partition) -> u64 {
+/// Estimates how many offsets just before the last stable offset an application never sees. Each
+/// transactional producer may have left a marker there, and aborted transactions may end among
+/// those markers.
+fn estimate_skipped_offsets(partition: &Partition) -> u64 {
     let log = partition.cell().log();
     let markers = u64_of(log.producers().with_markers(PRODUCERS_SAMPLED).min(MARKERS_MAX));
-    let stable = log.last_stable();
-    let mut first = stable;
+    let last_stable = log.last_stable();
+
+    // Walk back over aborted transactions that have only markers between them.
+    let mut first_skipped = last_stable;
     for _ in 0..ABORTED_MAX {
-        let ending = log.aborted(Offset(first.0.saturating_sub(markers + 1)), first);
-        let ending = ending.take(ABORTED_MAX).filter(|it| it.last_offset < stable);
-        let Some(earlier) = ending.map(|it| it.first_offset).min() else { break };
-        first = earlier;
+        let search_from = Offset(first_skipped.0.saturating_sub(markers + 1));
+        let earliest_aborted = log
+            .aborted(search_from, first_skipped)
+            .take(ABORTED_MAX)
+            .filter(|aborted| aborted.last_offset < last_stable)
+            .map(|aborted| aborted.first_offset)
+            .min();
+        let Some(earliest_aborted) = earliest_aborted else { break };
+        first_skipped = earliest_aborted;
     }
-    stable.0 - first.0 + markers
+    last_stable.0 - first_skipped.0 + markers
 }
 
-/// By the engine's list, which has the metadata log too.
-async fn mismatches(broker: &BrokerShard, pace: &mut Pace) -> Vec<Mismatches> {
-    let mut found = Vec::new();
+/// Goes through the engine's partitions, because those include the metadata log.
+async fn mismatches(broker: &BrokerShard, slice: &mut TimeSlice) -> Vec<Mismatches> {
+    let mut mismatches = Vec::new();
     for partition in broker.engine.partitions() {
-        found.extend(Mismatches::of(&partition));
-        pace.keep().await;
+        mismatches.extend(Mismatches::of(&partition));
+        slice.yield_if_used_up().await;
     }
-    found
+    mismatches
 }
 
-fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {
+fn figures_of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {
     let image = broker.image();
-    let node = broker.shared.node;
-    if image.topic_by_id(topic.id).is_none_or(|it| image.role(it, number, node) == Role::None) {
-        // Deleted or moved away during this census.
+    let is_still_held = image
+        .topic_by_id(topic.id)
+        .is_some_and(|current| image.role(current, number, broker.shared.node) != Role::None);
+    if !is_still_held {
+        // The partition was deleted or moved away during this census.
         return Figures::NONE;
     }
+
     let key = (topic.name.clone(), number);
     let startup_state = broker.shared.log_dir_of(&topic.name, number).startup_state();
-    if broker.is_pending(topic.id, number) {
-        // A clean stop leaves the recovery point at the end.
-        let high_watermark =
-            startup_state.checkpoints.recovery_point(&key).filter(|_| startup_state.was_clean);
-        let log_start =
-            startup_state.checkpoints.log_start(&key).or(high_watermark.filter(|it| it.0 == 0));
-        return Figures { state: State::Unopened, log_start, high_watermark, ..Figures::NONE };
+    if !broker.is_pending(topic.id, number) {
+        return Figures { state: State::Offline, cause: broker.unopened(&key), ..Figures::NONE };
     }
-    let cause = broker.unopened(&key);
-    Figures { state: State::Offline, cause, ..Figures::NONE }
+
+    // A clean stop leaves the recovery point at the log's end.
+    let checkpoints = &startup_state.checkpoints;
+    let high_watermark =
+        if startup_state.was_clean { checkpoints.recovery_point(&key) } else { None };
+    let mut log_start = checkpoints.log_start(&key);
+    if log_start.is_none() && high_watermark == Some(Offset(0)) {
+        log_start = Some(Offset(0));
+    }
+    Figures { state: State::Unopened, log_start, high_watermark, ..Figures::NONE }
 }
 
-/// When the slice ends.
-pub struct Pace(Instant);
+/// The time for which a census may run before it yields to the shard's other work.
+pub struct TimeSlice {
+    ends_at: Instant,
+}
 
-impl Pace {
-    pub async fn keep(&mut self) {
-        let paused = Instant::now();
-        if self.0 <= paused {
+impl TimeSlice {
+    /// If the slice is over, yields and then begins the next slice.
+    pub async fn yield_if_used_up(&mut self) {
+        let paused_at = Instant::now();
+        if self.ends_at <= paused_at {
             runtime::yield_to_reactor().await;
-            // Slices grow with the turns between them: a busy shard must not pass for a hung one.
-            self.0 = Instant::now() + SLICE.max(paused.elapsed() / 4);
+            // A longer pause earns a longer slice, so that a busy shard is not taken for a hung
+            // one.
+            self.ends_at = Instant::now() + SLICE.max(paused_at.elapsed() / 4);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The connections of the HTTP port. They share the process's descriptors and memory with the
-//! broker, so both are bounded.
+//! broker, so their number and their buffers are bounded.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -22,35 +22,49 @@ use crate::tasks;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::connections";
 
-/// Beyond it the oldest is closed. Refusing the newest would let idle ones fail a health check.
+/// At this limit the oldest connection is closed. If the newest were refused instead, idle
+/// connections could make a health check fail.
 const HTTP_CONNECTIONS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(100);
-const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves whoever comes, for ever. Each request has its peer's address as an extension.
+/// Accepts and serves connections for ever. Each request has its peer's address as an extension.
 pub async fn accept(listener: TcpListener, tls: Option<Arc<ServerTls>>, router: Router) {
-    let mut open = VecDeque::<JoinHandle<()>>::new();
+    let mut connections = VecDeque::<JoinHandle<()>>::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
-            // Out of descriptors, most likely.
-            tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
+            // Most likely the process is out of descriptors.
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        open.retain(|task| !task.is_finished());
-        if open.len() == HTTP_CONNECTIONS_MAX {
-            open.pop_front().expect("it is full").abort();
+        connections.retain(|task| !task.is_finished());
+        if connections.len() == HTTP_CONNECTIONS_MAX {
+            connections.pop_front().expect("it is full").abort();
         }
-        open.push_back(tasks::spawn(greet(stream, peer, tls.clone(), router.clone())));
+        connections.push_back(tasks::spawn(serve_connection(
+            stream,
+            peer,
+            tls.clone(),
+            router.clone(),
+        )));
         tokio::task::yield_now().await;
     }
 }
 
-async fn greet(stream: TcpStream, peer: SocketAddr, tls: Option<Arc<ServerTls>>, router: Router) {
-    let Some(tls) = tls else { return converse(Box::new(stream), peer, router).await };
+/// Performs the TLS handshake if the port has TLS, and then serves the connection's requests.
+async fn serve_connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: Option<Arc<ServerTls>>,
+    router: Router,
+) {
+    let Some(tls) = tls else { return serve_requests(Box::new(stream), peer, router).await };
     match tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await {
-        Ok(Ok(Some(stream))) => converse(Box::new(stream), peer, router).await,
-        Ok(Err(why)) => logger::info!(target: LOGGER, %peer, "the HTTP port wants https: {why}"),
+        Ok(Ok(Some(stream))) => serve_requests(Box::new(stream), peer, router).await,
+        Ok(Err(error)) => {
+            logger::info!(target: LOGGER, %peer, "the HTTP port wants https: {error}")
+        }
         Ok(Ok(None)) | Err(_) => {}
     }
 }
@@ -60,7 +74,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-async fn converse(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
+async fn serve_requests(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request| {
         request.extensions_mut().insert(peer);
@@ -68,7 +82,7 @@ async fn converse(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
-    // `printf ... | nc` closes its half before the response is there.
+    // `printf ... | nc` closes its sending half before the response arrives.
     http.half_close(true);
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
         logger::debug!(target: LOGGER, %peer, %error, "a connection to the HTTP port ended");

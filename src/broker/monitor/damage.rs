@@ -1,10 +1,11 @@
-//! What damage has done, for `/status` and the metrics: records that are lost or not served.
+//! Reports damage in `/status` and the metrics: records that are lost, or are not served.
 
 use crate::monitor::exposition::Exposition;
+use crate::monitor::listing::and_more;
 use crate::monitor::survey::{Row, Survey, Topics};
 use crate::units::Timestamp;
 
-/// A loss is a problem for a day, as in the supplied alert.
+/// A loss counts as a problem for a day, as in the supplied alert.
 const RECENT_SECONDS: u64 = 24 * 60 * 60;
 
 /// A sentence for each kind of problem.
@@ -25,10 +26,7 @@ fn not_served(topics: &Topics<'_>) -> Option<String> {
     // A damaged replica heals from its leader.
     let mut damaged = damaged(topics).filter(|row| row.figures.replica.is_none());
     let Row { topic, number, .. } = damaged.next()?;
-    let others = match damaged.count() {
-        0 => String::new(),
-        count => format!(" and {count} more"),
-    };
+    let others = and_more(damaged.count());
     Some(format!(
         "Damaged: {}-{number}{others}. Clients skip the offsets in its lost.jsonl, and it is not \
          compacted. Stop the server and run `uringlog repair`, or restore the segment if a backup \
@@ -38,15 +36,22 @@ fn not_served(topics: &Topics<'_>) -> Option<String> {
 }
 
 fn recent_loss(survey: &Survey, now: Timestamp) -> Option<String> {
-    let gauges = survey.censuses().flat_map(|(.., it)| it.stats.gauges());
-    let newest = gauges.filter(|it| it.0 == "last_loss_timestamp_seconds").map(|it| it.2).max()?;
-    let age = u64::try_from(now.0 / 1_000).ok()?.saturating_sub(newest);
-    (0 < newest && age < RECENT_SECONDS).then(|| {
-        format!(
-            "Records were found lost or unreadable {} min ago. The log names the partition, and \
-             its lost.jsonl the offsets. Check the disk, unless the partition was restored, \
-             repaired or cut short.",
-            age / 60
-        )
-    })
+    let last_loss_seconds = survey
+        .censuses()
+        .flat_map(|census| census.stats.gauges())
+        .filter(|(name, ..)| *name == "last_loss_timestamp_seconds")
+        .map(|(.., value)| value)
+        .max()?;
+    let now_seconds = u64::try_from(now.0 / 1_000).ok()?;
+    let age_seconds = now_seconds.saturating_sub(last_loss_seconds);
+    // The gauge is 0 if nothing was lost.
+    if last_loss_seconds == 0 || RECENT_SECONDS <= age_seconds {
+        return None;
+    }
+    Some(format!(
+        "Records were found lost or unreadable {} min ago. The log names the partition, and its \
+         lost.jsonl the offsets. Check the disk, unless the partition was restored, repaired or \
+         cut short.",
+        age_seconds / 60
+    ))
 }

@@ -10,7 +10,7 @@ const SHOWN_MS: i64 = 3_600_000;
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 static LAST_DROP_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Counts one more line of this process.
+/// Counts one more log line that this process has dropped.
 pub fn count() {
     DROPPED.fetch_add(1, Ordering::Relaxed);
     LAST_DROP_MS.store(now().0, Ordering::Relaxed);

@@ -1,10 +1,13 @@
-//! The status page's warnings about earlier settings that this server was not given.
+//! The status page's warnings about settings that an earlier start had, and this start lacks.
 
 use crate::broker::state::Shared;
 
-/// Names the security that is missing, and the values that stand in for defaults.
+/// Names the security settings that are missing, and the retention values that replace defaults.
 pub fn warnings(shared: &Shared) -> Vec<String> {
-    let mut warnings = Vec::from_iter(shared.security_warning.get().cloned());
+    let mut warnings = Vec::new();
+    if let Some(warning) = shared.security_warning.get() {
+        warnings.push(warning.clone());
+    }
     let kept = kept_retention(shared);
     if !kept.is_empty() {
         warnings.push(format!(
@@ -16,14 +19,15 @@ pub fn warnings(shared: &Shared) -> Vec<String> {
     warnings
 }
 
+/// The retention values of earlier settings that still apply in place of the defaults.
 fn kept_retention(shared: &Shared) -> Vec<String> {
-    let (all, own) = shared.listeners.settings().of_brokers(shared.node);
+    let (for_all_brokers, for_this_broker) = shared.listeners.settings().of_brokers(shared.node);
     let config = match &shared.cluster {
         Some(cluster) => {
             let inherited = cluster.inherited.borrow().clone();
-            shared.config.inheriting(&inherited).changed(&all, &own)
+            shared.config.inheriting(&inherited).changed(&for_all_brokers, &for_this_broker)
         }
-        None => shared.config.changed(&all, &own),
+        None => shared.config.changed(&for_all_brokers, &for_this_broker),
     };
     config.kept_retention()
 }

@@ -1,13 +1,14 @@
-//! Prometheus' text format, and OpenMetrics, which differs from it in how a counter is declared.
+//! Writes metrics in Prometheus' text format or in OpenMetrics. The two differ in how a counter is
+//! declared.
 //!
-//! The crate `prometheus-client` writes only the second, which `promtool check metrics` faults.
+//! The crate `prometheus-client` writes only OpenMetrics, which `promtool check metrics` rejects.
 
 use std::fmt::{Display, Write};
 
 use hdrhistogram::Histogram;
 
-/// Upper bounds of the buckets in microseconds, and as labels. Prometheus 2 tells series apart by
-/// the spelling, so `1.0` must not become `1`.
+/// The upper bound of each histogram bucket: in microseconds, and as a label in seconds. Prometheus
+/// 2 tells series apart by the spelling of the label, so `1.0` must not become `1`.
 #[rustfmt::skip]
 const BUCKETS: [(u64, &str); 21] = [
     (5, "0.000005"), (10, "0.00001"), (20, "0.00002"), (50, "0.00005"), (100, "0.0001"),
@@ -17,29 +18,31 @@ const BUCKETS: [(u64, &str); 21] = [
     (10_000_000, "10.0"), (u64::MAX, "+Inf"),
 ];
 
-/// Which of the two.
+/// The format of a scrape.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     Text,
     OpenMetrics,
 }
 
-/// A scrape that is being written.
+/// The response to a scrape, while it is being written.
 pub struct Exposition {
     format: Format,
     text: String,
 }
 
-/// The labels of a series, as they are written.
+/// The labels of a series in their written form: `name="value"`, separated by commas.
 #[derive(Clone, Default)]
 pub struct Labels(String);
 
 impl Format {
     /// By a request's `Accept`.
+    /// Chooses the format by a request's `Accept` header.
     pub fn accepted(accept: &str) -> Format {
-        match accept.contains("application/openmetrics-text") {
-            true => Format::OpenMetrics,
-            false => Format::Text,
+        if accept.contains("application/openmetrics-text") {
+            Format::OpenMetrics
+        } else {
+            Format::Text
         }
     }
 
@@ -56,6 +59,7 @@ impl Labels {
         Labels::default().and(name, value)
     }
 
+    /// Returns these labels with one more.
     pub fn and(&self, name: &str, value: impl Display) -> Labels {
         self.and_text(name, value.to_string())
     }
@@ -74,18 +78,19 @@ impl Exposition {
         Exposition { format, text: String::new() }
     }
 
-    /// Writes a counter if the name ends in `_total`, else a gauge. Omits series without a value.
+    /// Writes a metric with one sample for each of `series`: a counter if the name ends in
+    /// `_total`, and a gauge otherwise. A series for which `value_of` returns `None` is omitted.
     pub fn family<T, V: Display>(
         &mut self,
         name: &str,
         help: &str,
         series: &[(Labels, T)],
-        value: impl Fn(&T) -> Option<V>,
+        value_of: impl Fn(&T) -> Option<V>,
     ) {
         self.declare_family(name, help);
-        for (labels, of) in series {
-            if let Some(value) = value(of) {
-                self.sample(name, &labels.0, &value);
+        for (Labels(labels), subject) in series {
+            if let Some(value) = value_of(subject) {
+                self.sample(name, labels, &value);
             }
         }
     }
@@ -95,7 +100,7 @@ impl Exposition {
         self.family(name, help, &[(Labels::default(), ())], |()| value.as_ref());
     }
 
-    /// Latencies that were kept in microseconds, in seconds.
+    /// Writes histograms of latencies. They are recorded in microseconds, and written in seconds.
     pub fn histograms<'a>(
         &mut self,
         name: &str,
@@ -106,24 +111,27 @@ impl Exposition {
         for (Labels(labels), histogram) in series {
             let mut counts = [0; BUCKETS.len()];
             let mut sum_us = 0;
-            let mut below = 0;
             for value in histogram.iter_recorded() {
-                let us = value.value_iterated_to();
+                let latency_us = value.value_iterated_to();
                 let count = value.count_at_value();
-                counts[BUCKETS.partition_point(|(bound, _)| *bound < us)] += count;
-                sum_us += us * count;
+                let bucket = BUCKETS.partition_point(|(bound_us, _)| *bound_us < latency_us);
+                counts[bucket] += count;
+                sum_us += latency_us * count;
             }
             let sum = std::time::Duration::from_micros(sum_us).as_secs_f64();
             self.sample(&format!("{name}_sum"), labels, &sum);
             self.sample(&format!("{name}_count"), labels, &histogram.len());
+            let mut cumulative_count = 0;
             for ((_, bound), count) in BUCKETS.iter().zip(counts) {
-                below += count;
-                self.sample(&format!("{name}_bucket"), &format!("le=\"{bound}\",{labels}"), &below);
+                cumulative_count += count;
+                let bucket_labels = format!("le=\"{bound}\",{labels}");
+                self.sample(&format!("{name}_bucket"), &bucket_labels, &cumulative_count);
             }
         }
     }
 
-    /// The last line is OpenMetrics' end, and a comment in the other format.
+    /// Returns the text. Its last line marks the end in OpenMetrics, and is a comment in the text
+    /// format.
     pub fn finish(self) -> String {
         self.text + "# EOF\n"
     }

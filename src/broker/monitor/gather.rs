@@ -1,7 +1,7 @@
-//! Asking all shards at once, without depending on any of them.
+//! Takes surveys: asks all shards for their figures at once, without depending on any of them.
 //!
-//! A shard that hangs costs one survey its patience. It is not asked again until it has answered,
-//! so later surveys are quick and its mailbox doesn't fill.
+//! A shard that hangs delays one survey until the timeout. The shard is not asked again until it
+//! has responded, so later surveys are quick and its mailbox doesn't fill.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,13 +14,13 @@ use tokio::sync::{Mutex, oneshot};
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::logger;
-use crate::monitor::beyond_end::{self, Loaded, Tracker};
+use crate::monitor::beyond_end::{self, LoadedOffsets, Tracker};
 use crate::monitor::census::{self, Census};
 use crate::monitor::histories::Histories;
 use crate::monitor::host::Host;
-use crate::monitor::limits::{Usages, Warned};
+use crate::monitor::limits::{LimitWarnings, Usages};
 use crate::monitor::memory::Shortages;
-use crate::monitor::remote::{self, Question, Remote};
+use crate::monitor::remote::{self, Remote, RemoteRequest};
 use crate::monitor::rest::RestTraffic;
 use crate::monitor::shares;
 use crate::monitor::survey::{Shard, Survey};
@@ -31,71 +31,81 @@ use crate::units::{PartitionId, Timestamp, TopicId};
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::gather";
 
-/// Well within the 10 s that Prometheus waits.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// A part of that, for partitions that have to be opened first.
+/// This is well within the 10 s that Prometheus waits for a scrape.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The part of [`RESPONSE_TIMEOUT`] that a shard may spend on opening partitions before its census.
 const OPENING_WAIT: Duration = Duration::from_millis(500);
 
-/// Asks the shards how they are; cheap to clone, usable from any thread.
+/// Asks the shards for their figures. It is cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct Monitor {
     pub(super) shared: Arc<Shared>,
     pub(crate) rest: Arc<RestTraffic>,
     shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
-    asking: Arc<Mutex<Asking>>,
-    loaded: mpsc::Sender<Loaded>,
-    /// In a cluster.
-    questions: Option<tokio::sync::mpsc::Sender<Question>>,
-    /// Apart from `asking`, which is held while a shard is waited for. No shard takes this lock.
+    /// Locked for the whole of a survey.
+    state: Arc<Mutex<SurveyState>>,
+    /// The shards send the offsets that their coordinators have loaded to the [`Tracker`].
+    loaded_offsets: mpsc::Sender<LoadedOffsets>,
+    /// The queue of the thread that asks other brokers. It is `None` on a standalone server.
+    remote_requests: Option<tokio::sync::mpsc::Sender<RemoteRequest>>,
+    /// The histories have a lock of their own, because `state` stays locked while a survey waits
+    /// for a shard. No shard takes this lock.
     histories: Arc<std::sync::Mutex<Histories>>,
 }
 
-struct Asking {
+/// The state that one survey leaves for the next.
+struct SurveyState {
     shards: Vec<Respondent<Arc<Census>>>,
     host: Respondent<Host>,
     /// The kinds of unserved groups that the log has named.
-    unserved: BTreeSet<&'static str>,
+    reported_unserved_kinds: BTreeSet<&'static str>,
     /// Whether the log has said that the settings keep tiered partitions from the bucket.
     is_tiering_reported: bool,
-    newest: Option<Arc<Survey>>,
-    warned: Warned,
+    newest_survey: Option<Arc<Survey>>,
+    limit_warnings: LimitWarnings,
     shortages: Shortages,
-    tracker: Tracker,
+    beyond_end: Tracker,
 }
 
-/// Somebody who is asked one question at a time.
+/// A shard, or the host, which is sent one request at a time.
 struct Respondent<T> {
-    /// The response to come, and until when it is waited for.
-    owed: Option<(oneshot::Receiver<T>, Instant)>,
-    last: Option<T>,
+    pending: Option<PendingResponse<T>>,
+    last_response: Option<T>,
+}
+
+struct PendingResponse<T> {
+    receiver: oneshot::Receiver<T>,
+    /// No survey waits for the response after this time.
+    deadline: Instant,
 }
 
 impl Monitor {
     pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Monitor {
-        let sources = shards.iter().map(|_| Respondent::new()).collect();
-        let (loaded, arrivals) = mpsc::channel();
-        let warned = Warned::default();
-        let tracker = Tracker::new(arrivals);
-        let host = Respondent::new();
-        let unserved = BTreeSet::new();
-        let shortages = Shortages::default();
-        let asking = Asking {
-            shards: sources,
-            host,
-            unserved,
+        let (loaded_offsets, loaded_offsets_receiver) = mpsc::channel();
+        let state = SurveyState {
+            shards: shards.iter().map(|_| Respondent::new()).collect(),
+            host: Respondent::new(),
+            reported_unserved_kinds: BTreeSet::new(),
             is_tiering_reported: false,
-            newest: None,
-            warned,
-            shortages,
-            tracker,
+            newest_survey: None,
+            limit_warnings: LimitWarnings::default(),
+            shortages: Shortages::default(),
+            beyond_end: Tracker::new(loaded_offsets_receiver),
         };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
-        let asking = Arc::new(Mutex::new(asking));
-        let (rest, histories) = Default::default();
-        let questions = remote::start(&shared);
-        Monitor { shared, rest, shards, started, asking, loaded, questions, histories }
+        let remote_requests = remote::start(&shared);
+        Monitor {
+            shared,
+            rest: Arc::default(),
+            shards,
+            started,
+            state: Arc::new(Mutex::new(state)),
+            loaded_offsets,
+            remote_requests,
+            histories: Arc::default(),
+        }
     }
 
     pub(super) fn histories(&self) -> MutexGuard<'_, Histories> {
@@ -103,171 +113,204 @@ impl Monitor {
     }
 
     /// Counters and histograms of every shard; `None` when one has stopped.
+    /// Returns the counters and histograms of every shard, or `None` if a shard has stopped.
     pub async fn stats(&self) -> Option<Vec<ShardStats>> {
-        let mut all = Vec::with_capacity(self.shards.len());
+        let mut stats = Vec::with_capacity(self.shards.len());
         for shard in &self.shards {
-            let (response, answered) = oneshot::channel();
+            let (response, receiver) = oneshot::channel();
             shard.send(ShardCommand::Stats { response }).await.ok()?;
-            all.push(answered.await.ok()?);
+            stats.push(receiver.await.ok()?);
         }
-        Some(all)
+        Some(stats)
     }
 
     /// Puts a question that every shard can answer to the one that has shown life last, so that a
-    /// shard that hangs is passed over; `None` when it has stopped.
+    /// shard that hangs is passed over; `None` when it has stopped. Runs a query that gives the
+    /// same result on every shard. It goes to the shard that was active most recently, so a shard
+    /// that hangs is passed over. Returns `None` if that shard has stopped.
     pub(crate) async fn ask_any<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&BrokerShard) -> T + Send + 'static,
+        query: impl FnOnce(&BrokerShard) -> T + Send + 'static,
     ) -> Option<T> {
         let watchdogs = &self.shared.watchdogs;
-        let shard = (0..self.shards.len()).min_by_key(|it| watchdogs[*it].silence())?;
-        let (response, answered) = oneshot::channel();
-        let look = move |broker: &Rc<BrokerShard>| drop(response.send(question(broker.as_ref())));
-        self.shards[shard].send(ShardCommand::Look(Box::new(look))).await.ok()?;
-        answered.await.ok()
+        let shard = (0..self.shards.len()).min_by_key(|&shard| watchdogs[shard].silence())?;
+        let (response, receiver) = oneshot::channel();
+        let respond = move |broker: &Rc<BrokerShard>| {
+            let _ = response.send(query(broker.as_ref()));
+        };
+        self.shards[shard].send(ShardCommand::Look(Box::new(respond))).await.ok()?;
+        receiver.await.ok()
     }
 
     /// A survey that is no older than this call. Callers that queue up share one.
+    /// Returns a survey that is no older than this call. Callers that queue up share one survey.
     pub(super) async fn survey(&self) -> Arc<Survey> {
-        let wanted = Instant::now();
-        let asking = &mut *self.asking.lock().await;
-        if let Some(newest) = asking.newest.as_ref().filter(|it| wanted < it.asked) {
+        let called_at = Instant::now();
+        let state = &mut *self.state.lock().await;
+        if let Some(newest) = &state.newest_survey
+            && called_at < newest.asked_at
+        {
             return newest.clone();
         }
-        let mut survey = self.gather(asking, &[]).await;
-        let suspects = asking.tracker.suspects(&survey);
+
+        // Offsets that seem to be beyond their log's end have to be confirmed by a second survey.
+        let mut survey = self.gather(state, &[]).await;
+        let suspects = state.beyond_end.suspects(&survey);
         if !suspects.is_empty() {
-            survey = self.gather(asking, &suspects.unopened).await;
+            survey = self.gather(state, &suspects.unopened).await;
         }
+
         let topics = survey.topics();
         let usages = Usages::of(&survey, &topics);
-        asking.warned.follow(&usages);
+        state.limit_warnings.update(&usages);
         let rest_refusals = self.rest.memory_refusals.load(Ordering::Relaxed);
-        let shortages = asking.shortages.follow(&survey, rest_refusals);
-        asking.warn_of_unserved(&survey);
-        asking.warn_of_tiering(TieredStorage::of(&survey, &topics).misconfiguration());
-        let read = survey.read_topics(&topics);
-        self.histories().follow(&survey, &read);
-        let beyond_end = asking.tracker.follow(&survey, &read, &suspects);
-        asking.newest.insert(Arc::new(Survey { usages, beyond_end, shortages, ..survey })).clone()
+        let shortages = state.shortages.update(&survey, rest_refusals);
+        state.warn_of_unserved(&survey);
+        state.warn_of_tiering(TieredStorage::of(&survey, &topics).misconfiguration());
+
+        let consumed_topics = survey.consumed_topics(&topics);
+        self.histories().update(&survey, &consumed_topics);
+        let beyond_end = state.beyond_end.update(&survey, &consumed_topics, &suspects);
+
+        let survey = Arc::new(Survey { usages, beyond_end, shortages, ..survey });
+        state.newest_survey = Some(survey.clone());
+        survey
     }
 
     /// What the shards say once they have opened these partitions, and what the host says.
-    async fn gather(&self, asking: &mut Asking, to_open: &[(TopicId, PartitionId)]) -> Survey {
-        // Late responses, and those to a caller who has left.
-        asking.responses().await;
-        let asked = Instant::now();
-        for (source, shard) in asking.shards.iter_mut().zip(&self.shards) {
-            source.ask(|response| {
-                shard.offer(order(response, to_open.to_vec(), self.loaded.clone()))
+    /// Asks the shards, the host and the other brokers. The shards first open the partitions in
+    /// `to_open`. The caller fills in `usages`, `beyond_end` and `shortages`.
+    async fn gather(&self, state: &mut SurveyState, to_open: &[(TopicId, PartitionId)]) -> Survey {
+        // Clear away late responses, and those to a caller who has left.
+        state.responses().await;
+
+        let asked_at = Instant::now();
+        for (respondent, mailbox) in state.shards.iter_mut().zip(&self.shards) {
+            respondent.ask(|response| {
+                let command =
+                    census_command(response, to_open.to_vec(), self.loaded_offsets.clone());
+                mailbox.offer(command)
             });
         }
-        asking.host.ask(|response| {
+        state.host.ask(|response| {
             let directory = self.shared.log_dir().path().to_owned();
-            // A file system may hang too. Without a thread the response is dropped, which says so.
+            // A file system may hang too, so a thread reads it. If the thread can't be started,
+            // the sender is dropped, which ends the wait.
             let thread = std::thread::Builder::new().name("host".to_owned());
-            drop(thread.spawn(move || response.send(Host::read(&directory)).is_ok()));
+            let _ = thread.spawn(move || response.send(Host::read(&directory)).is_ok());
         });
-        let (shards, host) = asking.responses().await;
-        let started = self.started;
-        let shared = self.shared.clone();
-        let (share_groups, remote, usages, beyond_end, shortages) = Default::default();
-        let survey = Survey {
-            asked,
-            started,
-            shared,
+        let (shards, host) = state.responses().await;
+
+        let mut survey = Survey {
+            asked_at,
+            started: self.started,
+            shared: self.shared.clone(),
             shards,
             host,
-            share_groups,
-            remote,
-            usages,
-            beyond_end,
-            shortages,
+            share_groups: Vec::new(),
+            remote: Arc::default(),
+            usages: Usages::default(),
+            beyond_end: Vec::new(),
+            shortages: Vec::new(),
         };
-        let survey = Survey { share_groups: shares::groups(&survey), ..survey };
-        match self.ask_other_brokers(&survey).await {
-            Some(remote) => Survey { remote, ..survey },
-            None => survey,
+        survey.share_groups = shares::groups(&survey);
+        if let Some(remote) = self.ask_other_brokers(&survey).await {
+            survey.remote = remote;
         }
+        survey
     }
 
     /// A late response is dropped, because its ends would be older than the groups' offsets.
+    /// A late response is dropped, because its log ends would be older than the groups' offsets.
     async fn ask_other_brokers(&self, survey: &Survey) -> Option<Arc<Remote>> {
-        let questions = self.questions.as_ref()?;
-        let image = survey.newest()?.image.clone();
-        let topics = survey.read_names();
-        let (response, answered) = oneshot::channel();
-        questions.try_send(Question { image, topics, response }).ok()?;
-        tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()
+        let requests = self.remote_requests.as_ref()?;
+        let image = survey.newest_census()?.image.clone();
+        let topics = survey.consumed_topic_names();
+        let (response, receiver) = oneshot::channel();
+        requests.try_send(RemoteRequest { image, topics, response }).ok()?;
+        tokio::time::timeout(RESPONSE_TIMEOUT, receiver).await.ok()?.ok()
     }
 }
 
-fn order(
+/// Builds the command that makes a shard open its part of `to_open`, and then take a census.
+fn census_command(
     response: oneshot::Sender<Arc<Census>>,
     to_open: Vec<(TopicId, PartitionId)>,
-    loaded: mpsc::Sender<Loaded>,
+    loaded_offsets: mpsc::Sender<LoadedOffsets>,
 ) -> ShardCommand {
     ShardCommand::Look(Box::new(|broker: &Rc<BrokerShard>| {
         let broker = broker.clone();
         runtime::spawn(async move {
-            // Those of other shards are not pending here.
+            // The partitions of other shards are not pending here, and so are not opened.
             let locations = to_open.into_iter().map(|(id, number)| broker.location_of(id, number));
             let _ = tokio::time::timeout(OPENING_WAIT, broker.open_all(locations)).await;
-            beyond_end::hand_over(&broker, &loaded);
-            drop(response.send(Arc::new(census::take(&broker).await)));
+            beyond_end::send_loaded_offsets(&broker, &loaded_offsets);
+            let census = census::take(&broker).await;
+            let _ = response.send(Arc::new(census));
         });
     }))
 }
 
-impl Asking {
-    /// Once for each kind, while the server runs.
+impl SurveyState {
+    /// Warns of each kind of unserved group once while the server runs.
     fn warn_of_unserved(&mut self, survey: &Survey) {
         let unserved = survey.unserved();
-        let present = unserved.kinds().into_iter().filter(|(_, is_present)| *is_present);
-        for ((kind, _), sentence) in present.zip(unserved.problems("this broker")) {
-            if self.unserved.insert(kind) {
+        let present_kinds = unserved.kinds().into_iter().filter(|(_, is_present)| *is_present);
+        for ((kind, _), sentence) in present_kinds.zip(unserved.problems("this broker")) {
+            let is_new = self.reported_unserved_kinds.insert(kind);
+            if is_new {
                 logger::warn!(target: LOGGER, "{sentence}");
             }
         }
     }
 
-    fn warn_of_tiering(&mut self, sentence: Option<String>) {
-        let is_known = std::mem::replace(&mut self.is_tiering_reported, sentence.is_some());
-        if let Some(sentence) = sentence.filter(|_| !is_known) {
+    /// Warns of a misconfiguration, unless the previous survey had one too.
+    fn warn_of_tiering(&mut self, misconfiguration: Option<String>) {
+        if let Some(sentence) = &misconfiguration
+            && !self.is_tiering_reported
+        {
             logger::warn!(target: LOGGER, "{sentence}");
         }
+        self.is_tiering_reported = misconfiguration.is_some();
     }
 
+    /// Waits for the pending responses. A silent shard keeps its last census, whereas the figures
+    /// of a silent host are unknown.
     async fn responses(&mut self) -> (Vec<Shard>, Host) {
         let mut shards = Vec::new();
-        for source in &mut self.shards {
-            shards.push(Shard { is_up: source.responds().await, census: source.last.clone() });
+        for respondent in &mut self.shards {
+            let is_up = respondent.wait_for_response().await;
+            shards.push(Shard { is_up, census: respondent.last_response.clone() });
         }
-        let is_fresh = self.host.responds().await;
-        (shards, self.host.last.filter(|_| is_fresh).unwrap_or_default())
+        let has_host_responded = self.host.wait_for_response().await;
+        let host = if has_host_responded { self.host.last_response } else { None };
+        (shards, host.unwrap_or_default())
     }
 }
 
 impl<T> Respondent<T> {
     fn new() -> Respondent<T> {
-        Respondent { owed: None, last: None }
+        Respondent { pending: None, last_response: None }
     }
 
-    fn ask(&mut self, question: impl FnOnce(oneshot::Sender<T>)) {
-        if self.owed.is_none() {
-            let (response, answered) = oneshot::channel();
-            question(response);
-            self.owed = Some((answered, Instant::now() + PATIENCE));
+    /// Calls `send_request`, unless the response to an earlier request is still pending.
+    fn ask(&mut self, send_request: impl FnOnce(oneshot::Sender<T>)) {
+        if self.pending.is_none() {
+            let (response, receiver) = oneshot::channel();
+            send_request(response);
+            let deadline = Instant::now() + RESPONSE_TIMEOUT;
+            self.pending = Some(PendingResponse { receiver, deadline });
         }
     }
 
-    /// Waits for what is owed; whether it came.
-    async fn responds(&mut self) -> bool {
-        let Some((owed, until)) = &mut self.owed else { return false };
-        let Ok(response) = tokio::time::timeout_at((*until).into(), owed).await else {
-            return false;
-        };
-        self.owed = None;
-        response.map(|response| self.last = Some(response)).is_ok()
+    /// Waits for the pending response until its deadline. Returns whether a response came.
+    async fn wait_for_response(&mut self) -> bool {
+        let Some(pending) = &mut self.pending else { return false };
+        let outcome = tokio::time::timeout_at(pending.deadline.into(), &mut pending.receiver).await;
+        let Ok(received) = outcome else { return false };
+        self.pending = None;
+        let Ok(response) = received else { return false };
+        self.last_response = Some(response);
+        true
     }
 }

@@ -1,4 +1,5 @@
-//! The groups in `/status`: their list, those that lag for a known cause, and one in full.
+//! The groups in `/status`: the list of all groups, the groups that lag for a known cause, and the
+//! details of a single group.
 
 use serde_json::{Value, json};
 
@@ -9,59 +10,72 @@ use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::Survey;
 use crate::units::Timestamp;
 
-/// Groups that the problems name; the others are counted.
+/// The list of problems names at most this many groups, and counts the others.
 pub const LAGGING_NAMED_MAX: usize = 5;
 const TOPICS_OF_GROUP_MAX: usize = 3;
 
-/// All groups of a survey, by name.
+/// All groups of a survey.
 pub(super) struct Groups<'a> {
-    pub all: &'a [GroupLag<'a>],
+    /// In the order of the groups' names.
+    pub lags: &'a [GroupLag<'a>],
     pub survey: &'a Survey,
     pub histories: &'a Histories,
     pub now: Timestamp,
 }
 
 impl Groups<'_> {
+    /// The group's row in the list of groups.
     pub fn row(&self, lag: &GroupLag<'_>) -> Value {
-        let (topics, more) = highest(&lag.topics, TOPICS_OF_GROUP_MAX, |it| it.records);
-        let mut row = self.diagnosed(lag, |it| it.summary());
-        row["topics"] = Value::from_iter(topics.iter().map(|it| &*it.progress.topic));
-        row["topics_omitted"] = more.into();
+        let (topics, omitted) = highest(&lag.topics, TOPICS_OF_GROUP_MAX, |topic| topic.records);
+        let mut row = self.with_diagnosis(lag, |diagnosis| diagnosis.summary());
+        row["topics"] = topics.iter().map(|topic| &*topic.progress.topic).collect();
+        row["topics_omitted"] = omitted.into();
         with_totals(row, lag)
     }
 
-    /// By its name, or by what a list shows for it; null if there is no such group.
-    pub fn opened(&self, name: &str, rows_max: usize) -> Value {
-        let listed = self.all.iter().find(|it| bounded(&it.progress.group) == name);
-        let found = listed.or_else(|| self.all.iter().find(|it| &*it.progress.group == name));
-        let details = |lag| with_totals(self.diagnosed(lag, |it| it.details(rows_max)), lag);
-        found.map_or(Value::Null, details)
+    /// The details of one group, or null if there is no such group. `name` is the group's name, or
+    /// the shortened form that the list shows.
+    pub fn details(&self, name: &str, rows_max: usize) -> Value {
+        let by_listed_name = self.lags.iter().find(|lag| bounded(&lag.progress.group) == name);
+        let by_full_name = || self.lags.iter().find(|lag| &*lag.progress.group == name);
+        let Some(lag) = by_listed_name.or_else(by_full_name) else { return Value::Null };
+        let details = self.with_diagnosis(lag, |diagnosis| diagnosis.details(rows_max));
+        with_totals(details, lag)
     }
 
-    /// The worst of those with a cause, and how many others there are. Groups with members come
-    /// first: a server may have many that were abandoned.
+    /// Returns the worst of the groups that lag for a known cause, and the number of the others.
+    /// Groups with members come first, because a server may have many abandoned groups.
     pub fn lagging(&self) -> (Vec<Value>, usize) {
-        let lagging = self.all.iter().filter(|lag| self.diagnosed(lag, |it| it.cause().is_some()));
-        let rank = |it: &&GroupLag<'_>| (it.progress.members != 0, it.records);
-        let (named, more) = highest(lagging, LAGGING_NAMED_MAX, rank);
-        let entry = |lag: &GroupLag<'_>| self.diagnosed(lag, |it| it.problem());
-        (named.into_iter().filter_map(entry).collect(), more)
+        let lagging = self
+            .lags
+            .iter()
+            .filter(|lag| self.with_diagnosis(lag, |diagnosis| diagnosis.cause().is_some()));
+        let rank = |lag: &&GroupLag<'_>| (lag.progress.members != 0, lag.records);
+        let (worst, omitted) = highest(lagging, LAGGING_NAMED_MAX, rank);
+        let problems = worst
+            .into_iter()
+            .filter_map(|lag| self.with_diagnosis(lag, |diagnosis| diagnosis.problem()));
+        (problems.collect(), omitted)
     }
 
-    fn diagnosed<T>(&self, lag: &GroupLag<'_>, tell: impl FnOnce(&Diagnosis<'_>) -> T) -> T {
-        let group = lag.group(self.survey, self.now);
-        tell(&Diagnosis::of(&group, self.histories.get(group.name)))
+    /// Diagnoses a group and passes the diagnosis to `read`. It can't be returned, because it
+    /// borrows a temporary description of the group.
+    fn with_diagnosis<T>(&self, lag: &GroupLag<'_>, read: impl FnOnce(&Diagnosis<'_>) -> T) -> T {
+        let group = lag.describe(self.survey, self.now);
+        read(&Diagnosis::of(&group, self.histories.get(group.name)))
     }
 }
 
-/// The problem that stands for the groups which are not named.
+/// The sentence that counts the lagging groups which are not named, if there are any.
 pub fn more_lagging(count: usize) -> Option<String> {
     (count != 0).then(|| format!("Further groups that lag for a known cause: {count}."))
 }
 
-/// As in the metrics, which also count what an offline partition or a silent shard has last said.
+/// Replaces the diagnosis' lag by that of the metrics, which also counts the last known figures of
+/// an offline partition or a silent shard.
 fn with_totals(mut group: Value, lag: &GroupLag<'_>) -> Value {
-    group["lag"] = json!(lag.records.filter(|_| lag.unknown == 0));
+    let complete_lag = if lag.unknown_partitions == 0 { lag.records } else { None };
+    group["lag"] = json!(complete_lag);
     group["known_lag"] = json!(lag.records);
     group
 }

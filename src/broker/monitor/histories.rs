@@ -1,26 +1,31 @@
-//! The histories of groups, which every survey continues. So the first look at the status page
-//! can already name a cause.
+//! The histories of groups. Every survey continues them, so the status page can name the cause of a
+//! lag as soon as somebody opens it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::coordinator::group::progress::Progress;
 use crate::monitor::diagnosis::History;
 use crate::monitor::lag::GroupLag;
 use crate::monitor::listing::highest;
-use crate::monitor::survey::{Survey, Topics};
+use crate::monitor::survey::{Survey, SurveyedGroup, Topics};
 use crate::shard::now;
+use crate::units::Timestamp;
 
-/// Groups with members come first.
+/// The number of groups that have a history. Groups with members take precedence.
 const FOLLOWED_GROUPS_MAX: usize = 10_000;
 const FOLLOWED_PARTITIONS_MAX: usize = 50_000;
-/// How many groups without members are followed; the newest commits come first. The other empty
-/// groups lack only a trend, since the cause of their lag needs no history.
+/// The number of groups without members that have a history. Those with the newest commits take
+/// precedence. The other empty groups lack only a trend, since the cause of their lag needs no
+/// history.
 const FOLLOWED_EMPTY_GROUPS_MAX: usize = 1_000;
 
-/// By group.
+/// The history of each group, by its name.
 #[derive(Default)]
 pub struct Histories(HashMap<Arc<str>, History>);
+
+fn last_commit_time(group: &SurveyedGroup<'_>) -> Option<Timestamp> {
+    group.progress.topics.iter().flat_map(|topic| &topic.committed_at).max().copied()
+}
 
 impl Histories {
     pub fn get(&self, group: &str) -> Option<&History> {
@@ -28,28 +33,32 @@ impl Histories {
     }
 
     /// Takes in a survey, and forgets the groups that are no longer followed.
-    pub fn follow(&mut self, survey: &Survey, topics: &Topics<'_>) {
-        let uptime = survey.asked.saturating_duration_since(survey.shared.started);
-        let now_ms = i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX);
+    /// Adds a survey to the histories, and forgets the groups that are no longer followed.
+    pub fn update(&mut self, survey: &Survey, topics: &Topics<'_>) {
+        let uptime = survey.asked_at.saturating_duration_since(survey.shared.started);
+        let uptime_ms = i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX);
         let now = now();
-        let all = Vec::from_iter(survey.groups());
-        let last_commit = |(group, _): &(&Progress, bool)| {
-            group.topics.iter().flat_map(|it| &it.committed_at).max().copied()
-        };
-        let empty = all.iter().copied().filter(|it| it.0.members == 0);
-        let (empty, _) = highest(empty, FOLLOWED_EMPTY_GROUPS_MAX, last_commit);
-        let joined = all.iter().copied().filter(|it| it.0.members != 0);
-        let mut before = std::mem::take(&mut self.0);
-        let mut room = FOLLOWED_PARTITIONS_MAX;
-        for (progress, is_up) in joined.chain(empty).take(FOLLOWED_GROUPS_MAX) {
-            let lag = GroupLag::of(progress, is_up, topics);
-            let Some(left) = room.checked_sub(lag.partition_count()) else { continue };
-            room = left;
-            let mut history = before.remove(&progress.group).unwrap_or_default();
-            if is_up {
-                history.observe(&lag.group(survey, now), now_ms);
+
+        let active_groups = survey.groups().filter(|group| group.progress.members != 0);
+        let empty_groups = survey.groups().filter(|group| group.progress.members == 0);
+        let (empty_groups, _) = highest(empty_groups, FOLLOWED_EMPTY_GROUPS_MAX, last_commit_time);
+
+        let mut old_histories = std::mem::take(&mut self.0);
+        let mut partitions_left = FOLLOWED_PARTITIONS_MAX;
+        for group in active_groups.chain(empty_groups).take(FOLLOWED_GROUPS_MAX) {
+            let lag = GroupLag::of(group, topics);
+            let partition_count = lag.partition_count();
+            if partitions_left < partition_count {
+                continue;
             }
-            self.0.insert(progress.group.clone(), history);
+            partitions_left -= partition_count;
+
+            let name = &group.progress.group;
+            let mut history = old_histories.remove(name).unwrap_or_default();
+            if group.is_shard_up {
+                history.observe(&lag.describe(survey, now), uptime_ms);
+            }
+            self.0.insert(name.clone(), history);
         }
     }
 }

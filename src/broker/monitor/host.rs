@@ -1,4 +1,4 @@
-//! What the system says of the data directory and of the process. Asking may block.
+//! The system's figures for the data directory and the process. Reading them may block.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +10,13 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::broker::process_memory::Resident;
 use crate::units::u64_of;
 
-/// `None` for what the system doesn't tell: a sandbox may lack `/proc`.
+/// A field is `None` if the system doesn't report it: a sandbox may lack `/proc`.
 #[derive(Clone, Copy, Default)]
 pub struct Host {
     pub disk_bytes: Option<u64>,
-    /// What an ordinary user may still fill.
+    /// The space that an ordinary user may still fill.
     pub disk_free_bytes: Option<u64>,
-    /// Without the blocks that are reserved, which are neither used nor free.
+    /// The used space. Reserved blocks count as neither used nor free.
     pub disk_used_bytes: Option<u64>,
     pub cpu: Option<Duration>,
     pub resident_bytes: Option<u64>,
@@ -28,14 +28,16 @@ pub struct Host {
 
 impl Host {
     pub fn read(directory: &Path) -> Host {
-        let disk = crate::internals::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
+        let statvfs = crate::internals::fs::statvfs(directory).ok();
+        let disk = statvfs.as_ref().filter(|disk| disk.f_blocks != 0);
         let resident = Resident::read();
         Host {
-            disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
-            disk_free_bytes: disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
-            disk_used_bytes: disk
-                .as_ref()
-                .map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize)),
+            disk_bytes: disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)),
+            disk_free_bytes: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            disk_used_bytes: disk.map(|disk| {
+                let used_blocks = disk.f_blocks.saturating_sub(disk.f_bfree);
+                used_blocks.saturating_mul(disk.f_frsize)
+            }),
             cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
             resident_bytes: resident.map(|resident| resident.bytes),
             anonymous_bytes: resident.map(|resident| resident.anonymous_bytes),
@@ -44,7 +46,7 @@ impl Host {
         }
     }
 
-    /// As `df` has it: of what an ordinary user can fill, rounded up.
+    /// The used part of the space that an ordinary user can fill, rounded up as `df` does.
     pub fn disk_used_percent(&self) -> Option<u64> {
         let used = u128::from(self.disk_used_bytes?);
         let free = u128::from(self.disk_free_bytes?);
@@ -53,10 +55,11 @@ impl Host {
 }
 
 fn descriptors() -> Option<u64> {
-    const OPEN: &str = "/proc/self/fd";
-    // From Linux 6.2 on the size is the count, which spares listing three files a partition.
-    match fs::metadata(OPEN).ok()?.len() {
-        0 => Some(u64_of(fs::read_dir(OPEN).ok()?.count())),
+    const FD_DIRECTORY: &str = "/proc/self/fd";
+    // From Linux 6.2 on, the directory's size is the number of descriptors. That saves listing
+    // three entries for each partition.
+    match fs::metadata(FD_DIRECTORY).ok()?.len() {
+        0 => Some(u64_of(fs::read_dir(FD_DIRECTORY).ok()?.count())),
         count => Some(count),
     }
 }

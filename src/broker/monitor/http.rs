@@ -47,8 +47,9 @@ const LOCAL_ONLY: &str = "Without a token, names of topics and groups are shown 
     give the token as the password, with any user name. Or show the names to everybody with \
     uringlog.metrics.public=true.\n";
 
-/// Should a name ever become markup, it could still run no script and load nothing.
-const BROWSER_RULES: [(header::HeaderName, &str); 3] = [
+/// Headers for browsers. Even if a client's name were ever taken for markup, it could run no script
+/// and load nothing.
+const SECURITY_HEADERS: [(header::HeaderName, &str); 3] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -58,31 +59,32 @@ const BROWSER_RULES: [(header::HeaderName, &str); 3] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-/// What the port tells from.
+/// The state and the settings from which the port builds its responses.
 #[derive(Clone)]
 pub struct Sources {
-    /// Asks the shards, once there are any.
+    /// The monitor, which is set once the shards run.
     pub monitor: Arc<OnceLock<Monitor>>,
     /// Whether clients are served.
     pub ready: Arc<AtomicBool>,
     /// Whether the server is a cluster's member.
     pub joins: bool,
-    /// As `--version` has it.
+    /// The version, as `--version` prints it.
     pub version: String,
-    /// Who may see what.
+    /// The rule that decides who may see what.
     pub lock: Lock,
-    /// `None`: plain text.
+    /// The port's TLS, or `None` for plain text.
     pub tls: Option<Arc<ServerTls>>,
 }
 
 impl Sources {
     fn is_fenced(&self) -> bool {
-        let membership = self.monitor.get().and_then(|it| it.shared.cluster.as_ref());
-        membership.is_some_and(|it| !it.status().is_unfenced)
+        let Some(monitor) = self.monitor.get() else { return false };
+        let Some(membership) = &monitor.shared.cluster else { return false };
+        !membership.status().is_unfenced
     }
 }
 
-/// Serves until `stop` is told. Blocks: it is a thread's whole work.
+/// Serves until `stop` receives a message. The call blocks, so it needs a thread of its own.
 ///
 /// # Errors
 /// When the runtime can't be made, or the listener fails.
@@ -100,13 +102,13 @@ pub fn serve(
             let listener = tokio::net::TcpListener::from_std(listener)?;
             tasks::spawn(connections::accept(listener, tls.clone(), router.clone()));
         }
-        // A sender that is gone means stop as well.
+        // A dropped sender also means that the port has to stop.
         let _ = stop.await;
         Ok(())
     })
 }
 
-/// A layer guards the routes above it.
+/// `route_layer` guards only the routes that precede it, so the health checks are open to all.
 fn router(sources: Sources) -> Router {
     let file = |kind, text: &'static str| {
         get(([(header::CONTENT_TYPE, format!("text/{kind}; charset=utf-8"))], text))
@@ -115,16 +117,17 @@ fn router(sources: Sources) -> Router {
         .route("/", file("html", include_str!("page/index.html")))
         .route("/page.css", file("css", PAGE_CSS))
         .route("/page.js", file("javascript", include_str!("page/page.js")))
-        .route("/status", get(report).layer(Extension(Arc::<Windows>::default())))
-        .route("/metrics", get(scrape))
-        .route_layer(middleware::from_fn_with_state(sources.lock.clone(), admit))
-        .route("/livez", get(alive))
-        .route("/readyz", get(ready_for))
+        .route("/status", get(serve_status).layer(Extension(Arc::<Windows>::default())))
+        .route("/metrics", get(serve_metrics))
+        .route_layer(middleware::from_fn_with_state(sources.lock.clone(), check_access))
+        .route("/livez", get(serve_liveness))
+        .route("/readyz", get(serve_readiness))
         .fallback((StatusCode::NOT_FOUND, INDEX))
         .with_state(sources)
 }
 
-async fn admit(
+/// Refuses a request that may see nothing, and attaches its [`Access`] to any other.
+async fn check_access(
     State(lock): State<Lock>,
     Extension(peer): Extension<SocketAddr>,
     mut request: Request,
@@ -137,15 +140,15 @@ async fn admit(
         return (StatusCode::UNAUTHORIZED, challenge, TOKEN_WANTED).into_response();
     }
     request.extensions_mut().insert(access);
-    (BROWSER_RULES, next.run(request).await).into_response()
+    (SECURITY_HEADERS, next.run(request).await).into_response()
 }
 
-async fn scrape(
+async fn serve_metrics(
     State(sources): State<Sources>,
     Extension(access): Extension<Access>,
     headers: HeaderMap,
 ) -> Response {
-    let accept = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     let format = Format::accepted(accept.unwrap_or_default());
     let mut out = Exposition::new(format);
     metrics::write_version(&mut out, &sources.version);
@@ -160,66 +163,78 @@ async fn scrape(
         if monitor.shared.config.rest.address.is_some() {
             monitor.rest.write(&mut out);
         }
-        metrics::write(&mut out, &*monitor.survey().await, series_max);
+        let survey = monitor.survey().await;
+        metrics::write(&mut out, &survey, series_max);
     }
     ([(header::CONTENT_TYPE, format.content_type())], out.finish()).into_response()
 }
 
-async fn report(
+async fn serve_status(
     State(sources): State<Sources>,
     Extension(access): Extension<Access>,
     Extension(windows): Extension<Arc<Windows>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    match (sources.monitor.get(), status::Query::parse(&query.unwrap_or_default())) {
-        _ if access != Access::Everything => (StatusCode::FORBIDDEN, LOCAL_ONLY).into_response(),
-        (_, Err(usage)) => (StatusCode::BAD_REQUEST, usage).into_response(),
-        (None, _) => ready(State(sources)).await,
-        (Some(monitor), Ok(query)) => {
-            let window = windows.next(monitor).await;
-            let is_ready = sources.ready.load(Ordering::Acquire);
-            let status =
-                status::of(&window, &monitor.histories(), &query, &sources.version, is_ready);
-            ([(header::CONTENT_TYPE, "application/json")], status.to_string()).into_response()
-        }
+    if access != Access::Everything {
+        return (StatusCode::FORBIDDEN, LOCAL_ONLY).into_response();
     }
-}
-
-/// By the watchdogs: probes that sent messages would fill the mailbox of a shard that hangs.
-async fn alive(State(sources): State<Sources>) -> Response {
-    let mut watchdogs = sources.monitor.get().into_iter().flat_map(|it| &it.shared.watchdogs);
-    match watchdogs.all(|watchdog| watchdog.silence() <= SILENCE_MAX) {
-        true => "alive\n".into_response(),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "a shard does not answer\n").into_response(),
-    }
-}
-
-/// With `?in_sync` also 503 while a replica here is outside its ISR, so that a rolling restart
-/// waits before it takes the next broker.
-async fn ready_for(State(sources): State<Sources>, RawQuery(query): RawQuery) -> Response {
-    let monitor = sources.monitor.get().cloned().filter(|_| query.as_deref() == Some("in_sync"));
-    let response = ready(State(sources)).await;
-    let Some(monitor) = monitor.filter(|_| response.status() == StatusCode::OK) else {
-        return response;
+    let query = match status::Query::parse(&query.unwrap_or_default()) {
+        Ok(query) => query,
+        Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
-    let why = match monitor.ask_any(replicas::out_of_sync).await {
+    let Some(monitor) = sources.monitor.get() else { return readiness(&sources) };
+
+    let window = windows.next(monitor).await;
+    let is_ready = sources.ready.load(Ordering::Acquire);
+    let status = status::of(&window, &monitor.histories(), &query, &sources.version, is_ready);
+    ([(header::CONTENT_TYPE, "application/json")], status.to_string()).into_response()
+}
+
+/// Reads the shards' watchdogs. Probes that sent messages would fill the mailbox of a shard that
+/// hangs.
+async fn serve_liveness(State(sources): State<Sources>) -> Response {
+    let has_silent_shard = sources.monitor.get().is_some_and(|monitor| {
+        monitor.shared.watchdogs.iter().any(|watchdog| SILENCE_MAX < watchdog.silence())
+    });
+    if has_silent_shard {
+        (StatusCode::SERVICE_UNAVAILABLE, "a shard does not answer\n").into_response()
+    } else {
+        "alive\n".into_response()
+    }
+}
+
+/// With `?in_sync`, the status is also 503 while one of this broker's replicas is outside its ISR.
+/// That makes a rolling restart wait before it stops the next broker.
+async fn serve_readiness(State(sources): State<Sources>, RawQuery(query): RawQuery) -> Response {
+    let monitor = sources.monitor.get();
+    let response = readiness(&sources);
+    let wants_in_sync = query.as_deref() == Some("in_sync");
+    if !wants_in_sync || response.status() != StatusCode::OK {
+        return response;
+    }
+    let Some(monitor) = monitor else { return response };
+    let reason = match monitor.ask_any(replicas::count_out_of_sync).await {
         Some(0) => return response,
         Some(count) => format!("replicas that are not in sync: {count}\n"),
         None => "stopping\n".to_owned(),
     };
-    (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
 }
 
-async fn ready(State(sources): State<Sources>) -> Response {
-    let why = match (sources.ready.load(Ordering::Acquire), sources.monitor.get()) {
-        (true, _) if sources.is_fenced() => "fenced by the controller".to_owned(),
-        (true, _) => return "ready\n".into_response(),
-        (false, None) if sources.joins => "joining; the log says what it waits for".to_owned(),
-        (false, None) => "opening partitions".to_owned(),
-        (false, Some(monitor)) => {
-            let (done, total) = monitor.shared.progress.counts();
-            format!("opening partitions: {done} of {total}")
+/// The status is 200 if clients are served. Otherwise it is 503, and the body gives the reason.
+fn readiness(sources: &Sources) -> Response {
+    let reason = if sources.ready.load(Ordering::Acquire) {
+        if !sources.is_fenced() {
+            return "ready\n".into_response();
         }
+        "fenced by the controller".to_owned()
+    } else if let Some(monitor) = sources.monitor.get() {
+        let (done, total) = monitor.shared.progress.counts();
+        format!("opening partitions: {done} of {total}")
+    } else if sources.joins {
+        "joining; the log says what it waits for".to_owned()
+    } else {
+        "opening partitions".to_owned()
     };
-    (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response()
 }

@@ -11,7 +11,7 @@ use crate::coordinator::share::ShareKey;
 use crate::monitor::census::State;
 use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Sharing, Transaction};
 use crate::monitor::slow_records;
-use crate::monitor::survey::{Row, Survey, Topics, row_of};
+use crate::monitor::survey::{Row, Survey, SurveyedGroup, Topics, row_of};
 use crate::sorting::DynSort;
 use crate::units::{Offset, PartitionId, Timestamp};
 
@@ -20,189 +20,266 @@ pub struct GroupLag<'a> {
     pub progress: &'a Progress,
     /// The total lag of the partitions where it is known; `None` if there are none.
     pub records: Option<u64>,
-    /// Partitions that may add to it: read and never committed, offline, or on a silent shard.
-    pub unknown: usize,
+    /// The number of partitions that may add to the lag: those that are read and were never
+    /// committed, are offline, or are on a silent shard.
+    pub unknown_partitions: usize,
     pub topics: Vec<TopicLag<'a>>,
-    /// Whether any log may have markers, also of producers that it has forgotten.
+    /// Whether any log may have transaction markers, even of producers that the log has forgotten.
     has_transactions: bool,
 }
 
-/// A group in one topic.
+/// The lag of a group in one topic.
 pub struct TopicLag<'a> {
     pub progress: &'a TopicProgress,
     pub records: Option<u64>,
+    /// The topic's partitions.
     rows: &'a [Row<'a>],
 }
 
-/// All groups, by name.
+/// The lag of a group in a partition for which it has a committed offset.
+pub struct PartitionLag<'a> {
+    pub row: &'a Row<'a>,
+    pub committed: Offset,
+    /// `None` if the high watermark is unknown.
+    pub records: Option<u64>,
+}
+
+/// Returns the lags of all groups, in the order of their names.
 pub fn of_groups<'a>(survey: &'a Survey, topics: &'a Topics<'a>) -> Vec<GroupLag<'a>> {
-    let mut groups =
-        Vec::from_iter(survey.groups().map(|(it, is_up)| GroupLag::of(it, is_up, topics)));
-    groups.dyn_sort_by_key(|it| &it.progress.group);
-    groups
+    let mut lags: Vec<_> = survey.groups().map(|group| GroupLag::of(group, topics)).collect();
+    lags.dyn_sort_by_key(|lag| &lag.progress.group);
+    lags
 }
 
 impl<'a> GroupLag<'a> {
-    pub fn of(progress: &'a Progress, is_fresh: bool, topics: &'a Topics<'a>) -> GroupLag<'a> {
-        let has_transactions = topics.contains_key(Kind::Transactions.topic_name());
-        let topics = Vec::from_iter(progress.topics.iter().filter_map(|progress| {
-            let lag = TopicLag { progress, records: None, rows: topics.get(&*progress.topic)? };
-            Some(TopicLag { records: sum(lag.partitions().map(|(.., lag)| lag)), ..lag })
-        }));
-        let unknown = topics.iter().map(|it| it.unknown(is_fresh)).sum();
-        let records = sum(topics.iter().map(|it| it.records));
-        GroupLag { progress, records, unknown, topics, has_transactions }
+    pub fn of(group: SurveyedGroup<'a>, topics: &'a Topics<'a>) -> GroupLag<'a> {
+        let mut topic_lags = Vec::new();
+        for progress in &group.progress.topics {
+            if let Some(rows) = topics.get(&*progress.topic) {
+                topic_lags.push(TopicLag::of(progress, rows));
+            }
+        }
+        let unknown_partitions =
+            topic_lags.iter().map(|topic| topic.unknown_partitions(group.is_shard_up)).sum();
+        GroupLag {
+            progress: group.progress,
+            records: sum_of_known(topic_lags.iter().map(|topic| topic.records)),
+            unknown_partitions,
+            topics: topic_lags,
+            has_transactions: topics.contains_key(Kind::Transactions.topic_name()),
+        }
     }
 
-    /// At most so many partitions are in its [`GroupLag::group`].
+    /// An upper bound on the number of partitions that [`GroupLag::describe`] lists.
     pub fn partition_count(&self) -> usize {
-        let count = |it: &TopicLag<'_>| match it.progress.is_subscribed {
-            true => it.rows.len(),
-            false => it.progress.committed.len(),
+        let count_in = |topic: &TopicLag<'_>| {
+            if topic.progress.is_subscribed {
+                topic.rows.len()
+            } else {
+                topic.progress.committed.len()
+            }
         };
-        self.topics.iter().map(count).sum()
+        self.topics.iter().map(count_in).sum()
     }
 
-    /// For a diagnosis: with all partitions that it subscribes to or has offsets of.
-    pub fn group(&self, survey: &'a Survey, now: Timestamp) -> Group<'a> {
+    /// Describes the group for a diagnosis, with all partitions that it subscribes to or has
+    /// offsets of.
+    pub fn describe(&self, survey: &'a Survey, now: Timestamp) -> Group<'a> {
         let Progress { group: name, state, epoch, readers, .. } = self.progress;
-        let mut owners = HashMap::<(&str, i32), &str>::new();
-        for reader in readers {
-            for (topic, numbers) in &reader.assigned {
-                owners.extend(numbers.iter().map(|it| ((topic.as_str(), *it), &*reader.id)));
+        let mut member_by_partition = HashMap::<(&str, i32), &str>::new();
+        for member in readers {
+            for (topic, numbers) in &member.assigned {
+                for &number in numbers {
+                    member_by_partition.insert((topic.as_str(), number), &*member.id);
+                }
             }
         }
+
         let mut partitions = Vec::new();
-        self.topics.iter().for_each(|it| it.add_to(&mut partitions, now));
-        for one in &mut partitions {
-            one.member = owners.get(&(one.topic, one.number)).copied();
-            let key = (&**name, one.topic, one.number);
-            let found = survey
-                .beyond_end
-                .binary_search_by(|it| (&*it.group, &*it.topic, it.partition).cmp(&key));
-            one.is_beyond_end = found.is_ok();
-            if let Some(log) = &mut one.log {
-                log.skipped = log.skipped.max(self.has_transactions.into());
+        for topic in &self.topics {
+            topic.describe_partitions(&mut partitions, now);
+        }
+        for partition in &mut partitions {
+            partition.member =
+                member_by_partition.get(&(partition.topic, partition.number)).copied();
+            partition.is_beyond_end = is_beyond_end(survey, name, partition);
+            if let Some(log) = &mut partition.log
+                && self.has_transactions
+            {
+                // The last stable offset may follow a marker of a forgotten producer.
+                log.skipped = log.skipped.max(1);
             }
         }
-        let members = readers.iter().map(|it| Member {
-            id: &it.id,
-            client_id: &it.client_id,
-            host: &it.host,
+
+        let members = readers.iter().map(|member| Member {
+            id: &member.id,
+            client_id: &member.client_id,
+            host: &member.host,
         });
-        let share = self.sharing(survey, &mut partitions, now);
+        let share = self.describe_sharing(survey, &mut partitions, now);
         Group { name, state, epoch: *epoch, members: members.collect(), partitions, share }
     }
 
-    /// In a share group, replaces the owner of each partition by the holder of its slow record.
-    fn sharing(
+    /// Returns the details that only a share group has. In such a group no member owns a partition,
+    /// so this also replaces the member of each partition by the holder of its slow record.
+    fn describe_sharing(
         &self,
         survey: &'a Survey,
         partitions: &mut [Partition<'a>],
         now: Timestamp,
     ) -> Option<Sharing> {
-        let Progress { group, readers, .. } = Some(self.progress).filter(|it| it.is_share)?;
-        let image = &survey.newest()?.image;
-        for one in partitions {
-            one.is_subscribed = one.member.take().is_some();
-            let partition = PartitionId(one.number.unsigned_abs());
-            if let Some(topic) = image.topic(one.topic)
-                && image.role(topic, partition, survey.shared.node) == Role::Leader
+        if !self.progress.is_share {
+            return None;
+        }
+        let Progress { group, readers, .. } = self.progress;
+        let image = &survey.newest_census()?.image;
+        for partition in partitions {
+            partition.is_subscribed = partition.member.is_some();
+            partition.member = None;
+            let number = PartitionId(partition.number.unsigned_abs());
+            if let Some(topic) = image.topic(partition.topic)
+                && image.role(topic, number, survey.shared.node) == Role::Leader
             {
-                let key = ShareKey { group: group.clone(), topic: topic.id, partition };
-                one.holder = slow_records::holder(survey, &key, now);
-                one.is_held_up = Some(one.holder.is_some());
+                let key = ShareKey { group: group.clone(), topic: topic.id, partition: number };
+                partition.holder = slow_records::holder(survey, &key, now);
+                partition.is_held_up = Some(partition.holder.is_some());
             }
         }
-        let assigned = readers.iter().map(|it| it.assigned.iter().map(|it| it.1.len()).sum());
+
+        let mut assigned = Vec::new();
+        for member in readers {
+            assigned.push(member.assigned.iter().map(|(_, numbers)| numbers.len()).sum());
+        }
         let config = image.share_config(&survey.shared.config.coordinators.shares, group);
-        Some(Sharing { config, assigned: assigned.collect() })
+        Some(Sharing { config, assigned })
     }
 }
 
 impl<'a> TopicLag<'a> {
-    /// Those with a committed offset: that offset, and the lag.
-    pub fn partitions(&self) -> impl Iterator<Item = (&'a Row<'a>, Offset, Option<u64>)> {
-        self.progress.committed.iter().enumerate().filter_map(|(at, &(number, committed))| {
+    fn of(progress: &'a TopicProgress, rows: &'a [Row<'a>]) -> TopicLag<'a> {
+        let mut lag = TopicLag { progress, records: None, rows };
+        lag.records = sum_of_known(lag.partitions().map(|partition| partition.records));
+        lag
+    }
+
+    /// The lag in each partition that has a committed offset.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionLag<'a>> {
+        self.progress.committed.iter().enumerate().filter_map(|(index, &(number, committed))| {
             let row = row_of(self.rows, number)?;
-            let reached = Offset(committed.0.saturating_add(self.done(at).into()));
-            let from = row.figures.log_start.map_or(reached, |start| start.max(reached));
-            Some((row, committed, row.figures.high_watermark.map(|it| it.0.saturating_sub(from.0))))
+            let reached = Offset(committed.0.saturating_add(self.done_count(index).into()));
+            let position = row.figures.log_start.map_or(reached, |start| start.max(reached));
+            let records = row.figures.high_watermark.map(|end| end.0.saturating_sub(position.0));
+            Some(PartitionLag { row, committed, records })
         })
     }
 
-    fn done(&self, at: usize) -> u32 {
-        self.progress.done.get(at).copied().unwrap_or(0)
+    /// The number of offsets that a share group has finished after its start offset. `index` refers
+    /// to `progress.committed`.
+    fn done_count(&self, index: usize) -> u32 {
+        self.progress.done.get(index).copied().unwrap_or(0)
     }
 
-    fn add_to(&self, all: &mut Vec<Partition<'a>>, now: Timestamp) {
-        let TopicProgress { is_subscribed, committed, committed_at, unanswered, .. } =
-            self.progress;
-        let partition = |row: &'a Row<'a>, at: Option<usize>| Partition {
-            is_subscribed: *is_subscribed,
-            committed: at.map(|at| committed[at].1.to_wire()),
-            done: at.map_or(0, |at| self.done(at).into()),
-            commit_age_ms: at
-                .and_then(|at| committed_at.get(at))
-                .map(|it| now.0.saturating_sub(it.0).max(0)),
-            // Without its state, a share group would seem to stand at the log start.
-            log: partition_of(row).log.filter(|_| unanswered.binary_search(&row.number).is_err()),
-            ..partition_of(row)
-        };
-        let rows = self.rows;
-        if *is_subscribed {
-            let place = |row: &Row<'_>| committed.binary_search_by_key(&row.number, |it| it.0).ok();
-            all.extend(rows.iter().map(|row| partition(row, place(row))));
+    /// The partition's index in `progress.committed`, if it has a committed offset.
+    fn commit_index(&self, row: &Row<'_>) -> Option<usize> {
+        self.progress.committed.binary_search_by_key(&row.number, |&(number, _)| number).ok()
+    }
+
+    /// Appends all partitions of a subscribed topic, and otherwise those with a committed offset.
+    fn describe_partitions(&self, partitions: &mut Vec<Partition<'a>>, now: Timestamp) {
+        if self.progress.is_subscribed {
+            for row in self.rows {
+                partitions.push(self.describe_partition(row, self.commit_index(row), now));
+            }
         } else {
-            all.extend(
-                committed.iter().enumerate().filter_map(|(at, (number, _))| {
-                    Some(partition(row_of(rows, *number)?, Some(at)))
-                }),
-            );
+            for (index, &(number, _)) in self.progress.committed.iter().enumerate() {
+                if let Some(row) = row_of(self.rows, number) {
+                    partitions.push(self.describe_partition(row, Some(index), now));
+                }
+            }
         }
     }
 
-    fn unknown(&self, is_fresh: bool) -> usize {
-        let is_known = |row: &Row<'_>| {
-            let is_readable = !matches!(row.state, State::Offline | State::Unknown);
-            is_fresh && is_readable && row.figures.high_watermark.is_some()
-        };
-        if !self.progress.is_subscribed {
-            return self.partitions().filter(|(row, ..)| !is_known(row)).count();
+    fn describe_partition(
+        &self,
+        row: &'a Row<'a>,
+        commit_index: Option<usize>,
+        now: Timestamp,
+    ) -> Partition<'a> {
+        let mut partition = partition_of(row);
+        partition.is_subscribed = self.progress.is_subscribed;
+        if let Some(index) = commit_index {
+            let (_, committed) = self.progress.committed[index];
+            let committed_at = self.progress.committed_at.get(index);
+            partition.committed = Some(committed.to_wire());
+            partition.done = self.done_count(index).into();
+            partition.commit_age_ms = committed_at.map(|time| now.0.saturating_sub(time.0).max(0));
         }
-        let is_counted = |row: &Row<'_>| {
-            let is_empty = row.figures.log_start.or(Some(Offset(0))) == row.figures.high_watermark;
-            is_empty || self.progress.committed.binary_search_by_key(&row.number, |it| it.0).is_ok()
+        // Without its state, a share group would seem to stand at the log start.
+        if self.progress.unanswered.binary_search(&row.number).is_ok() {
+            partition.log = None;
+        }
+        partition
+    }
+
+    /// Counts the partitions whose lag is unknown. `is_shard_up` refers to the group's shard.
+    fn unknown_partitions(&self, is_shard_up: bool) -> usize {
+        let has_current_figures = |row: &Row<'_>| is_shard_up && readable_end(row).is_some();
+        if !self.progress.is_subscribed {
+            return self.partitions().filter(|lag| !has_current_figures(lag.row)).count();
+        }
+        // An empty partition has no lag, even without a commit.
+        let has_known_lag = |row: &Row<'_>| {
+            let log_start = row.figures.log_start.unwrap_or(Offset(0));
+            let is_empty = row.figures.high_watermark == Some(log_start);
+            has_current_figures(row) && (is_empty || self.commit_index(row).is_some())
         };
-        self.rows.iter().filter(|row| !(is_known(row) && is_counted(row))).count()
+        self.rows.iter().filter(|row| !has_known_lag(row)).count()
     }
 }
 
-/// What is the same for all groups.
+/// The high watermark, unless the partition is offline or its shard is silent.
+fn readable_end(row: &Row<'_>) -> Option<Offset> {
+    if matches!(row.state, State::Offline | State::Unknown) {
+        None
+    } else {
+        row.figures.high_watermark
+    }
+}
+
+/// Whether the group's offset in this partition was found beyond the log's end.
+fn is_beyond_end(survey: &Survey, group: &str, partition: &Partition<'_>) -> bool {
+    let key = (group, partition.topic, partition.number);
+    survey
+        .beyond_end
+        .binary_search_by(|finding| (&*finding.group, &*finding.topic, finding.partition).cmp(&key))
+        .is_ok()
+}
+
+/// Describes a partition with the fields that are the same for all groups.
 fn partition_of<'a>(row: &'a Row<'a>) -> Partition<'a> {
-    let is_readable = !matches!(row.state, State::Offline | State::Unknown);
-    let log = row.figures.high_watermark.filter(|_| is_readable).map(|end| LogOffsets {
+    let log = readable_end(row).map(|end| LogOffsets {
         start: row.figures.log_start.map_or(0, Offset::to_wire),
         stable: row.figures.last_stable.unwrap_or(end).to_wire(),
         end: end.to_wire(),
         skipped: i64::try_from(row.figures.skipped).unwrap_or(0),
     });
-    let transaction = row.transaction.map(|it| Transaction {
+    let transaction = row.transaction.map(|oldest| Transaction {
         id: row.transactional_id,
-        producer_id: it.producer_id.0,
-        age_ms: i64::try_from(it.age.as_millis()).unwrap_or(i64::MAX),
+        producer_id: oldest.producer_id.0,
+        age_ms: i64::try_from(oldest.age.as_millis()).unwrap_or(i64::MAX),
     });
-    let unreadable = row.figures.tiered.as_ref().filter(|it| it.is_unreadable);
+    let unreadable = row.figures.tiered.as_ref().filter(|tiered| tiered.is_unreadable);
     Partition {
         topic: row.topic.name.as_str(),
         number: i32::try_from(row.number.0).expect("partitions are numbered as on the wire"),
         log,
-        readable_from: unreadable.map(|it| it.local_start.to_wire()),
+        readable_from: unreadable.map(|tiered| tiered.local_start.to_wire()),
         transaction,
         ..Partition::default()
     }
 }
 
-fn sum(lags: impl Iterator<Item = Option<u64>>) -> Option<u64> {
+/// Returns `None` if none of the lags is known.
+fn sum_of_known(lags: impl Iterator<Item = Option<u64>>) -> Option<u64> {
     lags.flatten().reduce(u64::saturating_add)
 }

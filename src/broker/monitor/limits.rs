@@ -1,7 +1,7 @@
 //! The limits that a healthy installation can grow into, and how near it is to each.
 //!
-//! Some hold for the broker, others for each partition, coordinator or group. The metrics show the
-//! fullest of those, and the warnings name it.
+//! Some limits apply to the broker, and others to each partition, coordinator or group. The metrics
+//! show the *place* that is nearest to each limit, and the warnings name that place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::log::producers::PRODUCERS_MAX;
 use crate::logger;
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::listing::bounded;
-use crate::monitor::survey::{Survey, Topics};
+use crate::monitor::survey::{ShardCensus, ShareGroup, Survey, Topics};
 use crate::net::Scope;
 use crate::units::{PartitionId, u64_of};
 
@@ -25,9 +25,10 @@ use crate::units::{PartitionId, u64_of};
 const LOGGER: &str = "uringlog::broker::monitor::limits";
 
 const WARN_PERCENT: u64 = 80;
-/// A count has to fall below this before it is logged again, so that one that hovers is not.
+/// A usage has to fall below this percentage before it is logged again, so that a usage that hovers
+/// around [`WARN_PERCENT`] is logged once.
 const REARM_PERCENT: u64 = 75;
-/// Places of one limit that the log has named and that are still near it.
+/// For each limit, the log names at most this many places that are near it at the same time.
 const WARNED_MAX: usize = 100;
 /// The descriptor limit up to which the cache of open files counts as usage. The cache takes half
 /// of such a limit, and up to three quarters of a higher one.
@@ -38,7 +39,7 @@ const CACHE_COUNTS_UP_TO: u64 = 4096;
 pub struct Limit {
     /// The value of the label `limit`.
     name: &'static str,
-    /// What is counted.
+    /// The plural noun for the things that are counted.
     things: &'static str,
     remedy: &'static str,
 }
@@ -152,17 +153,17 @@ const PROCESS_BYTES: Limit = Limit {
 /// The coordinators log these at once, without waiting for a survey.
 const LOGGED_BY_COORDINATORS: [Limit; 2] = [GROUP_BYTES, TRANSACTION_BYTES];
 
-/// What a limit holds for.
+/// The thing to which a limit applies.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     Broker,
     Partition(String, PartitionId),
     Group(Arc<str>),
-    /// A listener or an address, in words.
+    /// A shard, a listener or an address, in words.
     Named(String),
 }
 
-/// How much of a limit one place uses.
+/// The part of a limit that one place uses.
 #[derive(Clone)]
 pub struct Usage {
     limit: Limit,
@@ -174,45 +175,56 @@ pub struct Usage {
 /// The use of all limits at one moment.
 #[derive(Default)]
 pub struct Usages {
+    /// For each limit, the place that is nearest to it.
     fullest: BTreeMap<Limit, Usage>,
-    /// Those from [`REARM_PERCENT`] on.
+    /// The usages that have reached [`REARM_PERCENT`].
     near: Vec<Usage>,
 }
 
-/// Which places the log has named.
+/// For each limit, the places that the log has named and that are still near the limit.
 #[derive(Default)]
-pub struct Warned(BTreeMap<Limit, BTreeSet<Place>>);
+pub struct LimitWarnings {
+    logged: BTreeMap<Limit, BTreeSet<Place>>,
+}
 
-/// The limits that hold for each coordinator. Runs on the shard.
+/// Returns the usages of the limits that apply to each coordinator. Runs on the shard.
 pub fn of_coordinators(broker: &BrokerShard) -> Vec<Usage> {
-    let usage = |limit, (kind, number): (Kind, PartitionId), used, max| {
+    let mut usages = Vec::new();
+    let mut add = |limit, kind: Kind, number, used, max| {
         let place = Place::Partition(kind.topic_name().to_owned(), number);
-        Usage { limit, place, used: u64_of(used), max: u64_of(max) }
+        usages.push(Usage { limit, place, used: u64_of(used), max: u64_of(max) });
     };
-    let store = &broker.coordinators.groups;
-    let max = broker.config().coordinators.groups.groups_max;
-    let groups = store.partitions().into_iter().filter_map(|number| {
-        store.look(number, |it| usage(GROUPS, (Kind::Groups, number), it.count(), max))
-    });
-    let store = &broker.coordinators.transactions;
-    let max = broker.config().transactional_ids_max();
-    let ids = store.partitions().into_iter().filter_map(|number| {
-        let place = (Kind::Transactions, number);
-        store.look(number, |it| usage(TRANSACTIONAL_IDS, place, it.id_count(), max))
-    });
-    let store = &broker.coordinators.shares;
-    let states = store.partitions().into_iter().filter_map(|number| {
-        let (used, max) = store.look(number, |it| it.usage())?;
-        Some(usage(SHARE_STATES, (Kind::ShareState, number), used, max))
-    });
-    groups.chain(ids).chain(states).collect()
+
+    let groups = &broker.coordinators.groups;
+    let groups_max = broker.config().coordinators.groups.groups_max;
+    for number in groups.partitions() {
+        if let Some(used) = groups.look(number, |coordinator| coordinator.count()) {
+            add(GROUPS, Kind::Groups, number, used, groups_max);
+        }
+    }
+
+    let transactions = &broker.coordinators.transactions;
+    let ids_max = broker.config().transactional_ids_max();
+    for number in transactions.partitions() {
+        if let Some(used) = transactions.look(number, |coordinator| coordinator.id_count()) {
+            add(TRANSACTIONAL_IDS, Kind::Transactions, number, used, ids_max);
+        }
+    }
+
+    let shares = &broker.coordinators.shares;
+    for number in shares.partitions() {
+        if let Some((used, max)) = shares.look(number, |coordinator| coordinator.usage()) {
+            add(SHARE_STATES, Kind::ShareState, number, used, max);
+        }
+    }
+    usages
 }
 
 impl Usages {
     pub fn of(survey: &Survey, topics: &Topics<'_>) -> Usages {
-        let mut all = Usages::default();
+        let mut usages = Usages::default();
         let settings = &survey.shared.config.coordinators.groups;
-        // These have their series before there is a partition or a group.
+        // These limits have a series in the metrics even before there is a partition or a group.
         for (limit, max) in [
             (PRODUCER_IDS, PRODUCERS_MAX),
             (GROUPS, settings.groups_max),
@@ -220,37 +232,42 @@ impl Usages {
             (GROUP_OFFSETS, settings.offsets_max),
             (TRANSACTIONAL_IDS, survey.shared.config.transactional_ids_max()),
         ] {
-            all.count(limit, 0, max, || Place::Broker);
+            usages.add_count(limit, 0, max, || Place::Broker);
         }
         for row in topics.values().flatten() {
             let place = || Place::Partition(row.topic.name.to_string(), row.number);
-            all.count(PRODUCER_IDS, row.figures.producers, PRODUCERS_MAX, place);
+            usages.add_count(PRODUCER_IDS, row.figures.producers, PRODUCERS_MAX, place);
         }
-        for (.., census) in survey.censuses() {
-            for it in &census.usages {
-                all.add(it.limit, it.used, it.max, || it.place.clone());
+        for census in survey.censuses() {
+            for usage in &census.usages {
+                usages.add(usage.limit, usage.used, usage.max, || usage.place.clone());
             }
-            for it in &census.groups {
-                let place = || Place::Group(it.group.clone());
-                all.count(GROUP_MEMBERS, it.members, it.members_max, place);
-                all.count(GROUP_OFFSETS, it.offsets, settings.offsets_max, place);
+            for group in &census.groups {
+                let place = || Place::Group(group.group.clone());
+                usages.add_count(GROUP_MEMBERS, group.members, group.members_max, place);
+                usages.add_count(GROUP_OFFSETS, group.offsets, settings.offsets_max, place);
             }
         }
-        all.add_share_groups(survey);
-        all.add_shard_producers(survey);
-        all.add_shard_segments(survey);
-        all.add_memory(survey);
-        all.add_metadata(survey);
-        all.add_connections(survey);
-        all.add_descriptors(survey);
-        all
+        usages.add_share_groups(survey);
+        usages.add_shard_producers(survey);
+        usages.add_shard_segments(survey);
+        usages.add_memory(survey);
+        usages.add_metadata(survey);
+        usages.add_connections(survey);
+        usages.add_descriptors(survey);
+        usages
     }
 
     /// One sentence for each limit that is near.
+    /// One sentence for each limit that is near.
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        self.fullest.values().filter(|it| it.reaches(WARN_PERCENT)).map(|fullest| {
-            let is_alike = |it: &&Usage| it.limit == fullest.limit && it.reaches(WARN_PERCENT);
-            match self.near.iter().filter(is_alike).count() - 1 {
+        self.fullest.values().filter(|fullest| fullest.reaches(WARN_PERCENT)).map(|fullest| {
+            let places_near_limit = self
+                .near
+                .iter()
+                .filter(|usage| usage.limit == fullest.limit && usage.reaches(WARN_PERCENT))
+                .count();
+            match places_near_limit - 1 {
                 0 => format!("{fullest}."),
                 others => format!("{fullest}. The same goes for {others} more."),
             }
@@ -258,38 +275,43 @@ impl Usages {
     }
 
     pub fn write(&self, out: &mut Exposition) {
-        let label = |it: &Usage| Labels::of("limit", it.limit.name);
-        let series = Vec::from_iter(self.fullest.values().map(|it| (label(it), it)));
+        let series: Vec<_> = self
+            .fullest
+            .values()
+            .map(|usage| (Labels::of("limit", usage.limit.name), usage))
+            .collect();
         let help = "What counts against a limit, in the fullest partition, group or address.";
-        out.family("uringlog_limit_used", help, &series, |it| Some(it.used));
-        out.family("uringlog_limit_max", "The limit there.", &series, |it| Some(it.max));
+        out.family("uringlog_limit_used", help, &series, |usage| Some(usage.used));
+        out.family("uringlog_limit_max", "The limit there.", &series, |usage| Some(usage.max));
     }
 
     fn add_share_groups(&mut self, survey: &Survey) {
         let settings = &survey.shared.config.coordinators.shares;
         let sessions = survey.shared.share_sessions().count();
-        self.count(SHARE_SESSIONS, sessions, settings.sessions_max, || Place::Broker);
-        self.count(SHARE_MEMBERS, 0, settings.members_max, || Place::Broker);
-        for (it, _) in &survey.share_groups {
-            self.count(SHARE_MEMBERS, it.members, it.members_max, || {
-                Place::Group(it.group.clone())
-            });
+        self.add_count(SHARE_SESSIONS, sessions, settings.sessions_max, || Place::Broker);
+        self.add_count(SHARE_MEMBERS, 0, settings.members_max, || Place::Broker);
+        for ShareGroup { progress, .. } in &survey.share_groups {
+            let place = || Place::Group(progress.group.clone());
+            self.add_count(SHARE_MEMBERS, progress.members, progress.members_max, place);
         }
     }
 
     fn add_shard_producers(&mut self, survey: &Survey) {
         let Some(max) = survey.shared.config.memory.portion(MemoryUse::Producers) else { return };
-        for (shard, _, census) in survey.censuses() {
-            let used = census.partitions.iter().map(|(.., it)| u64_of(it.producers)).sum();
+        for ShardCensus { shard, census, .. } in survey.shard_censuses() {
+            let used =
+                census.partitions.iter().map(|partition| u64_of(partition.figures.producers)).sum();
             self.add(SHARD_PRODUCER_IDS, used, max, || Place::Named(format!("shard {shard}")));
         }
     }
 
     fn add_shard_segments(&mut self, survey: &Survey) {
         let Some(max) = survey.shared.config.memory.portion(MemoryUse::Segments) else { return };
-        for (shard, _, census) in survey.censuses() {
-            let logs =
-                census.partitions.iter().filter_map(|(.., figures)| figures.segments.as_ref());
+        for ShardCensus { shard, census, .. } in survey.shard_censuses() {
+            let logs = census
+                .partitions
+                .iter()
+                .filter_map(|partition| partition.figures.segments.as_ref());
             let used = logs.map(|segments| u64_of(segments.local_count())).sum();
             self.add(SHARD_SEGMENTS, used, max, || Place::Named(format!("shard {shard}")));
         }
@@ -300,7 +322,9 @@ impl Usages {
         for (limit, pool) in
             [(GROUP_BYTES, &pools.groups), (TRANSACTION_BYTES, &pools.transactions)]
         {
-            self.count(limit, pool.used_bytes(), pool.bytes_max().unwrap_or(0), || Place::Broker);
+            self.add_count(limit, pool.used_bytes(), pool.bytes_max().unwrap_or(0), || {
+                Place::Broker
+            });
         }
         let max = survey.shared.config.memory.growth_ends_at_bytes();
         if let Some((used, max)) = survey.host.anonymous_bytes.zip(max) {
@@ -309,7 +333,7 @@ impl Usages {
     }
 
     fn add_metadata(&mut self, survey: &Survey) {
-        let Some(image) = survey.newest().map(|census| &census.image) else { return };
+        let Some(image) = survey.newest_census().map(|census| &census.image) else { return };
         let config = &survey.shared.config;
         let replicas = image.replica_count(survey.shared.node);
         self.add(PARTITIONS, replicas, config.partitions_max.into(), || Place::Broker);
@@ -329,7 +353,7 @@ impl Usages {
             (QUOTAS, settings.quotas().len(), QUOTAS_MAX),
             (CONFIGS, settings.resources().count(), RESOURCES_MAX),
         ] {
-            self.count(limit, used, max, || Place::Broker);
+            self.add_count(limit, used, max, || Place::Broker);
         }
     }
 
@@ -348,9 +372,9 @@ impl Usages {
                     let place = || Place::Named(format!("listener {}", listener(number)));
                     self.add(CONNECTIONS, used, max, place);
                 }
-                Scope::Address(Some(it)) => {
+                Scope::Address(Some(address)) => {
                     self.add(ADDRESS_CONNECTIONS, used, max, || {
-                        Place::Named(format!("address {it}"))
+                        Place::Named(format!("address {address}"))
                     });
                 }
                 Scope::Address(None) => self.add(ADDRESS_CONNECTIONS, used, max, || Place::Broker),
@@ -363,49 +387,64 @@ impl Usages {
     fn add_descriptors(&mut self, survey: &Survey) {
         let host = &survey.host;
         let Some((open, max)) = host.descriptors.zip(host.descriptors_max) else { return };
-        let cached = match CACHE_COUNTS_UP_TO < max {
-            true => u64_of(survey.censuses().map(|(.., it)| it.cached_descriptors).sum::<usize>()),
-            false => 0,
+        let cached = if CACHE_COUNTS_UP_TO < max {
+            u64_of(survey.censuses().map(|census| census.cached_descriptors).sum::<usize>())
+        } else {
+            0
         };
         let used = open.saturating_sub(cached);
         let max = max.saturating_sub(cached);
         self.add(DESCRIPTORS, used, max, || Place::Broker);
     }
 
-    fn count(&mut self, limit: Limit, used: usize, max: usize, place: impl FnOnce() -> Place) {
+    fn add_count(&mut self, limit: Limit, used: usize, max: usize, place: impl FnOnce() -> Place) {
         self.add(limit, u64_of(used), u64_of(max), place);
     }
 
     /// Most places are far from their limit, and are never named.
+    /// Records a usage. `place` is a closure, because most places are far from their limit and are
+    /// never named.
     fn add(&mut self, limit: Limit, used: u64, max: u64, place: impl FnOnce() -> Place) {
         // A limit of 0 shuts somebody out on purpose.
         if max == 0 {
             return;
         }
-        let usage = Usage { limit, place: Place::Broker, used, max };
-        let is_less = |it: &Usage| it.used.saturating_mul(max) < used.saturating_mul(it.max);
-        let is_fullest = self.fullest.get(&limit).is_none_or(is_less);
-        let is_near = usage.reaches(REARM_PERCENT);
-        if is_fullest || is_near {
-            let usage = Usage { place: place(), ..usage };
-            self.near.extend(is_near.then(|| usage.clone()));
-            self.fullest.extend(is_fullest.then_some((limit, usage)));
+        // This compares the fractions `used / max` by cross-multiplying.
+        let is_fullest = self.fullest.get(&limit).is_none_or(|fullest| {
+            fullest.used.saturating_mul(max) < used.saturating_mul(fullest.max)
+        });
+        let is_near = reaches_percent(used, max, REARM_PERCENT);
+        if !is_fullest && !is_near {
+            return;
+        }
+
+        let usage = Usage { limit, place: place(), used, max };
+        if is_near {
+            self.near.push(usage.clone());
+        }
+        if is_fullest {
+            self.fullest.insert(limit, usage);
         }
     }
 }
 
-impl Warned {
-    /// Logs those that have reached [`WARN_PERCENT`] since the last time.
-    pub fn follow(&mut self, usages: &Usages) {
-        let before = std::mem::take(&mut self.0);
-        let was_warned =
-            |it: &&Usage| before.get(&it.limit).is_some_and(|at| at.contains(&it.place));
-        let (old, new): (Vec<_>, Vec<_>) = usages.near.iter().partition(was_warned);
-        for usage in old {
-            self.0.entry(usage.limit).or_default().insert(usage.place.clone());
+impl LimitWarnings {
+    /// Logs the usages that have reached [`WARN_PERCENT`] since the last call.
+    pub fn update(&mut self, usages: &Usages) {
+        // Only the places that are still near their limit are remembered.
+        let logged_before = std::mem::take(&mut self.logged);
+        let mut unlogged = Vec::new();
+        for usage in &usages.near {
+            let places = logged_before.get(&usage.limit);
+            if places.is_some_and(|places| places.contains(&usage.place)) {
+                self.logged.entry(usage.limit).or_default().insert(usage.place.clone());
+            } else if usage.reaches(WARN_PERCENT) {
+                unlogged.push(usage);
+            }
         }
-        for usage in new.into_iter().filter(|it| it.reaches(WARN_PERCENT)) {
-            let places = self.0.entry(usage.limit).or_default();
+
+        for usage in unlogged {
+            let places = self.logged.entry(usage.limit).or_default();
             if places.len() < WARNED_MAX && !LOGGED_BY_COORDINATORS.contains(&usage.limit) {
                 places.insert(usage.place.clone());
                 logger::warn!(target: LOGGER, "{usage}");
@@ -416,8 +455,12 @@ impl Warned {
 
 impl Usage {
     fn reaches(&self, percent: u64) -> bool {
-        self.max.saturating_mul(percent) <= self.used.saturating_mul(100)
+        reaches_percent(self.used, self.max, percent)
     }
+}
+
+fn reaches_percent(used: u64, max: u64, percent: u64) -> bool {
+    max.saturating_mul(percent) <= used.saturating_mul(100)
 }
 
 impl fmt::Display for Usage {

@@ -1,4 +1,4 @@
-//! Bounds on what is listed: how many entries, and how long a name.
+//! Bounds the number of entries in a list, and the length of names.
 
 use std::borrow::Cow;
 
@@ -7,47 +7,57 @@ use twox_hash::XxHash3_64;
 use crate::internals::text::steers;
 use crate::sorting::DynSort;
 
-/// As long as a topic's name may be; a group's may have 32 KiB.
+/// This is the longest name of a topic. A group's name may have 32 KiB.
 const NAME_BYTES_MAX: usize = 249;
 const HASH_DIGITS: usize = 16;
 
-/// The `limit` items of the highest rank, in that order, and how many others there are. Of equal
-/// ones the earlier wins. Holds twice the limit at most, however many items come.
+/// Returns the `limit` items of the highest rank, the highest first, and the number of the other
+/// items. Among equal ranks the earlier item wins. At most twice `limit` items are held at a time.
 pub fn highest<T, R: Ord>(
     items: impl IntoIterator<Item = T>,
     limit: usize,
     rank: impl Fn(&T) -> R,
 ) -> (Vec<T>, usize) {
-    let mut kept = Vec::new();
-    let mut all = 0;
-    let trim = |kept: &mut Vec<(R, T)>| {
-        kept.dyn_sort_by(|one, other| other.0.cmp(&one.0));
-        kept.truncate(limit);
+    let keep_highest = |ranked: &mut Vec<(R, T)>| {
+        ranked.dyn_sort_by(|(left_rank, _), (right_rank, _)| right_rank.cmp(left_rank));
+        ranked.truncate(limit);
     };
+    let mut ranked = Vec::new();
+    let mut item_count = 0;
     for item in items {
-        all += 1;
-        kept.push((rank(&item), item));
-        if limit <= kept.len() / 2 {
-            trim(&mut kept);
+        item_count += 1;
+        ranked.push((rank(&item), item));
+        if limit <= ranked.len() / 2 {
+            keep_highest(&mut ranked);
         }
     }
-    trim(&mut kept);
-    let others = all - kept.len();
-    (kept.into_iter().map(|(_, item)| item).collect(), others)
+    keep_highest(&mut ranked);
+
+    let omitted = item_count - ranked.len();
+    (ranked.into_iter().map(|(_, item)| item).collect(), omitted)
 }
 
-/// A name that a client chose, as it is where that is harmless. Otherwise it is escaped and cut,
-/// and a hash keeps it apart from others: two equal series spoil a scrape.
+/// The words that follow a name and count the entries that are not named. Empty if there are none.
+pub fn and_more(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" and {count} more") }
+}
+
+/// Makes a name that a client chose safe to show. A harmless name is returned unchanged. Any other
+/// is escaped and shortened, and gets a hash that keeps it distinct, because two series with equal
+/// labels spoil a scrape.
 pub fn bounded(name: &str) -> Cow<'_, str> {
-    // Both formats have a place for these two.
-    let is_odd = |it: char| steers(it) && !matches!(it, '\n' | '\t');
-    let looks_cut = name.rsplit_once('~').is_some_and(|(_, end)| end.len() == HASH_DIGITS);
-    if name.len() <= NAME_BYTES_MAX && !name.contains(is_odd) && !looks_cut {
+    // JSON and the format of the metrics can both represent newlines and tabs.
+    let needs_escape = |character: char| steers(character) && !matches!(character, '\n' | '\t');
+    // Such a name could collide with the shortened form of another name.
+    let looks_shortened = name.rsplit_once('~').is_some_and(|(_, end)| end.len() == HASH_DIGITS);
+    if name.len() <= NAME_BYTES_MAX && !name.contains(needs_escape) && !looks_shortened {
         return name.into();
     }
-    let mut shown = String::from_iter(name.escape_debug().take(NAME_BYTES_MAX));
-    shown.truncate(shown.floor_char_boundary(NAME_BYTES_MAX - HASH_DIGITS - 1));
-    format!("{shown}~{:0HASH_DIGITS$x}", XxHash3_64::oneshot(name.as_bytes())).into()
+
+    let mut prefix: String = name.escape_debug().take(NAME_BYTES_MAX).collect();
+    prefix.truncate(prefix.floor_char_boundary(NAME_BYTES_MAX - HASH_DIGITS - 1));
+    let hash = XxHash3_64::oneshot(name.as_bytes());
+    format!("{prefix}~{hash:0HASH_DIGITS$x}").into()
 }
 
 #[cfg(test)]
@@ -59,7 +69,7 @@ mod tests {
     #[test]
     fn the_highest_are_those_of_a_stable_sort() {
         let rank = |item: &usize| item * 7 % 11;
-        let mut sorted = Vec::from_iter(0..50);
+        let mut sorted: Vec<_> = (0..50).collect();
         sorted.sort_by_key(|item| std::cmp::Reverse(rank(item)));
         for limit in 0..60 {
             let count = limit.min(50);
@@ -74,6 +84,6 @@ mod tests {
         let names = [&long, &format!("{long}!"), "\0", "\\0", &bounded("\0"), "\u{9b}\u{202e}\r"];
         let shown = BTreeSet::from(names.map(bounded));
         assert_eq!(shown.len(), names.len());
-        assert!(shown.iter().all(|it| it.len() <= NAME_BYTES_MAX && !it.contains(steers)));
+        assert!(shown.iter().all(|name| name.len() <= NAME_BYTES_MAX && !name.contains(steers)));
     }
 }

@@ -1,4 +1,4 @@
-//! Who may see what at the HTTP port. Health checks are open to all.
+//! Access control for the HTTP port. Health checks are open to all.
 
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -12,34 +12,54 @@ use ring::digest::{SHA256, digest};
 use crate::internals::text;
 use crate::units::u64_of;
 
-/// Holds the token itself. It is no setting, so that nothing that shows settings can show it.
+/// The environment variable that holds the token itself. The token is not a setting, so that
+/// nothing that shows settings can reveal it.
 pub const TOKEN_VARIABLE: &str = "URINGLOG_HTTP_TOKEN";
 const TOKEN_BYTES_MAX: usize = 4096;
 
-/// A secret of visible ASCII. Neither `Debug` nor `Display`.
+/// A secret of visible ASCII characters. It deliberately implements neither `Debug` nor `Display`.
 #[derive(Clone)]
 pub struct Token(String);
 
-/// Why there is no token where one was named.
+/// The token's file or variable was given, but holds no usable token.
 #[derive(Debug, thiserror::Error)]
 #[error("the HTTP token in {origin}: {fault}")]
 pub struct TokenError {
+    /// The file's path, or the variable's name.
     origin: String,
-    fault: String,
+    fault: TokenFault,
 }
 
-/// The lock of the port.
+const ADVICE: &str = "make one with: openssl rand -hex 32";
+
+#[derive(Debug, thiserror::Error)]
+enum TokenFault {
+    #[error("{0}")]
+    Unreadable(io::Error),
+    #[error("it is longer than {TOKEN_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("it is not text in UTF-8; {ADVICE}")]
+    NotUtf8,
+    #[error("it is empty; {ADVICE}")]
+    Empty,
+    #[error("it has several lines; {ADVICE}")]
+    SeveralLines,
+    #[error("it has blanks, or characters that are not ASCII; {ADVICE}")]
+    NotVisibleAscii,
+}
+
+/// The rule that decides who may see what at the port.
 #[derive(Clone)]
 pub enum Lock {
-    /// Everything for who has the token, nothing for others.
+    /// A request with the token sees everything, and others see nothing.
     Token(Token),
-    /// Everything for this host; metrics without names for others.
+    /// A request from this host sees everything, and others see only metrics without names.
     Loopback,
-    /// Everything for everybody.
+    /// Every request sees everything.
     Public,
 }
 
-/// What a request may see.
+/// The data that a request may see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Access {
     Nothing,
@@ -49,43 +69,45 @@ pub(super) enum Access {
 }
 
 impl Token {
-    /// From the file if one is named, else from [`TOKEN_VARIABLE`] if that is set.
+    /// Reads the token from `file` if that is given, and otherwise from [`TOKEN_VARIABLE`] if that
+    /// is set.
     ///
     /// # Errors
-    /// [`TokenError`], also for an empty one: whoever names a token doesn't want an open port.
+    /// [`TokenError`], also for an empty token: whoever names a token doesn't want an open port.
     pub fn find(file: Option<&Path>) -> Result<Option<Token>, TokenError> {
         let (origin, bytes) = match (file, std::env::var_os(TOKEN_VARIABLE)) {
             (Some(file), _) => (file.display().to_string(), read(file)),
             (None, Some(value)) => (TOKEN_VARIABLE.to_owned(), Ok(value.into_encoded_bytes())),
             (None, None) => return Ok(None),
         };
-        let token = bytes.map_err(|it| it.to_string()).and_then(|bytes| Token::parse(&bytes));
+        let token = bytes.map_err(TokenFault::Unreadable).and_then(|bytes| Token::parse(&bytes));
         token.map(Some).map_err(|fault| TokenError { origin, fault })
     }
 
-    /// The value of a request's `Authorization`.
+    /// The value for a request's `Authorization` header.
     pub fn authorization(&self) -> String {
         format!("Bearer {}", self.0)
     }
 
-    fn parse(bytes: &[u8]) -> Result<Token, String> {
+    fn parse(bytes: &[u8]) -> Result<Token, TokenFault> {
         if TOKEN_BYTES_MAX < bytes.len() {
-            return Err(format!("it is longer than {TOKEN_BYTES_MAX} bytes"));
+            return Err(TokenFault::TooLong);
         }
-        let fault = match text::of(bytes).map(str::trim) {
-            None => "it is not text in UTF-8",
-            Some("") => "it is empty",
-            Some(token) if token.contains('\n') => "it has several lines",
-            Some(token) if token.bytes().all(|it| it.is_ascii_graphic()) => {
-                return Ok(Token(token.to_owned()));
-            }
-            Some(_) => "it has blanks, or characters that are not ASCII",
-        };
-        Err(format!("{fault}; make one with: openssl rand -hex 32"))
+        let token = text::of(bytes).ok_or(TokenFault::NotUtf8)?.trim();
+        if token.is_empty() {
+            return Err(TokenFault::Empty);
+        }
+        if token.contains('\n') {
+            return Err(TokenFault::SeveralLines);
+        }
+        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(TokenFault::NotVisibleAscii);
+        }
+        Ok(Token(token.to_owned()))
     }
 
-    /// By digests, so that the time taken says nothing about the token.
-    fn is(&self, offered: &[u8]) -> bool {
+    /// Compares digests, so that the time taken says nothing about the token.
+    fn matches(&self, offered: &[u8]) -> bool {
         sha256(offered.trim_ascii()) == sha256(&self.0)
     }
 }
@@ -93,45 +115,50 @@ impl Token {
 impl Lock {
     pub(super) fn access(&self, peer: IpAddr, headers: &HeaderMap) -> Access {
         match self {
-            Lock::Token(token) if offered(headers).is_some_and(|it| token.is(&it)) => {
-                Access::Everything
-            }
-            Lock::Token(_) => Access::Nothing,
+            Lock::Token(token) => match offered_token(headers) {
+                Some(offered) if token.matches(&offered) => Access::Everything,
+                _ => Access::Nothing,
+            },
             Lock::Loopback if !is_local(peer, headers) => Access::Totals,
             Lock::Loopback | Lock::Public => Access::Everything,
         }
     }
 }
 
+/// Reads one byte more than a token may have, so that a longer file is noticed.
 fn read(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(file)?.take(u64_of(TOKEN_BYTES_MAX + 1)).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// A bearer token, or the password that a browser has asked for, with any user's name.
-fn offered(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let (scheme, rest) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+/// The request's bearer token, or the password of its basic authentication. The user's name is
+/// ignored.
+fn offered_token(headers: &HeaderMap) -> Option<Vec<u8>> {
+    let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, credentials) = authorization.split_once(' ')?;
     match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => Some(rest.into()),
+        "bearer" => Some(credentials.into()),
         "basic" => {
-            let pair = STANDARD.decode(rest.trim()).ok()?;
-            pair.splitn(2, |it| *it == b':').nth(1).map(Vec::from)
+            let user_and_password = STANDARD.decode(credentials.trim()).ok()?;
+            let colon = user_and_password.iter().position(|&byte| byte == b':')?;
+            Some(user_and_password[colon + 1..].to_vec())
         }
         _ => None,
     }
 }
 
-/// A proxy on this host speaks for others. So does a browser here that shows a site whose name has
-/// been pointed at 127.0.0.1 (DNS rebinding); its `Host` gives it away.
+/// Whether a request originates on this host. A loopback address is not enough, because a proxy on
+/// this host forwards the requests of others. So does a browser on this host that shows a site
+/// whose name has been pointed at 127.0.0.1 (DNS rebinding). The `Host` header reveals that case.
 fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
-    let forwarded = ["forwarded", "x-forwarded-for", "x-real-ip"];
+    let proxy_headers = ["forwarded", "x-forwarded-for", "x-real-ip"];
     peer.to_canonical().is_loopback()
-        && !forwarded.iter().any(|name| headers.contains_key(*name))
+        && !proxy_headers.iter().any(|name| headers.contains_key(*name))
         && headers.get(header::HOST).is_none_or(|host| host.to_str().is_ok_and(is_own_name))
 }
 
-/// The name or address in a `Host`, without port, brackets and last dot.
+/// The name or address in a `Host` header, without the port, brackets and a trailing dot.
 pub fn name_of_host(host: &str) -> &str {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),
@@ -140,7 +167,8 @@ pub fn name_of_host(host: &str) -> &str {
     name.unwrap_or_default().trim_end_matches('.')
 }
 
-/// Whether a `Host` is one that no other site can have.
+/// Whether a `Host` header has a name that no other site can have: an IP address, `localhost`, or
+/// this host's name.
 pub fn is_own_name(host: &str) -> bool {
     let name = name_of_host(host);
     name.parse::<IpAddr>().is_ok()
@@ -165,7 +193,10 @@ mod tests {
     #[test]
     fn a_token_is_read_as_editors_save_it_or_refused_with_the_cause() {
         for saved in ["s3cret", "s3cret\n", "\u{feff}s3cret\r\n", "\n s3cret \n\n"] {
-            assert!(Token::parse(saved.as_bytes()).is_ok_and(|it| it.is(b"s3cret")), "{saved:?}");
+            assert!(
+                Token::parse(saved.as_bytes()).is_ok_and(|token| token.matches(b"s3cret")),
+                "{saved:?}"
+            );
         }
         for (saved, cause) in [
             (&b" \r\n"[..], "empty"),
@@ -174,7 +205,10 @@ mod tests {
             (b"\xff\xfes\0", "UTF-8"),
             (&[b'a'; TOKEN_BYTES_MAX + 1], "longer"),
         ] {
-            assert!(Token::parse(saved).is_err_and(|it| it.contains(cause)), "{cause}");
+            assert!(
+                Token::parse(saved).is_err_and(|fault| fault.to_string().contains(cause)),
+                "{cause}"
+            );
         }
     }
 

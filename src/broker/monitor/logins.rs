@@ -8,38 +8,58 @@ use crate::monitor::exposition::{Exposition, Labels};
 use crate::security::tls::ServerTls;
 
 pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&ServerTls>) {
-    let all = Vec::from_iter(listeners.all.iter().map(|it| (Labels::of("listener", &it.name), it)));
-    let mechanisms = Vec::from_iter(all.iter().flat_map(|(labels, listener)| {
-        listener.mechanisms.iter().map(|it| (labels.and("mechanism", it.mechanism.name()), it))
-    }));
+    let mut by_listener = Vec::new();
+    let mut by_mechanism = Vec::new();
+    for listener in &listeners.all {
+        let labels = Labels::of("listener", &listener.name);
+        for logins in &listener.mechanisms {
+            by_mechanism.push((labels.and("mechanism", logins.mechanism.name()), logins));
+        }
+        by_listener.push((labels, listener));
+    }
+
     let help = "SASL logins that succeeded, repeated ones too.";
-    out.family("uringlog_logins_total", help, &mechanisms, |it| Some(it.successes.get()));
+    out.family("uringlog_logins_total", help, &by_mechanism, |logins| Some(logins.successes.get()));
     let help = "SASL logins that were refused.";
-    out.family("uringlog_login_failures_total", help, &mechanisms, |it| Some(it.failures.get()));
+    out.family("uringlog_login_failures_total", help, &by_mechanism, |logins| {
+        Some(logins.failures.get())
+    });
     let help = "Connections closed after their session.";
-    out.family("uringlog_sessions_expired_total", help, &all, |it| {
-        it.mechanisms.first().map(|_| it.policy.expired_sessions.get())
+    out.family("uringlog_sessions_expired_total", help, &by_listener, |listener| {
+        let has_sasl = !listener.mechanisms.is_empty();
+        has_sasl.then(|| listener.policy.expired_sessions.get())
     });
     let help = "Handshakes that failed or timed out.";
-    out.family("uringlog_tls_handshake_failures_total", help, &all, |it| {
-        it.policy.tls.as_ref().map(|_| it.policy.failed_handshakes.get())
+    out.family("uringlog_tls_handshake_failures_total", help, &by_listener, |listener| {
+        let has_tls = listener.policy.tls.is_some();
+        has_tls.then(|| listener.policy.failed_handshakes.get())
     });
+
     let certificates = expiries(listeners, http);
     let help = "When the certificate expires.";
-    out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |it| {
-        Some(*it)
+    out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |expiry| {
+        Some(*expiry)
     });
 }
 
-/// For each listener's name, the earlier expiry of the certificates with which this broker accepts
-/// connections and makes them.
+/// For each listener's name, the earliest expiry among the certificates with which this broker
+/// accepts and makes connections.
 fn expiries(listeners: &Listeners, http: Option<&ServerTls>) -> Vec<(Labels, i64)> {
-    let served = listeners.all.iter().map(|it| (it.name.as_str(), it.policy.tls.as_deref()));
-    let served = served.chain([(HTTP_LISTENER, http)]);
-    let served = served.filter_map(|(name, tls)| Some((name.to_owned(), tls?.expires())));
-    let mut earliest = BTreeMap::new();
-    for (name, expires) in served.chain(listeners.outbound.expiries()) {
-        earliest.entry(name).and_modify(|it| *it = expires.min(*it)).or_insert(expires);
+    let mut certificates = Vec::new();
+    for listener in &listeners.all {
+        if let Some(tls) = &listener.policy.tls {
+            certificates.push((listener.name.as_str().to_owned(), tls.expires()));
+        }
     }
-    earliest.iter().map(|(name, expires)| (Labels::of("listener", name), *expires)).collect()
+    if let Some(tls) = http {
+        certificates.push((HTTP_LISTENER.to_owned(), tls.expires()));
+    }
+    certificates.extend(listeners.outbound.expiries());
+
+    let mut earliest_by_name = BTreeMap::new();
+    for (name, expiry) in certificates {
+        let earliest = earliest_by_name.entry(name).or_insert(expiry);
+        *earliest = expiry.min(*earliest);
+    }
+    earliest_by_name.iter().map(|(name, expiry)| (Labels::of("listener", name), *expiry)).collect()
 }

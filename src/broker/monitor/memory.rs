@@ -10,10 +10,11 @@ use crate::monitor::survey::Survey;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::memory";
 
-/// A shortage stays on the status page for so long. The log names it again only after that.
+/// A shortage stays on the status page for this long after it was last seen. Only after that does
+/// the log name it again.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// Buffers that are all full stay below this part of the budget.
+/// The process stays below this part of the budget even when all of its buffers are full.
 const NEAR_PERCENT: u64 = 90;
 
 /// The shortages that surveys have found.
@@ -27,21 +28,22 @@ pub struct Shortages {
 
 #[derive(Default)]
 struct Shortage {
-    /// The value of its counter at the last survey.
+    /// The value that the counter of this shortage had at the last survey.
     count: u64,
     last_seen: Option<Instant>,
 }
 
 impl Shortages {
     /// Logs the shortages that have begun, and returns a sentence for each recent one.
-    pub fn follow(&mut self, survey: &Survey, rest_refusals: u64) -> Vec<String> {
+    pub fn update(&mut self, survey: &Survey, rest_refusals: u64) -> Vec<String> {
         let config = &survey.shared.config;
         let remedy = |setting| match config.memory.bytes {
             Some(_) => "give the server more memory".to_owned(),
             None => format!("raise {setting}"),
         };
-        let have_waited = self.requests.has_risen(survey.count("memory_wait_seconds"));
-        let requests = self.requests.follow(have_waited, || {
+
+        let have_waited = self.requests.update_count(survey.counter_total("memory_wait_seconds"));
+        let requests = self.requests.report(have_waited, || {
             let setting = "uringlog.frames.bytes.max";
             let limit = config.frames_bytes_max;
             format!(
@@ -51,14 +53,16 @@ impl Shortages {
                 remedy(setting)
             )
         });
-        let have_polled = self.fetches.has_risen(survey.count("memory_polls"));
-        let fetches = self.fetches.follow(have_polled, || {
+
+        let have_polled = self.fetches.update_count(survey.counter_total("memory_polls"));
+        let fetches = self.fetches.report(have_polled, || {
             "Consumers get new records late: there is no memory to wait on all their partitions. \
              Give the server more memory."
                 .to_owned()
         });
-        let were_refused = self.rest.has_risen(rest_refusals);
-        let rest = self.rest.follow(were_refused, || {
+
+        let were_refused = self.rest.update_count(rest_refusals);
+        let rest = self.rest.report(were_refused, || {
             let setting = "uringlog.rest.in.flight.bytes.max";
             format!(
                 "REST requests wait or get 503 for lack of memory ({setting}). Send fewer or \
@@ -66,32 +70,44 @@ impl Shortages {
                 remedy(setting)
             )
         });
+
         let used = survey.host.anonymous_bytes.unwrap_or(0);
-        let budget = config.memory.bytes.map_or(u64::MAX, |it| it.0);
-        let process = self.process.follow(budget / 100 * NEAR_PERCENT <= used, || {
+        let budget = config.memory.bytes.map_or(u64::MAX, |bytes| bytes.0);
+        let is_near_budget = budget / 100 * NEAR_PERCENT <= used;
+        let process = self.process.report(is_near_budget, || {
             format!(
                 "The server has used {NEAR_PERCENT}% of its memory budget of {}. Give it more \
                  memory.",
                 Mebibytes(budget)
             )
         });
-        let unloaded = survey.shared.coordinator_memory.shortages();
-        unloaded.chain([requests, fetches, rest, process].into_iter().flatten()).collect()
+        let coordinator_shortages = survey.shared.coordinator_memory.shortages();
+        coordinator_shortages
+            .chain([requests, fetches, rest, process].into_iter().flatten())
+            .collect()
     }
 }
 
 impl Shortage {
-    fn has_risen(&mut self, count: u64) -> bool {
-        std::mem::replace(&mut self.count, count) < count
+    /// Stores the counter's value, and returns whether it has risen since the last survey.
+    fn update_count(&mut self, count: u64) -> bool {
+        let has_risen = self.count < count;
+        self.count = count;
+        has_risen
     }
 
-    fn follow(&mut self, is_seen: bool, sentence: impl FnOnce() -> String) -> Option<String> {
-        let is_recent = self.last_seen.is_some_and(|it| it.elapsed() < REMEMBERED);
-        let sentence = (is_seen || is_recent).then(sentence)?;
+    /// Returns the sentence if the shortage is present or recent, and logs it if the shortage is
+    /// new.
+    fn report(&mut self, is_present: bool, sentence: impl FnOnce() -> String) -> Option<String> {
+        let is_recent = self.last_seen.is_some_and(|seen_at| seen_at.elapsed() < REMEMBERED);
+        if !is_present && !is_recent {
+            return None;
+        }
+        let sentence = sentence();
         if !is_recent {
             logger::warn!(target: LOGGER, "{sentence}");
         }
-        if is_seen {
+        if is_present {
             self.last_seen = Some(Instant::now());
         }
         Some(sentence)

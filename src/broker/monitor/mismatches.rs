@@ -1,4 +1,4 @@
-//! Indexes, snapshots and checkpoints that logs have found to disagree with them.
+//! Reports the indexes, snapshots and checkpoints that were found to disagree with their log.
 
 use crate::internals::PartitionInternals;
 use crate::log::Mismatch;
@@ -7,10 +7,10 @@ use crate::monitor::survey::Survey;
 use crate::shard::Partition;
 use crate::sorting::DynSort;
 
-/// Partitions that `/status` names; the others are counted.
+/// `/status` names at most this many partitions, and counts the others.
 const PROBLEMS_MAX: usize = 5;
 
-/// What one log has found since it was opened.
+/// The mismatches that one log has found since it was opened.
 pub struct Mismatches {
     folder: String,
     newest: Mismatch,
@@ -28,27 +28,32 @@ impl Mismatches {
 }
 
 pub fn problems(survey: &Survey) -> Vec<String> {
-    let mut all = Vec::from_iter(all(survey));
-    all.dyn_sort_by_key(|it| &it.folder);
-    let named = all.iter().take(PROBLEMS_MAX).map(|Mismatches { folder, newest, count }| {
+    let mut logs: Vec<_> = of_all_logs(survey).collect();
+    logs.dyn_sort_by_key(|mismatches| &mismatches.folder);
+
+    let mut sentences = Vec::new();
+    for Mismatches { folder, newest, count } in logs.iter().take(PROBLEMS_MAX) {
         let others = if *count == 1 { String::new() } else { format!(" (and {} more)", count - 1) };
-        format!(
+        sentences.push(format!(
             "A file failed its check for {folder}: {} {}{others}. Check the disk and any \
              restore, and run `uringlog verify`.",
             newest.file, newest.finding
-        )
-    });
-    let more = all.len().saturating_sub(PROBLEMS_MAX);
-    let rest = || format!("Further partitions with such files: {more}. The log names them.");
-    named.chain((more != 0).then(rest)).collect()
+        ));
+    }
+    let omitted = logs.len().saturating_sub(PROBLEMS_MAX);
+    if omitted != 0 {
+        sentences
+            .push(format!("Further partitions with such files: {omitted}. The log names them."));
+    }
+    sentences
 }
 
 pub fn write(out: &mut Exposition, survey: &Survey) {
     let help = "Indexes, snapshots and checkpoints found since the start to disagree with a log.";
-    let count: usize = all(survey).map(|it| it.count).sum();
+    let count: usize = of_all_logs(survey).map(|mismatches| mismatches.count).sum();
     out.single("uringlog_file_mismatches", help, Some(count));
 }
 
-fn all(survey: &Survey) -> impl Iterator<Item = &Mismatches> {
-    survey.censuses().flat_map(|(.., it)| &it.mismatches)
+fn of_all_logs(survey: &Survey) -> impl Iterator<Item = &Mismatches> {
+    survey.censuses().flat_map(|census| &census.mismatches)
 }

@@ -1,13 +1,18 @@
 //! The broker seen from outside: metrics, health checks and the status page.
 //!
-//! When somebody asks, each shard takes a `census` of what it holds in memory, and the thread of
-//! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
-//! writes the response. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
-//! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
-//! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
-//! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
-//! The `verdict` judges those placements together with the controllers' `quorum`. Share groups
-//! enter a survey through `shares`, and the leaders add `slow_records` and `stalled_shares`.
+//! On request, each shard takes a `census`: a copy of the figures that it holds in memory. The
+//! thread of the HTTP port joins the censuses into a `survey` of the whole broker, derives the
+//! `lag` of groups, and writes the response. Another thread takes a survey now and then even if
+//! nobody asks (`unattended`).
+//!
+//! Each survey logs the `limits` that have come near, and the committed offsets that are newly
+//! found `beyond_end` of their log. It also continues the `histories` of groups, from which
+//! `diagnosis` tells why a group lags. Share groups enter a survey through `shares`, and the
+//! leaders of their partitions add `slow_records` and `stalled_shares`.
+//!
+//! In a `cluster`, only this broker's `replicas` count as partitions. The `overview` has the
+//! `placement` of all partitions, and `remote` asks other brokers. The `verdict` judges those
+//! placements together with the controllers' `quorum`.
 //!
 //! This module is not a stable interface.
 

@@ -1,4 +1,5 @@
-//! All brokers and partitions of a cluster, by the image and by what this broker's replicas know.
+//! Describes all brokers and partitions of a cluster, from the metadata image and from the state of
+//! this broker's replicas.
 
 use std::collections::BTreeSet;
 
@@ -10,124 +11,168 @@ use crate::format::kraft::BrokerRegistration;
 use crate::monitor::placement::{self, Node, Placement, Why};
 use crate::monitor::replicas::Replica;
 use crate::monitor::survey::{Topics, row_of};
-use crate::replica::leader::OutOfSync;
+use crate::replica::leader::{FollowerStatus, OutOfSync};
 use crate::units::{BrokerId, PartitionId};
 
-/// By id, with the addresses of this broker's first listener.
+/// The brokers in the order of their ids. A broker's main address is its endpoint for the first of
+/// this broker's listeners that it also has.
 pub fn nodes(image: &Image, config: &ServerConfig, unreachable: &BTreeSet<BrokerId>) -> Vec<Node> {
-    let node = |it: &BrokerRegistration| {
-        let endpoint = config.listeners.iter().find_map(|own| it.endpoint(&own.name));
-        let state = match (it.is_fenced, it.is_shutting_down) {
-            (true, _) => "fenced",
-            (_, true) => "shutting_down",
-            (_, _) if unreachable.contains(&it.id) => "unreachable",
-            (_, _) => "up",
+    let node_of = |broker: &BrokerRegistration| {
+        let state = if broker.is_fenced {
+            "fenced"
+        } else if broker.is_shutting_down {
+            "shutting_down"
+        } else if unreachable.contains(&broker.id) {
+            "unreachable"
+        } else {
+            "up"
         };
-        let address = endpoint.map(|it| join_address(&it.host, it.port.into()));
-        let advertised =
-            it.endpoints.iter().map(|it| join_address(&it.host, it.port.into())).collect();
-        Node { id: it.id.0, address, advertised, rack: it.rack.clone(), state }
+        let endpoint = config.listeners.iter().find_map(|listener| broker.endpoint(&listener.name));
+        let address = endpoint.map(|endpoint| join_address(&endpoint.host, endpoint.port.into()));
+        let advertised = broker
+            .endpoints
+            .iter()
+            .map(|endpoint| join_address(&endpoint.host, endpoint.port.into()))
+            .collect();
+        Node { id: broker.id.0, address, advertised, rack: broker.rack.clone(), state }
     };
-    image.brokers().map(node).collect()
+    image.brokers().map(node_of).collect()
 }
 
-/// `config` has what was set at run time, and `held` this broker's replicas.
+/// All partitions of the cluster. `config` includes the settings that were changed at run time, and
+/// `held` has this broker's replicas.
 pub fn placements<'a>(
     image: &'a Image,
     config: &ServerConfig,
     held: &Topics<'_>,
 ) -> Vec<Placement<'a>> {
-    let mut all = Vec::new();
+    let mut placements = Vec::new();
     for topic in image.topics() {
         let min_isr = Some(TopicConfigs::new(config).min_isr(&topic.overrides));
-        let rows = held.get(topic.name.as_str()).map_or(&[][..], Vec::as_slice);
-        for ((number, registration), partition) in
-            topic.partitions().zip(&topic.registrations).zip(0..)
-        {
-            let own = row_of(rows, number).and_then(|it| it.figures.replica.as_deref());
-            let seen = Seen { image, node: config.node_id, topic, number, registration, own };
-            all.push(Placement {
+        let rows = held.get(topic.name.as_str());
+        let partitions = topic.partitions().zip(&topic.registrations);
+        for (wire_number, (number, registration)) in (0..).zip(partitions) {
+            let row = rows.and_then(|rows| row_of(rows, number));
+            let local_replica = row.and_then(|row| row.figures.replica.as_deref());
+            let view = PartitionView {
+                image,
+                this_broker: config.node_id,
+                topic,
+                number,
+                registration,
+                local_replica,
+            };
+            let replicas = registration.replicas().iter().map(|&broker| view.replica_on(broker));
+            placements.push(Placement {
                 topic: topic.name.as_str(),
-                partition,
-                leader: registration.leader().map(|it| it.0),
+                partition: wire_number,
+                leader: registration.leader().map(|leader| leader.0),
                 min_isr,
-                replicas: registration.replicas().iter().map(|it| seen.replica(*it)).collect(),
+                replicas: replicas.collect(),
             });
         }
     }
-    all
+    placements
 }
 
 /// A partition as this broker sees it.
-struct Seen<'a> {
+struct PartitionView<'a> {
     image: &'a Image,
-    node: BrokerId,
+    this_broker: BrokerId,
     topic: &'a Topic,
     number: PartitionId,
     registration: &'a Registration,
-    own: Option<&'a Replica>,
+    /// This broker's replica, if it has one.
+    local_replica: Option<&'a Replica>,
 }
 
-impl Seen<'_> {
-    fn replica(&self, broker: BrokerId) -> placement::Replica {
-        let partition = self.registration;
-        let followed = self.own.and_then(|it| it.followers.iter().find(|it| it.broker == broker));
-        let own = self.own.filter(|_| broker == self.node);
-        let why = || {
-            let told = followed.and_then(|it| it.out_of_sync).map(Why::Seen);
-            match self.why_by_image(broker, own).or(told).or_else(|| own.map(why_of_own)) {
-                Some(Why::Seen(OutOfSync::CatchingUp)) if self.is_throttled(broker) => {
-                    Why::Throttled
-                }
-                why => why.unwrap_or(Why::Unknown),
-            }
-        };
+impl PartitionView<'_> {
+    /// Describes the partition's replica on this or another broker.
+    fn replica_on(&self, broker: BrokerId) -> placement::Replica {
+        let follower = self.follower_status(broker);
+        let local = self.local_replica_on(broker);
+        let is_in_sync = self.registration.isr().contains(&broker);
         placement::Replica {
             broker: broker.0,
-            why: (!partition.isr().contains(&broker)).then(why),
-            is_eligible: partition.eligible().contains(&broker),
-            is_adding: partition.adding().contains(&broker),
-            is_removing: partition.removing().contains(&broker),
-            lag: followed.and_then(|it| it.lag).or(own.and_then(|it| it.lag)),
-            fetched_ms_ago: followed.and_then(|it| it.fetched_ms_ago),
+            why: if is_in_sync { None } else { Some(self.why_out_of_sync(broker)) },
+            is_eligible: self.registration.eligible().contains(&broker),
+            is_adding: self.registration.adding().contains(&broker),
+            is_removing: self.registration.removing().contains(&broker),
+            lag: follower.and_then(|follower| follower.lag).or(local.and_then(|local| local.lag)),
+            fetched_ms_ago: follower.and_then(|follower| follower.fetched_ms_ago),
         }
     }
 
-    fn why_by_image(&self, broker: BrokerId, own: Option<&Replica>) -> Option<Why> {
-        let Some(found) = self.image.broker(broker) else {
+    /// The status of `broker` as a follower. This broker knows it only while it leads the
+    /// partition.
+    fn follower_status(&self, broker: BrokerId) -> Option<&FollowerStatus> {
+        self.local_replica?.followers.iter().find(|follower| follower.broker == broker)
+    }
+
+    /// This broker's replica, if `broker` is this broker.
+    fn local_replica_on(&self, broker: BrokerId) -> Option<&Replica> {
+        if broker == self.this_broker { self.local_replica } else { None }
+    }
+
+    /// Takes the reason from the first source that has one: the image, the leader, or the replica
+    /// itself.
+    fn why_out_of_sync(&self, broker: BrokerId) -> Why {
+        let why = self
+            .why_by_image(broker)
+            .or_else(|| self.follower_status(broker)?.out_of_sync.map(Why::Seen))
+            .or_else(|| self.local_replica_on(broker).map(why_of_local_follower));
+        match why {
+            Some(Why::Seen(OutOfSync::CatchingUp)) if self.is_throttled(broker) => Why::Throttled,
+            Some(why) => why,
+            None => Why::Unknown,
+        }
+    }
+
+    fn why_by_image(&self, broker: BrokerId) -> Option<Why> {
+        let Some(registered) = self.image.broker(broker) else {
             return Some(Why::Seen(OutOfSync::Unregistered));
         };
-        let is_online =
-            self.registration.directory_of(broker).is_some_and(|it| found.has_online(it));
-        match own.and_then(|it| it.cause.clone()) {
-            _ if found.is_fenced => Some(Why::Seen(OutOfSync::Fenced)),
-            _ if found.is_shutting_down => Some(Why::Seen(OutOfSync::ShuttingDown)),
-            Some(cause) => Some(Why::Hindered(OutOfSync::Offline.name(), cause)),
-            None if !is_online => Some(Why::Seen(OutOfSync::Offline)),
-            None => self.registration.leader().is_none().then_some(Why::NoLeader),
+        if registered.is_fenced {
+            return Some(Why::Seen(OutOfSync::Fenced));
         }
+        if registered.is_shutting_down {
+            return Some(Why::Seen(OutOfSync::ShuttingDown));
+        }
+        if let Some(local) = self.local_replica_on(broker)
+            && let Some(cause) = &local.cause
+        {
+            return Some(Why::Hindered(OutOfSync::Offline.name(), cause.clone()));
+        }
+        let directory = self.registration.directory_of(broker);
+        if !directory.is_some_and(|directory| registered.has_online(directory)) {
+            return Some(Why::Seen(OutOfSync::Offline));
+        }
+        self.registration.leader().is_none().then_some(Why::NoLeader)
     }
 
-    /// Rates that were set at run time are in the image, whichever broker they are for.
     fn is_throttled(&self, follower: BrokerId) -> bool {
-        [("follower", follower), ("leader", self.registration.leader)].iter().any(
-            |(side, broker)| {
-                let rate = format!("{side}.replication.throttled.rate");
-                let (all, own) = self.image.settings().of_brokers(*broker);
-                let list =
-                    self.topic.overrides.get(&format!("{side}.replication.throttled.replicas"));
-                (all.contains_key(&rate) || own.contains_key(&rate))
-                    && list.is_some_and(|it| placement::lists(it, self.number.0.into(), broker.0))
-            },
-        )
+        self.has_throttle("follower", follower)
+            || self.has_throttle("leader", self.registration.leader)
+    }
+
+    /// Whether a broker limits this partition's replication on the given side. The image has the
+    /// rates that were set at run time, whichever broker they are for.
+    fn has_throttle(&self, side: &str, broker: BrokerId) -> bool {
+        let rate_setting = format!("{side}.replication.throttled.rate");
+        let (for_all_brokers, for_broker) = self.image.settings().of_brokers(broker);
+        if !for_all_brokers.contains_key(&rate_setting) && !for_broker.contains_key(&rate_setting) {
+            return false;
+        }
+        let replicas = self.topic.overrides.get(&format!("{side}.replication.throttled.replicas"));
+        replicas.is_some_and(|replicas| placement::lists(replicas, self.number.0.into(), broker.0))
     }
 }
 
-/// Why this broker's replica is out of sync, while another broker leads.
-fn why_of_own(own: &Replica) -> Why {
-    match &own.reason {
+/// The reason for which this broker's replica is out of sync while another broker leads.
+fn why_of_local_follower(replica: &Replica) -> Why {
+    match &replica.reason {
         Some(reason) => Why::Hindered(reason.name(), reason.to_string()),
-        None if own.lag == Some(0) => Why::Seen(OutOfSync::Joining),
+        None if replica.lag == Some(0) => Why::Seen(OutOfSync::Joining),
         None => Why::Seen(OutOfSync::CatchingUp),
     }
 }

@@ -1,14 +1,15 @@
-//! Who has the replicas of a partition, and why one is not in sync. Nothing here does I/O.
+//! Describes which brokers have the replicas of a partition, and why a replica is not in sync.
+//! Nothing here does I/O.
 //!
-//! The server describes partitions from its image and its leaderships, and `uringlog cluster` from
-//! Kafka's protocol. Both count and name them here, so they agree.
+//! The server describes partitions from its metadata image and its leaderships, and `uringlog
+//! cluster` from Kafka's protocol. Both use this module to count and name them, so they agree.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use crate::format::names::TopicName;
-use crate::monitor::listing::highest;
+use crate::monitor::listing::{and_more, highest};
 use crate::replica::leader::OutOfSync;
 
 /// A partition of a cluster.
@@ -16,32 +17,33 @@ use crate::replica::leader::OutOfSync;
 pub struct Placement<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// Its number.
+    /// The partition's number.
     pub partition: i32,
-    /// `None` while it is offline.
+    /// The leader's id, or `None` while the partition is offline.
     pub leader: Option<i32>,
     /// `min.insync.replicas`, where it is known.
     pub min_isr: Option<usize>,
-    /// The preferred leader first.
+    /// The replicas, beginning with the preferred leader.
     pub replicas: Vec<Replica>,
 }
 
-/// One of its replicas.
+/// A replica of a partition.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
-    /// Its broker.
+    /// The id of the replica's broker.
     pub broker: i32,
-    /// `None` if it is in the ISR.
+    /// The reason for which the replica is out of sync, or `None` if it is in the ISR.
     pub why: Option<Why>,
-    /// Whether it may lead without loss although it is not in the ISR (ELR).
+    /// Whether the replica may lead without loss although it is not in the ISR. Kafka calls it an
+    /// eligible leader replica (ELR).
     pub is_eligible: bool,
-    /// Whether a reassignment adds it.
+    /// Whether a reassignment adds the replica.
     pub is_adding: bool,
-    /// Whether a reassignment removes it.
+    /// Whether a reassignment removes the replica.
     pub is_removing: bool,
-    /// Offsets that its log is behind the leader's.
+    /// The number of offsets by which the replica is behind the leader.
     pub lag: Option<u64>,
-    /// The time since its last fetch, which only the leader knows.
+    /// The time since the replica's last fetch, which only the leader knows.
     pub fetched_ms_ago: Option<u64>,
 }
 
@@ -51,24 +53,25 @@ pub enum Why {
     /// One of the reasons that a leader knows.
     #[error(transparent)]
     Seen(OutOfSync),
-    /// It has nobody to fetch from.
+    /// The replica has nobody to fetch from.
     #[error("the partition has no leader")]
     NoLeader,
-    /// It fetches at a limited rate.
+    /// The replica fetches at a limited rate.
     #[error("it is catching up under a throttle")]
     Throttled,
-    /// What keeps it from fetching, with a short name.
+    /// Something keeps the replica from fetching. The fields are its short name and its
+    /// description.
     #[error("{1}")]
     Hindered(&'static str, String),
-    /// Neither its leader nor its broker has said.
+    /// Neither the leader nor the replica's broker has given a reason.
     #[error("only its leader knows why; ask `uringlog cluster`")]
     Unknown,
 }
 
-/// How a partition stands; the worst first.
+/// The condition of a partition. The worst comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Condition {
-    /// It has no leader.
+    /// The partition has no leader.
     Offline,
     /// Writes with acks=all are refused, and consumers get nothing new.
     UnderMinIsr,
@@ -76,14 +79,14 @@ pub enum Condition {
     UnderReplicated,
     /// Replicas are being added or removed.
     Reassigning,
-    /// None of these.
+    /// The partition is in none of the other conditions.
     Healthy,
 }
 
 /// A broker of a cluster.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Its id.
+    /// The broker's id.
     pub id: i32,
     /// Host and port.
     pub address: Option<String>,
@@ -95,7 +98,7 @@ pub struct Node {
     pub state: &'static str,
 }
 
-/// What one broker holds.
+/// The replicas of one broker, in figures.
 #[derive(Clone, Copy, Default)]
 struct Load {
     leads: usize,
@@ -105,7 +108,7 @@ struct Load {
 }
 
 impl Why {
-    /// For metrics and JSON.
+    /// The name in metrics and JSON.
     pub fn name(&self) -> &'static str {
         match self {
             Why::Seen(reason) => reason.name(),
@@ -118,7 +121,7 @@ impl Why {
 }
 
 impl Condition {
-    /// For metrics and JSON.
+    /// The name in metrics and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Condition::Offline => "offline",
@@ -132,89 +135,115 @@ impl Condition {
 
 impl Placement<'_> {
     /// Whether it is in this condition. It may be in several.
+    /// Whether the partition is in this condition. It may be in several at once.
     pub fn is(&self, condition: Condition) -> bool {
-        let all = &self.replicas;
-        let is_led = self.leader.is_some();
-        let in_sync = all.iter().filter(|it| it.why.is_none()).count();
+        let replicas = &self.replicas;
+        let has_leader = self.leader.is_some();
+        let in_sync = replicas.iter().filter(|replica| replica.is_in_sync()).count();
         match condition {
-            Condition::Offline => !is_led,
+            Condition::Offline => !has_leader,
             Condition::UnderMinIsr => {
-                is_led && self.min_isr.is_some_and(|it| in_sync < it.min(all.len()))
+                let Some(min_isr) = self.min_isr else { return false };
+                has_leader && in_sync < min_isr.min(replicas.len())
             }
-            Condition::UnderReplicated => {
-                is_led && in_sync < all.iter().filter(|it| !it.is_adding).count()
+            Condition::UnderReplicated => has_leader && in_sync < self.expected_in_sync(),
+            Condition::Reassigning => {
+                replicas.iter().any(|replica| replica.is_adding || replica.is_removing)
             }
-            Condition::Reassigning => all.iter().any(|it| it.is_adding || it.is_removing),
             Condition::Healthy => self.condition() == Condition::Healthy,
         }
     }
 
-    /// The worst that it is in.
+    /// The number of replicas that should be in sync, which excludes those that are being added.
+    pub(super) fn expected_in_sync(&self) -> usize {
+        self.replicas.iter().filter(|replica| !replica.is_adding).count()
+    }
+
+    /// The worst condition that the partition is in.
     pub fn condition(&self) -> Condition {
-        TROUBLES.into_iter().find(|it| self.is(*it)).unwrap_or(Condition::Healthy)
+        TROUBLES.into_iter().find(|condition| self.is(*condition)).unwrap_or(Condition::Healthy)
     }
 
     /// Its row in `/status` and in `uringlog cluster --json`.
+    /// The partition's row in `/status` and in `uringlog cluster --json`.
     pub fn json(&self) -> Value {
-        let replica = |it: &Replica| {
-            json!({
-                "broker": it.broker,
-                "in_sync": it.why.is_none(),
-                "eligible": it.is_eligible,
-                "adding": it.is_adding,
-                "removing": it.is_removing,
-                "lag": it.lag,
-                "fetched_ms_ago": it.fetched_ms_ago,
-                "reason": it.why.as_ref().map(Why::name),
-                "cause": it.explanation(),
-            })
-        };
+        let replicas: Value = self.replicas.iter().map(Replica::json).collect();
         json!({
             "topic": self.topic,
             "partition": self.partition,
             "leader": self.leader,
             "condition": self.condition().name(),
             "min_isr": self.min_isr,
-            "replicas": Value::from_iter(self.replicas.iter().map(replica)),
+            "replicas": replicas,
         })
     }
 
     /// What an operator has to know of it in this condition.
+    /// The detail that an operator needs about the partition in this condition: the brokers that
+    /// can lead an offline partition, and otherwise the reason for which a replica is out of sync.
     fn detail(&self, condition: Condition) -> String {
-        let brokers = |is_wanted: fn(&Replica) -> bool| {
-            let wanted = self.replicas.iter().filter(|it| is_wanted(it));
-            Vec::from_iter(wanted.map(|it| it.broker.to_string())).join(" or ")
-        };
         if condition == Condition::Offline {
-            return match brokers(|it| it.is_eligible || it.why.is_none()) {
-                none if none.is_empty() => "no replica is known to be complete".to_owned(),
-                complete => format!("broker {complete} can lead it without loss"),
-            };
+            let candidates: Vec<_> = self
+                .replicas
+                .iter()
+                .filter(|replica| replica.is_eligible || replica.is_in_sync())
+                .map(|replica| replica.broker.to_string())
+                .collect();
+            if candidates.is_empty() {
+                return "no replica is known to be complete".to_owned();
+            }
+            return format!("broker {} can lead it without loss", candidates.join(" or "));
         }
-        let behind = self.replicas.iter().filter(|it| it.why.is_some());
-        let named = behind.min_by_key(|it| it.is_adding);
-        let said = |it: &Replica| Some(format!("broker {}: {}", it.broker, it.explanation()?));
-        named.and_then(said).unwrap_or_default()
+
+        // A replica that is being added is named only if no other is out of sync.
+        let out_of_sync = self.replicas.iter().filter(|replica| !replica.is_in_sync());
+        if let Some(replica) = out_of_sync.min_by_key(|replica| replica.is_adding)
+            && let Some(explanation) = replica.explanation()
+        {
+            return format!("broker {}: {explanation}", replica.broker);
+        }
+        String::new()
     }
 }
 
 impl Replica {
-    /// Why it is not in sync, with the figures that belong to that.
+    /// Explains why the replica is not in sync, with the relevant figures. `None` if it is in sync.
     pub fn explanation(&self) -> Option<String> {
         let why = self.why.as_ref()?;
         let mut text = if self.is_adding { format!("being added; {why}") } else { why.to_string() };
-        if let Some(ms) = self.fetched_ms_ago.filter(|_| *why == Why::Seen(OutOfSync::NotFetching))
+        if *why == Why::Seen(OutOfSync::NotFetching)
+            && let Some(ms) = self.fetched_ms_ago
         {
             text += &format!("; last fetch {} s ago", ms / 1_000);
         }
-        if let Some(lag @ 1..) = self.lag {
+        if let Some(lag) = self.lag
+            && lag != 0
+        {
             text += &format!("; lag {lag}");
         }
         Some(text)
     }
+
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.why.is_none()
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "broker": self.broker,
+            "in_sync": self.is_in_sync(),
+            "eligible": self.is_eligible,
+            "adding": self.is_adding,
+            "removing": self.is_removing,
+            "lag": self.lag,
+            "fetched_ms_ago": self.fetched_ms_ago,
+            "reason": self.why.as_ref().map(Why::name),
+            "cause": self.explanation(),
+        })
+    }
 }
 
-/// All conditions but the healthy one; the worst first.
+/// All conditions except `Healthy`. The worst comes first.
 pub const TROUBLES: [Condition; 4] = [
     Condition::Offline,
     Condition::UnderMinIsr,
@@ -222,27 +251,32 @@ pub const TROUBLES: [Condition; 4] = [
     Condition::Reassigning,
 ];
 
-/// Whether a topic's `*.replication.throttled.replicas` names a replica.
+/// Whether `throttled`, the value of a topic's `*.replication.throttled.replicas`, names a replica.
+/// The value is a list of `PARTITION:BROKER` or `*`.
 pub fn lists(throttled: &str, partition: i64, broker: i32) -> bool {
-    let is_it = |(number, id): (&str, &str)| {
+    throttled.split(',').any(|entry| {
+        if entry.trim() == "*" {
+            return true;
+        }
+        let Some((number, id)) = entry.split_once(':') else { return false };
         number.trim().parse() == Ok(partition) && id.trim().parse() == Ok(broker)
-    };
-    throttled.split(',').any(|it| it.trim() == "*" || it.split_once(':').is_some_and(is_it))
+    })
 }
 
-/// The brokers with what they hold, and how many partitions are in which condition.
-pub fn summary(nodes: &[Node], all: &[Placement<'_>]) -> Value {
+/// Describes the brokers with their load, and counts the partitions in each condition.
+pub fn summary(nodes: &[Node], partitions: &[Placement<'_>]) -> Value {
     let mut loads = BTreeMap::<i32, Load>::new();
-    for partition in all {
+    for partition in partitions {
         for replica in &partition.replicas {
             let load = loads.entry(replica.broker).or_default();
             load.leads += usize::from(partition.leader == Some(replica.broker));
             load.replicas += 1;
-            load.out_of_sync += usize::from(replica.why.is_some());
+            load.out_of_sync += usize::from(!replica.is_in_sync());
             load.max_lag = load.max_lag.max(replica.lag);
         }
     }
-    let broker = |Node { id, address, rack, state, .. }: &Node| {
+
+    let broker_json = |Node { id, address, rack, state, .. }: &Node| {
         let Load { leads, replicas, out_of_sync, max_lag } =
             loads.get(id).copied().unwrap_or_default();
         json!({
@@ -251,29 +285,32 @@ pub fn summary(nodes: &[Node], all: &[Placement<'_>]) -> Value {
             "leads": leads, "replicas": replicas, "out_of_sync": out_of_sync, "max_lag": max_lag,
         })
     };
+    let brokers: Value = nodes.iter().map(broker_json).collect();
     let mut summary = json!({
-        "brokers": Value::from_iter(nodes.iter().map(broker)),
-        "partition_count": all.len(),
+        "brokers": brokers,
+        "partition_count": partitions.len(),
     });
     for condition in TROUBLES {
-        summary[condition.name()] = all.iter().filter(|it| it.is(condition)).count().into();
+        let count = partitions.iter().filter(|partition| partition.is(condition)).count();
+        summary[condition.name()] = count.into();
     }
     summary
 }
 
-/// At most so many, and the number of the others. The worst come first, and internal topics last.
+/// Returns at most `limit` partitions, and the number of the others. The worst conditions come
+/// first, and within a condition the internal topics come last.
 pub fn worst<'a, 'b>(
-    all: impl IntoIterator<Item = &'a Placement<'b>>,
+    partitions: impl IntoIterator<Item = &'a Placement<'b>>,
     limit: usize,
 ) -> (Vec<&'a Placement<'b>>, usize) {
-    highest(all, limit, |it| {
-        let is_internal = TopicName::new(it.topic).is_ok_and(|it| it.is_internal());
-        std::cmp::Reverse((it.condition(), is_internal))
+    highest(partitions, limit, |partition| {
+        let is_internal = TopicName::new(partition.topic).is_ok_and(|name| name.is_internal());
+        std::cmp::Reverse((partition.condition(), is_internal))
     })
 }
 
 /// A sentence for each condition that needs an operator, with the first partition in it.
-pub fn problems<'a>(all: impl Iterator<Item = &'a Placement<'a>> + Clone) -> Vec<String> {
+pub fn problems<'a>(partitions: impl Iterator<Item = &'a Placement<'a>> + Clone) -> Vec<String> {
     let kinds = [
         (
             Condition::Offline,
@@ -291,14 +328,15 @@ pub fn problems<'a>(all: impl Iterator<Item = &'a Placement<'a>> + Clone) -> Vec
             "If another broker fails, these partitions may stop taking writes.",
         ),
     ];
-    let sentence = |(condition, title, effect): (Condition, &str, &str)| {
-        let (first, more) = worst(all.clone().filter(|it| it.condition() == condition), 1);
-        let first = first.first()?;
-        let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-        let topic = first.topic;
-        let number = first.partition;
+    let mut sentences = Vec::new();
+    for (condition, title, effect) in kinds {
+        let affected = partitions.clone().filter(|partition| partition.condition() == condition);
+        let (listed, omitted) = worst(affected, 1);
+        let Some(first) = listed.first() else { continue };
+        let Placement { topic, partition, .. } = first;
         let detail = first.detail(condition);
-        Some(format!("{title}: {topic}-{number} ({detail}){more}. {effect}"))
-    };
-    kinds.into_iter().filter_map(sentence).collect()
+        let others = and_more(omitted);
+        sentences.push(format!("{title}: {topic}-{partition} ({detail}){others}. {effect}"));
+    }
+    sentences
 }

@@ -12,8 +12,8 @@ use crate::wire::cluster::{DescribedQuorum, QuorumReplica};
 
 /// A controller fetches twice a second. One that has been silent for longer than this is down.
 const VOTER_SILENCE_MS_MAX: i64 = 5_000;
-/// The leader holds a fetch for up to 500 ms, and may date it anew when it answers. So a node
-/// seems to fetch for that long after its death.
+/// The leader holds a fetch for up to 500 ms, and may update the fetch's time when it responds. So
+/// a node seems to fetch for that long after its death.
 const HELD_FETCH_MS: i64 = 600;
 
 /// The outcome of asking for the controllers' quorum.
@@ -34,8 +34,10 @@ pub enum Quorum {
 #[derive(Clone, Debug)]
 pub struct Progress {
     response: DescribedQuorum,
-    /// `None` if the controller is too old to tell times.
+    /// A node counts as running if it has fetched at or after this time. It is `None` if the
+    /// controller's release is too old to report times.
     fetched_ms_min: Option<i64>,
+    /// The leader's log end in an earlier response, which a current node must have reached.
     end_min: Option<Offset>,
 }
 
@@ -50,9 +52,9 @@ pub struct Controller {
     pub directory: Option<DirectoryId>,
     /// The controller's part in the quorum.
     pub state: ControllerState,
-    /// Offsets that its log is behind the active controller's.
+    /// The number of offsets by which this controller's log is behind the active controller's.
     pub lag: Option<u64>,
-    /// The time since its last fetch.
+    /// The time since the controller's last fetch.
     pub fetched_ms_ago: Option<i64>,
 }
 
@@ -75,26 +77,29 @@ pub enum ControllerState {
 
 impl Quorum {
     /// The voters by id, then the observers that are none of these brokers.
+    /// Returns the voters by id, and then the observers that fetch and are not among `brokers`.
     pub fn controllers(&self, brokers: &[Node]) -> Vec<Controller> {
         let Quorum::Led(progress) = self else { return Vec::new() };
-        let DescribedQuorum { voters, observers, .. } = &progress.response;
-        let mut all =
-            Vec::from_iter(voters.iter().map(|it| progress.controller(it, progress.state(it))));
-        for it in observers.iter().filter(|it| progress.is_fetching(it)) {
-            if brokers.iter().all(|broker| broker.id != it.id.0) {
-                all.push(progress.controller(it, ControllerState::Observer));
+        let mut controllers = Vec::new();
+        for voter in &progress.response.voters {
+            controllers.push(progress.controller(voter, progress.voter_state(voter)));
+        }
+        for observer in &progress.response.observers {
+            let is_broker = || brokers.iter().any(|broker| broker.id == observer.id.0);
+            if progress.is_fetching(observer) && !is_broker() {
+                controllers.push(progress.controller(observer, ControllerState::Observer));
             }
         }
-        all.dyn_sort_by_key(|it| (!it.is_voter(), it.id));
-        all
+        controllers.dyn_sort_by_key(|controller| (!controller.is_voter(), controller.id));
+        controllers
     }
 
     /// Whether there is an active controller from which a majority fetches, if that is known.
     pub fn is_up(&self) -> Option<bool> {
         match self {
             Quorum::Led(progress) => {
-                let voters = &progress.response.voters;
-                Some(voters.len() / 2 < voters.iter().filter(|it| progress.is_fetching(it)).count())
+                let majority = progress.response.voters.len() / 2 + 1;
+                Some(majority <= progress.fetching_voters().count())
             }
             Quorum::Silent(_) => Some(false),
             Quorum::Denied | Quorum::Unknown => None,
@@ -102,14 +107,18 @@ impl Quorum {
     }
 
     /// For `/status` and the commands.
+    /// Describes the quorum for `/status` and the commands.
     pub fn json(&self, brokers: &[Node]) -> Value {
-        let all = self.controllers(brokers);
-        let listed = |is_voter: bool| {
-            Value::from_iter(
-                all.iter().filter(|it| it.is_voter() == is_voter).map(Controller::json),
-            )
-        };
-        json!({"up": self.is_up(), "voters": listed(true), "observers": listed(false)})
+        let mut voters = Vec::new();
+        let mut observers = Vec::new();
+        for controller in self.controllers(brokers) {
+            if controller.is_voter() {
+                voters.push(controller.json());
+            } else {
+                observers.push(controller.json());
+            }
+        }
+        json!({"up": self.is_up(), "voters": voters, "observers": observers})
     }
 }
 
@@ -123,7 +132,8 @@ impl Progress {
     /// Judges a later response of the same leader: a node must have fetched since this response.
     pub fn followed_by(&self, response: DescribedQuorum) -> Progress {
         let fetched_ms_min = now_ms(&self.response).map(|now| now.saturating_add(HELD_FETCH_MS));
-        Progress { response, fetched_ms_min, end_min: leader(&self.response).and_then(|it| it.end) }
+        let end_min = leader_end(&self.response);
+        Progress { response, fetched_ms_min, end_min }
     }
 
     /// The id of the active controller.
@@ -133,45 +143,61 @@ impl Progress {
 
     /// The ids of the voters that fetch.
     pub fn fetching_voters(&self) -> impl Iterator<Item = i32> {
-        self.response.voters.iter().filter(|it| self.is_fetching(it)).map(|it| it.id.0)
+        self.response.voters.iter().filter(|voter| self.is_fetching(voter)).map(|voter| voter.id.0)
     }
 
     /// Whether this broker or controller fetches, and has the metadata of the earlier response.
+    /// Whether this broker or controller fetches, and has the metadata of the earlier response.
+    /// Every node counts as current if the controller reports no times.
     pub fn is_current(&self, node: i32) -> bool {
-        let mut all = self.response.voters.iter().chain(&self.response.observers);
-        self.fetched_ms_min.is_none()
-            || all.any(|it| it.id.0 == node && self.is_fetching(it) && self.end_min <= it.end)
+        if self.fetched_ms_min.is_none() {
+            return true;
+        }
+        let mut replicas = self.response.voters.iter().chain(&self.response.observers);
+        replicas.any(|replica| {
+            replica.id.0 == node && self.is_fetching(replica) && self.end_min <= replica.end
+        })
     }
 
     fn is_fetching(&self, replica: &QuorumReplica) -> bool {
         Some(replica) == leader(&self.response) || self.fetched_ms_min <= replica.fetched_ms
     }
 
-    fn state(&self, voter: &QuorumReplica) -> ControllerState {
-        let is_successor = |it: &QuorumReplica| {
-            it.id == voter.id && voter.fetched_ms < it.fetched_ms && self.is_fetching(it)
+    fn voter_state(&self, voter: &QuorumReplica) -> ControllerState {
+        // A node that has lost its directory comes back as an observer with the same id.
+        let replaces_voter = |observer: &QuorumReplica| {
+            observer.id == voter.id
+                && voter.fetched_ms < observer.fetched_ms
+                && self.is_fetching(observer)
         };
         let caught_up_ms_min = now_ms(&self.response).map(|now| now - VOTER_SILENCE_MS_MAX);
-        match () {
-            () if voter.id == self.response.leader => ControllerState::Leader,
-            () if self.response.observers.iter().any(is_successor) => ControllerState::Wiped,
-            () if !self.is_fetching(voter) => ControllerState::Down,
-            () if voter.caught_up_ms < caught_up_ms_min => ControllerState::Lagging,
-            () => ControllerState::Follower,
+        if voter.id == self.response.leader {
+            ControllerState::Leader
+        } else if self.response.observers.iter().any(replaces_voter) {
+            ControllerState::Wiped
+        } else if !self.is_fetching(voter) {
+            ControllerState::Down
+        } else if voter.caught_up_ms < caught_up_ms_min {
+            ControllerState::Lagging
+        } else {
+            ControllerState::Follower
         }
     }
 
     fn controller(&self, replica: &QuorumReplica, state: ControllerState) -> Controller {
-        let endpoint = self.response.endpoints.iter().find(|it| it.id == replica.id);
-        let endpoint = endpoint.filter(|_| state != ControllerState::Observer);
-        let ends = leader(&self.response).and_then(|it| it.end).zip(replica.end);
+        let endpoint = if state == ControllerState::Observer {
+            None
+        } else {
+            self.response.endpoints.iter().find(|endpoint| endpoint.id == replica.id)
+        };
+        let ends = leader_end(&self.response).zip(replica.end);
         let times = now_ms(&self.response).zip(replica.fetched_ms);
         Controller {
             id: replica.id.0,
-            address: endpoint.map(|it| join_address(&it.host, it.port.into())),
+            address: endpoint.map(|endpoint| join_address(&endpoint.host, endpoint.port.into())),
             directory: replica.directory,
             state,
-            lag: ends.map(|(leader, own)| leader.0.saturating_sub(own.0)),
+            lag: ends.map(|(leader_end, replica_end)| leader_end.0.saturating_sub(replica_end.0)),
             fetched_ms_ago: times.map(|(now, fetched)| (now - fetched).max(0)),
         }
     }
@@ -192,7 +218,7 @@ impl Controller {
         json!({
             "id": self.id,
             "address": self.address,
-            "directory_id": self.directory.map(|it| it.to_string()),
+            "directory_id": self.directory.map(|id| id.to_string()),
             "state": self.state.name(),
             "lag": self.lag,
             "fetched_ms_ago": self.fetched_ms_ago,
@@ -201,7 +227,7 @@ impl Controller {
 }
 
 impl ControllerState {
-    /// For tables and JSON.
+    /// The name in tables and JSON.
     pub fn name(self) -> &'static str {
         match self {
             ControllerState::Leader => "leader",
@@ -215,9 +241,14 @@ impl ControllerState {
 }
 
 fn leader(response: &DescribedQuorum) -> Option<&QuorumReplica> {
-    response.voters.iter().find(|it| it.id == response.leader)
+    response.voters.iter().find(|voter| voter.id == response.leader)
 }
 
+fn leader_end(response: &DescribedQuorum) -> Option<Offset> {
+    leader(response)?.end
+}
+
+/// The time of the response, which the leader reports as the time of its own last fetch.
 fn now_ms(response: &DescribedQuorum) -> Option<i64> {
     leader(response)?.fetched_ms
 }

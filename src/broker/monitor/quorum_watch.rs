@@ -11,17 +11,17 @@ use crate::wire::cluster::DescribeQuorum;
 use crate::wire::error::ErrorCode;
 
 const PAUSE: Duration = Duration::from_secs(2);
-/// The controller logs each denied request.
+/// The pause after a denial is long, because the controller logs each denied request.
 const DENIED_PAUSE: Duration = Duration::from_secs(60);
-/// Longer than an ordinary election, which is no loss of the quorum.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// This is longer than an ordinary election, which must not count as a loss of the quorum.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Keeps `newest` up to date. Never returns.
 pub async fn run(controllers: Arc<Controllers>, newest: &RefCell<Quorum>) {
     let mut client = ControllerClient::new(controllers);
     loop {
-        let limit = PATIENCE + client.time_to_connect();
-        let (quorum, pause) = match client.call(&DescribeQuorum, limit).await {
+        let timeout = RESPONSE_TIMEOUT + client.time_to_connect();
+        let (quorum, pause) = match client.call(&DescribeQuorum, timeout).await {
             Ok(Ok(response)) => (Quorum::Led(Progress::of(response)), PAUSE),
             Ok(Err(ErrorCode::ClusterAuthorizationFailed)) => (Quorum::Denied, DENIED_PAUSE),
             Ok(Err(code)) => (Quorum::Silent(code.to_string()), PAUSE),

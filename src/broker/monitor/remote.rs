@@ -1,7 +1,9 @@
-//! What a survey needs of other brokers: the ends of the partitions that this broker's groups read
-//! there, the groups that it could not serve, and the addresses of their status pages.
+//! Asks the other brokers of a cluster for the facts that a survey needs: the ends of the
+//! partitions that this broker's groups read there, the groups that this broker could not serve,
+//! and the addresses of their status pages.
 //!
-//! They are asked as a broker, on a thread of its own, because surveys run on several runtimes.
+//! The requests use this broker's credentials. They run on a thread of their own, because surveys
+//! run on several runtimes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -30,16 +32,18 @@ use crate::wire::error::ErrorCode;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::remote";
 
-/// How long a broker is waited for; less than a survey waits for this thread.
-const PATIENCE: Duration = Duration::from_millis(1_500);
-/// A broker that has refused, and logged that, is not asked for offsets for so long.
+/// The time to wait for a broker. It is shorter than the time that a survey waits for this thread.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A broker that has denied a request for offsets is not asked again for this long, because it logs
+/// each denial.
 const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+/// The time between two listings of a broker's groups.
 const LISTING_PAUSE: Duration = Duration::from_secs(10);
 
-/// What the other brokers have said.
+/// The facts that the other brokers and the controllers have reported.
 #[derive(Default)]
 pub struct Remote {
-    /// Only offsets are filled in.
+    /// The partitions that other brokers lead. Only their offsets are filled in.
     pub partitions: HashMap<TopicPartition, Figures>,
     pub unserved: Unserved,
     /// The unfenced brokers to which no connection can be made.
@@ -49,120 +53,152 @@ pub struct Remote {
     pub quorum: Quorum,
 }
 
-/// What a survey wants to know.
-pub struct Question {
+/// A survey's request to the thread that asks the other brokers.
+pub struct RemoteRequest {
     pub image: Arc<Image>,
-    /// Those that its groups read.
+    /// The topics that this broker's groups read.
     pub topics: BTreeSet<Arc<str>>,
     pub response: oneshot::Sender<Arc<Remote>>,
 }
 
-/// Another broker.
+/// The state that is kept about another broker.
 #[derive(Default)]
-struct Other {
+struct Peer {
     connection: Option<Connection>,
     is_unreachable: bool,
     /// The URL of the status page, which is asked for once per connection.
     page: Option<String>,
     refused_at: Option<Instant>,
     listed_at: Option<Instant>,
-    /// Names and types, as of that time.
-    groups: Vec<(String, String)>,
+    /// The groups that the broker listed at `listed_at`.
+    groups: Vec<ListedGroup>,
 }
 
-/// Starts the thread in a cluster. It ends with the last sender.
-pub fn start(shared: &Shared) -> Option<mpsc::Sender<Question>> {
+struct ListedGroup {
+    name: String,
+    /// The group's type, as ListGroups reports it.
+    kind: String,
+}
+
+/// The offsets that another broker has reported.
+struct PeerOffsets {
+    /// The partitions that have reported a high watermark.
+    partitions: HashMap<TopicPartition, Figures>,
+    /// Whether authorization failed for any partition.
+    is_refused: bool,
+}
+
+/// Starts the thread if this broker is a member of a cluster. The thread ends when the last sender
+/// is dropped.
+pub fn start(shared: &Shared) -> Option<mpsc::Sender<RemoteRequest>> {
     let security = shared.cluster.as_ref()?.to_brokers.clone();
     let listener = shared.config.cluster.as_ref()?.inter_broker_listener.clone();
-    let own = shared.node;
+    let this_broker = shared.node;
     let controllers = shared.cluster.as_ref()?.controllers.clone();
-    let (sender, questions) = mpsc::channel(1);
-    // Without a thread the questions are dropped, and these figures stay unknown.
+    let (sender, requests) = mpsc::channel(1);
+    // If the thread can't be started, the figures of other brokers stay unknown.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let thread = std::thread::Builder::new().name("monitor-remote".to_owned());
     let work = move || {
-        let access = Access { own, listener: &listener, security: &security };
+        let access = Access { this_broker, listener: &listener, security: &security };
         let quorum = RefCell::default();
         runtime.block_on(async {
             tokio::select! {
-                () = serve(questions, access, &quorum) => {}
+                () = serve(requests, access, &quorum) => {}
                 () = quorum_watch::run(controllers, &quorum) => {}
             }
         });
     };
-    thread.spawn(work).ok().map(|_| sender)
+    thread.spawn(work).ok()?;
+    Some(sender)
 }
 
-/// How this broker reaches the others.
+/// The settings with which this broker reaches the other brokers.
 #[derive(Clone, Copy)]
 struct Access<'a> {
-    own: BrokerId,
+    this_broker: BrokerId,
     /// The name of the inter-broker listener.
     listener: &'a str,
     security: &'a Security,
 }
 
 async fn serve(
-    mut questions: mpsc::Receiver<Question>,
+    mut requests: mpsc::Receiver<RemoteRequest>,
     access: Access<'_>,
     quorum: &RefCell<Quorum>,
 ) {
-    let mut others = BTreeMap::new();
-    while let Some(question) = questions.recv().await {
-        let remote = ask_all(&mut others, &question, access).await;
-        drop(
-            question.response.send(Arc::new(Remote { quorum: quorum.borrow().clone(), ..remote })),
-        );
+    let mut peers = BTreeMap::new();
+    while let Some(request) = requests.recv().await {
+        let mut remote = ask_all(&mut peers, &request, access).await;
+        remote.quorum = quorum.borrow().clone();
+        // The survey may have stopped waiting.
+        let _ = request.response.send(Arc::new(remote));
     }
 }
 
-/// `others` are by address.
+/// Asks all other unfenced brokers at once. `peers` has their state by address, and afterwards has
+/// only the brokers that were asked.
 async fn ask_all(
-    others: &mut BTreeMap<String, Other>,
-    Question { image, topics, .. }: &Question,
-    Access { own, listener, security }: Access<'_>,
+    peers: &mut BTreeMap<String, Peer>,
+    RemoteRequest { image, topics, .. }: &RemoteRequest,
+    Access { this_broker, listener, security }: Access<'_>,
 ) -> Remote {
-    let mut asked = Vec::new();
-    for broker in image.brokers().filter(|it| it.id != own && !it.is_fenced) {
+    let mut targets = Vec::new();
+    for broker in image.brokers().filter(|broker| broker.id != this_broker && !broker.is_fenced) {
         let Some(endpoint) = broker.endpoint(listener) else { continue };
         let address = join_address(&endpoint.host, endpoint.port.into());
-        let other = others.remove(&address).unwrap_or_default();
-        asked.push((broker.id, address, other));
+        let peer = peers.remove(&address).unwrap_or_default();
+        targets.push((broker.id, address, peer));
     }
-    let responses = asked.iter_mut().map(|(id, address, other)| async move {
-        let wanted = led_by(image, topics, *id);
-        let response =
-            tokio::time::timeout(PATIENCE, other.ask(*id, address, security, &wanted)).await;
-        other.is_unreachable = matches!(response, Ok(Err(ClientError::Connect { .. })));
+
+    let calls = targets.iter_mut().map(|(id, address, peer)| async move {
+        let partitions = partitions_led_by(image, topics, *id);
+        let call = peer.ask(*id, address, security, &partitions);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
+        peer.is_unreachable = matches!(response, Ok(Err(ClientError::Connect { .. })));
         match response {
-            Ok(Ok(found)) => return found,
+            Ok(Ok(figures)) => return figures,
             Ok(Err(error)) => logger::debug!(
                 target: LOGGER,
                 "monitoring cannot ask {address}: {error}"
             ),
-            Err(_) => other.connection = None,
+            Err(_elapsed) => peer.connection = None,
         }
         HashMap::new()
     });
-    let partitions = join_all(responses).await.into_iter().flatten().collect();
+    let partitions = join_all(calls).await.into_iter().flatten().collect();
+
     let mut remote = Remote { partitions, ..Remote::default() };
-    others.clear();
-    for (id, address, other) in asked {
-        other.groups.iter().for_each(|(name, kind)| remote.unserved.add(name, kind));
-        remote.unreachable.extend(other.is_unreachable.then_some(id));
-        remote.pages.extend(other.page.clone().map(|url| (id, url)));
-        others.insert(address, other);
+    peers.clear();
+    for (id, address, peer) in targets {
+        for group in &peer.groups {
+            remote.unserved.add(&group.name, &group.kind);
+        }
+        if peer.is_unreachable {
+            remote.unreachable.insert(id);
+        }
+        if let Some(url) = &peer.page {
+            remote.pages.insert(id, url.clone());
+        }
+        peers.insert(address, peer);
     }
     remote
 }
 
-fn led_by(image: &Image, topics: &BTreeSet<Arc<str>>, leader: BrokerId) -> Vec<TopicPartition> {
-    let mut led = Vec::new();
-    for topic in topics.iter().filter_map(|it| image.topic(it)) {
-        let own = topic.registrations.iter().zip(0..).filter(|(it, _)| it.leader == leader);
-        led.extend(own.map(|(_, number)| TopicPartition::new(topic.name.as_str(), number)));
+fn partitions_led_by(
+    image: &Image,
+    topics: &BTreeSet<Arc<str>>,
+    leader: BrokerId,
+) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for topic in topics.iter().filter_map(|name| image.topic(name)) {
+        for (registration, number) in topic.registrations.iter().zip(0..) {
+            if registration.leader == leader {
+                partitions.push(TopicPartition::new(topic.name.as_str(), number));
+            }
+        }
     }
-    led
+    partitions
 }
 
 impl Remote {
@@ -171,89 +207,121 @@ impl Remote {
     }
 }
 
-impl Other {
+impl Peer {
+    /// Returns the offsets of these partitions, and lists the broker's groups if that is due.
     async fn ask(
         &mut self,
         id: BrokerId,
         address: &str,
         security: &Security,
-        wanted: &[TopicPartition],
+        partitions: &[TopicPartition],
     ) -> Result<HashMap<TopicPartition, Figures>, ClientError> {
-        let connection = match self.connection.clone().filter(|it| !it.is_closed()) {
-            Some(connection) => connection,
-            None => {
-                let client_id = "uringlog-monitor".to_owned();
-                let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
-                let opened = Connection::open_secured(address, &options, security).await?;
-                // A broker with these APIs is Apache Kafka's, and has no status page.
-                self.page = match has_unserved_apis(&opened) {
-                    true => None,
-                    false => page_address::ask(&opened, id).await,
-                };
-                self.connection.insert(opened).clone()
-            }
-        };
-        if self.listed_at.is_none_or(|at| LISTING_PAUSE <= at.elapsed()) {
+        let connection = self.connect(id, address, security).await?;
+        if self.listed_at.is_none_or(|listed_at| LISTING_PAUSE <= listed_at.elapsed()) {
             self.listed_at = Some(Instant::now());
             self.groups = unserved_groups(&connection).await?;
         }
-        if wanted.is_empty() || self.refused_at.is_some_and(|at| at.elapsed() < REFUSED_PAUSE) {
+        if partitions.is_empty() || self.was_refused_recently() {
             return Ok(HashMap::new());
         }
-        let (found, is_refused) = offsets(&connection, wanted).await?;
-        if is_refused && found.is_empty() && self.refused_at.replace(Instant::now()).is_none() {
-            logger::warn!(
-                target: LOGGER,
-                "the lag of groups in partitions at {address} stays unknown: allow this broker's \
-                 principal to Describe all topics"
-            );
+
+        let offsets = offsets(&connection, partitions).await?;
+        if offsets.is_refused && offsets.partitions.is_empty() {
+            let is_first_refusal = self.refused_at.is_none();
+            self.refused_at = Some(Instant::now());
+            if is_first_refusal {
+                logger::warn!(
+                    target: LOGGER,
+                    "the lag of groups in partitions at {address} stays unknown: allow this \
+                     broker's principal to Describe all topics"
+                );
+            }
         }
-        Ok(found)
+        Ok(offsets.partitions)
+    }
+
+    fn was_refused_recently(&self) -> bool {
+        self.refused_at.is_some_and(|refused_at| refused_at.elapsed() < REFUSED_PAUSE)
+    }
+
+    /// Returns the open connection, or opens a new one and asks for the broker's status page.
+    async fn connect(
+        &mut self,
+        id: BrokerId,
+        address: &str,
+        security: &Security,
+    ) -> Result<Connection, ClientError> {
+        if let Some(connection) = &self.connection
+            && !connection.is_closed()
+        {
+            return Ok(connection.clone());
+        }
+        let client_id = "uringlog-monitor".to_owned();
+        let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
+        let connection = Connection::open_secured(address, &options, security).await?;
+        // A broker with these APIs is Apache Kafka's, and has no status page.
+        self.page = if has_unserved_apis(&connection) {
+            None
+        } else {
+            page_address::ask(&connection, id).await
+        };
+        self.connection = Some(connection.clone());
+        Ok(connection)
     }
 }
 
+/// Whether the broker has the APIs of streams groups, which uringlog does not serve.
 fn has_unserved_apis(connection: &Connection) -> bool {
     connection.spoken().iter().any(|(key, ..)| *key == STREAMS_GROUP_HEARTBEAT)
 }
 
-async fn unserved_groups(connection: &Connection) -> Result<Vec<(String, String)>, ClientError> {
+async fn unserved_groups(connection: &Connection) -> Result<Vec<ListedGroup>, ClientError> {
     if !has_unserved_apis(connection) {
         return Ok(Vec::new());
     }
     let types = vec![StrBytes::from_static_str("streams")];
-    let groups =
-        connection.ask(&ListGroupsRequest::default().with_types_filter(types)).await?.groups;
-    Ok(groups.iter().map(|it| (it.group_id.to_string(), it.group_type.to_string())).collect())
+    let response = connection.ask(&ListGroupsRequest::default().with_types_filter(types)).await?;
+    let groups = response.groups.iter().map(|group| ListedGroup {
+        name: group.group_id.to_string(),
+        kind: group.group_type.to_string(),
+    });
+    Ok(groups.collect())
 }
 
-/// Asks another broker for offsets. Returns those of the partitions that report a high watermark,
-/// and whether authorization failed for any partition.
+/// Asks another broker for the high watermark, last stable offset and log start of partitions.
 async fn offsets(
     connection: &Connection,
     wanted: &[TopicPartition],
-) -> Result<(HashMap<TopicPartition, Figures>, bool), ClientError> {
-    let mut all = HashMap::new();
+) -> Result<PeerOffsets, ClientError> {
+    let mut partitions = HashMap::new();
     let mut is_refused = false;
-    for (at, found) in lookup_at(connection, wanted, timestamp::LATEST, Asker::Consumer).await? {
-        match found.map(|it| Offset::from_wire(it.offset)) {
-            Ok(high_watermark) => {
-                all.insert(at, Figures { state: State::Serving, high_watermark, ..Figures::NONE });
+    let high_watermarks = lookup_at(connection, wanted, timestamp::LATEST, Asker::Consumer).await?;
+    for (partition, result) in high_watermarks {
+        match result {
+            Ok(listed) => {
+                let high_watermark = Offset::from_wire(listed.offset);
+                let figures = Figures { state: State::Serving, high_watermark, ..Figures::NONE };
+                partitions.insert(partition, figures);
             }
             Err(error) => is_refused |= error.code() == Some(ErrorCode::TopicAuthorizationFailed),
         }
     }
-    // After the high watermark, so that records which came meanwhile don't pass for a transaction.
-    for (target, asker) in
-        [(timestamp::LATEST, Asker::Committed), (timestamp::EARLIEST, Asker::Consumer)]
-    {
-        for (at, found) in lookup_at(connection, wanted, target, asker).await? {
-            let Some(figures) = all.get_mut(&at) else { continue };
-            let offset = found.ok().and_then(|it| Offset::from_wire(it.offset));
-            match target {
-                timestamp::LATEST => figures.last_stable = offset.min(figures.high_watermark),
-                _ => figures.log_start = offset,
-            }
+
+    // The last stable offset is requested after the high watermark. In the other order, records
+    // that arrived in between would look like an open transaction.
+    let last_stables = lookup_at(connection, wanted, timestamp::LATEST, Asker::Committed).await?;
+    for (partition, result) in last_stables {
+        if let Some(figures) = partitions.get_mut(&partition) {
+            let last_stable = result.ok().and_then(|listed| Offset::from_wire(listed.offset));
+            figures.last_stable = last_stable.min(figures.high_watermark);
         }
     }
-    Ok((all, is_refused))
+
+    let log_starts = lookup_at(connection, wanted, timestamp::EARLIEST, Asker::Consumer).await?;
+    for (partition, result) in log_starts {
+        if let Some(figures) = partitions.get_mut(&partition) {
+            figures.log_start = result.ok().and_then(|listed| Offset::from_wire(listed.offset));
+        }
+    }
+    Ok(PeerOffsets { partitions, is_refused })
 }

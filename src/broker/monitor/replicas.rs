@@ -1,4 +1,4 @@
-//! What a shard of a cluster's member knows of its replicas, as follower and as leader.
+//! The state of a shard's replicas, as followers and as leaders, in a cluster.
 
 use serde_json::{Value, json};
 
@@ -8,10 +8,10 @@ use crate::broker::state::routing::Location;
 use crate::replica::follower::{Reason, Status};
 use crate::replica::leader::FollowerStatus;
 
-/// How a replica stands; the worst first.
+/// The state of a replica. The worst comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ReplicaState {
-    /// Its log has failed.
+    /// The replica's log has failed, and is being restored from the leader.
     Healing,
     OutOfSync,
     InSync,
@@ -22,68 +22,103 @@ pub struct Replica {
     pub state: ReplicaState,
     /// Whether the image makes this broker the leader.
     pub is_leader: bool,
-    /// Whether it leads, and its high watermark covers all that earlier leaders have committed.
+    /// Whether the replica leads, and its high watermark covers all that earlier leaders have
+    /// committed.
     pub knows_end: bool,
-    /// Empty unless it leads.
+    /// The followers. The list is empty unless the replica leads.
     pub followers: Vec<FollowerStatus>,
-    /// Offsets that it was behind the leader's high watermark at the last response.
+    /// The number of offsets by which the replica was behind the leader's high watermark, at the
+    /// leader's last response.
     pub lag: Option<u64>,
-    /// Why it is not fetched.
+    /// The reason for which the replica does not fetch.
     pub reason: Option<Reason>,
-    /// Why it is healing.
+    /// The failure from which the replica is healing.
     pub cause: Option<String>,
 }
 
-/// A counter's name after `uringlog_`, its key in `/status`, its help, and where a shard keeps it.
-type Counter = (&'static str, &'static str, &'static str, fn(&BrokerShard) -> u64);
-
-pub const COUNTERS: [Counter; 8] = [
-    ("replica_truncations", "truncations", "Logs cut to match their leader's.", |it| {
-        it.replication.truncations()
-    }),
-    (
-        "replica_truncations_below_high_watermark",
-        "truncations_below_high_watermark",
-        "Those that dropped committed records, as after an unclean election.",
-        |it| it.replication.truncations_below_high_watermark(),
-    ),
-    (
-        "replica_refused_answers",
-        "refused_answers",
-        "Answers of leaders that were damaged or impossible.",
-        |it| it.replication.refused_responses(),
-    ),
-    ("replica_healings", "healings", "Failed replicas that were made fit again.", |it| {
-        it.replicas.healed()
-    }),
-    ("leader_elections", "elections", "Leaderships that this broker has begun.", |it| {
-        it.replication.elections()
-    }),
-    ("isr_expands", "isr_expands", "ISRs that grew while it led.", |it| {
-        it.replication.isr_expands()
-    }),
-    ("isr_shrinks", "isr_shrinks", "ISRs that shrank while it led.", |it| {
-        it.replication.isr_shrinks()
-    }),
-    ("isr_failed_changes", "isr_failed_changes", "Changes that the controller refused.", |it| {
-        it.replication.failed_isr_changes()
-    }),
-];
-
-/// What a shard has counted since the start, in the order of [`COUNTERS`].
-pub type Counts = [u64; COUNTERS.len()];
-
-/// Runs on the shard.
-pub fn counts(broker: &BrokerShard) -> Counts {
-    COUNTERS.map(|(.., count)| count(broker))
+/// A counter of replication that each shard keeps.
+pub struct Counter {
+    /// The metric's name between `uringlog_` and `_total`.
+    pub metric_name: &'static str,
+    /// The key in `/status`.
+    pub status_key: &'static str,
+    pub help: &'static str,
+    read: fn(&BrokerShard) -> u64,
 }
 
-/// How many of this broker's replicas are outside their ISR, on all shards.
-pub fn out_of_sync(broker: &BrokerShard) -> usize {
+pub const COUNTERS: [Counter; 8] = [
+    Counter {
+        metric_name: "replica_truncations",
+        status_key: "truncations",
+        help: "Logs cut to match their leader's.",
+        read: |broker| broker.replication.truncations(),
+    },
+    Counter {
+        metric_name: "replica_truncations_below_high_watermark",
+        status_key: "truncations_below_high_watermark",
+        help: "Those that dropped committed records, as after an unclean election.",
+        read: |broker| broker.replication.truncations_below_high_watermark(),
+    },
+    Counter {
+        metric_name: "replica_refused_answers",
+        status_key: "refused_answers",
+        help: "Answers of leaders that were damaged or impossible.",
+        read: |broker| broker.replication.refused_responses(),
+    },
+    Counter {
+        metric_name: "replica_healings",
+        status_key: "healings",
+        help: "Failed replicas that were made fit again.",
+        read: |broker| broker.replicas.healed(),
+    },
+    Counter {
+        metric_name: "leader_elections",
+        status_key: "elections",
+        help: "Leaderships that this broker has begun.",
+        read: |broker| broker.replication.elections(),
+    },
+    Counter {
+        metric_name: "isr_expands",
+        status_key: "isr_expands",
+        help: "ISRs that grew while it led.",
+        read: |broker| broker.replication.isr_expands(),
+    },
+    Counter {
+        metric_name: "isr_shrinks",
+        status_key: "isr_shrinks",
+        help: "ISRs that shrank while it led.",
+        read: |broker| broker.replication.isr_shrinks(),
+    },
+    Counter {
+        metric_name: "isr_failed_changes",
+        status_key: "isr_failed_changes",
+        help: "Changes that the controller refused.",
+        read: |broker| broker.replication.failed_isr_changes(),
+    },
+];
+
+/// The values of a shard's counters since the start, in the order of [`COUNTERS`].
+pub type Counts = [u64; COUNTERS.len()];
+
+/// Reads the counters. Runs on the shard.
+pub fn counts(broker: &BrokerShard) -> Counts {
+    COUNTERS.map(|counter| (counter.read)(broker))
+}
+
+/// Counts this broker's replicas that are outside their ISR, on all shards.
+pub fn count_out_of_sync(broker: &BrokerShard) -> usize {
     let image = broker.image();
+    if !image.is_of_cluster() {
+        return 0;
+    }
     let node = broker.shared.node;
-    let all = image.topics().filter(|_| image.is_of_cluster()).flat_map(|it| &it.registrations);
-    all.filter(|it| it.replicas().contains(&node) && !it.isr().contains(&node)).count()
+    image
+        .topics()
+        .flat_map(|topic| &topic.registrations)
+        .filter(|partition| {
+            partition.replicas().contains(&node) && !partition.isr().contains(&node)
+        })
+        .count()
 }
 
 impl ReplicaState {
@@ -100,7 +135,7 @@ impl ReplicaState {
 }
 
 impl Replica {
-    /// Runs on the shard.
+    /// Describes the replica, or returns `None` on a standalone server. Runs on the shard.
     pub fn of(
         broker: &BrokerShard,
         location: Location,
@@ -108,49 +143,57 @@ impl Replica {
     ) -> Option<Replica> {
         let key = (location.topic, location.partition);
         let node = broker.shared.node;
-        let state = match (broker.shared.cluster.as_ref()?.is_failed(key), partition.isr()) {
-            (true, _) => ReplicaState::Healing,
-            (_, isr) if isr.contains(&node) => ReplicaState::InSync,
-            (_, _) => ReplicaState::OutOfSync,
+        let state = if broker.shared.cluster.as_ref()?.is_failed(key) {
+            ReplicaState::Healing
+        } else if partition.isr().contains(&node) {
+            ReplicaState::InSync
+        } else {
+            ReplicaState::OutOfSync
         };
+
         let is_leader = partition.leader == node;
-        let status = broker.replication.status(key).filter(|_| !is_leader);
-        let Status { lag, reason } = status.unwrap_or(Status { lag: None, reason: None });
-        let stored_end = broker.open_partition(key.0, key.1).map(|it| it.stored_end());
-        let followers = stored_end.and_then(|end| {
+        let follower_status = if is_leader { None } else { broker.replication.status(key) };
+        let Status { lag, reason } = follower_status.unwrap_or(Status { lag: None, reason: None });
+
+        // The followers are known only once the log is open and the leadership has begun.
+        let stored_end =
+            broker.open_partition(location.topic, location.partition).map(|open| open.stored_end());
+        let followers: Option<Vec<_>> = stored_end.and_then(|end| {
             let now = broker.leader_now();
-            broker.with_leadership(location, |it| Vec::from_iter(it.followers(end, now)))
+            broker.with_leadership(location, |leadership| leadership.followers(end, now).collect())
         });
+        let has_leadership = followers.is_some();
         Some(Replica {
             state,
             is_leader,
-            knows_end: followers.is_some() && broker.check_latest_offset(location).is_ok(),
-            lag: if followers.is_some() { Some(0) } else { lag },
+            knows_end: has_leadership && broker.check_latest_offset(location).is_ok(),
+            lag: if has_leadership { Some(0) } else { lag },
             followers: followers.unwrap_or_default(),
             reason,
             cause: broker.replicas.cause(key),
         })
     }
 
-    /// For a partition's row in `/status`.
+    /// Describes the replica for its partition's row in `/status`.
     pub fn json(&self) -> Value {
         json!({
             "state": self.state.name(),
             "leads": self.is_leader,
             "lag": self.lag,
             "reason": self.reason.as_ref().map(Reason::name),
-            "cause": self.why(),
+            "cause": self.explanation(),
         })
     }
 
-    /// Whether an operator should look at it.
+    /// Whether an operator should look at the replica.
     pub fn is_troubled(&self) -> bool {
         self.state != ReplicaState::InSync
             || self.reason.is_some()
-            || self.followers.iter().any(|it| it.out_of_sync.is_some())
+            || self.followers.iter().any(|follower| follower.out_of_sync.is_some())
     }
 
-    pub fn why(&self) -> Option<String> {
+    /// Explains why the replica is healing, or else why it does not fetch.
+    pub fn explanation(&self) -> Option<String> {
         self.cause.clone().or_else(|| self.reason.as_ref().map(ToString::to_string))
     }
 }

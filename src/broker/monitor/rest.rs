@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::monitor::exposition::{Exposition, Labels};
 
-/// What the REST port counts.
+/// The counters and gauges of the REST port.
 #[derive(Debug, Default)]
 pub struct RestTraffic {
-    /// By status.
+    /// The number of requests for each HTTP status.
     requests: Mutex<BTreeMap<u16, u64>>,
     /// Records that the broker has acknowledged.
     pub records_written: AtomicU64,
@@ -23,16 +23,16 @@ pub struct RestTraffic {
     pub received_bytes: AtomicU64,
     /// Bytes of response bodies.
     pub sent_bytes: AtomicU64,
-    /// How often a request was refused memory because others held it.
+    /// The number of times that a request was refused memory because other requests held it.
     pub memory_refusals: AtomicU64,
-    /// Open now.
+    /// The number of connections that are open.
     pub connections: AtomicUsize,
-    /// Reserved by requests now.
+    /// The memory that requests have currently reserved.
     pub in_flight_bytes: AtomicUsize,
 }
 
 impl RestTraffic {
-    /// A request is answered with this status.
+    /// Counts a request whose response has this status.
     pub fn count_request(&self, status: u16) {
         let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         *requests.entry(status).or_default() += 1;
@@ -40,20 +40,28 @@ impl RestTraffic {
 
     pub(super) fn write(&self, out: &mut Exposition) {
         let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // A rate needs the zero before the first one.
+        // These series exist from the start, because a rate needs the zero before the first
+        // request.
         for status in [200, 503] {
             requests.entry(status).or_default();
         }
-        let series = requests.into_iter().map(|(status, it)| (Labels::of("status", status), it));
+        let series: Vec<_> = requests
+            .into_iter()
+            .map(|(status, count)| (Labels::of("status", status), count))
+            .collect();
         let help = "Requests to the REST port, by status.";
-        out.family("uringlog_rest_requests_total", help, &Vec::from_iter(series), |count| {
-            Some(*count)
-        });
-        let series =
-            [("dead_letter", &self.records_dead_lettered), ("skip", &self.records_skipped)]
-                .map(|(action, it)| (Labels::of("action", action), it.load(Ordering::Relaxed)));
+        out.family("uringlog_rest_requests_total", help, &series, |count| Some(*count));
+
+        let series = [
+            (
+                Labels::of("action", "dead_letter"),
+                self.records_dead_lettered.load(Ordering::Relaxed),
+            ),
+            (Labels::of("action", "skip"), self.records_skipped.load(Ordering::Relaxed)),
+        ];
         let help = "Invalid records that were stored in a dead-letter topic or skipped.";
         out.family("uringlog_rest_invalid_records_total", help, &series, |count| Some(*count));
+
         for (name, help, counter) in [
             ("records_written", "Records stored by the REST port.", &self.records_written),
             ("records_read", "Records sent by the REST port.", &self.records_read),

@@ -1,13 +1,15 @@
-//! A partition's segments in a bounded form that can be drawn, and what retention deletes next.
+//! Summarizes a partition's segments in a bounded form that the status page can draw, and predicts
+//! which of them retention deletes next.
 
 use crate::log::retention::{self, Reason, RetentionView};
 use crate::log::{LogConfig, SegmentInfo};
 use crate::units::{Offset, Timestamp};
 
-/// Neighbouring segments are drawn as one where there are more than this.
+/// If a log has more segments than this, neighbouring segments are drawn as one.
 const RUNS_MAX: usize = 40;
 
-/// Segments that follow each other and share their fate.
+/// Consecutive segments that are drawn as one. They are all local or all remote, and the next
+/// deletion takes all or none of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Run {
     pub segments: usize,
@@ -16,22 +18,24 @@ pub struct Run {
     pub bytes: u64,
 }
 
-/// What becomes of the oldest segments.
+/// The next deletion by retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outlook {
-    /// They go with the next retention pass.
+    /// The next retention pass deletes these segments.
     Due(Run, Reason),
-    /// The oldest goes at this time or when the log has grown by these bytes, whichever is first.
+    /// The oldest segment is deleted at this time or when the log has grown by these bytes,
+    /// whichever is first.
     Ahead { run: Run, at: Option<Timestamp>, after_bytes: Option<u64> },
-    /// There is nothing, or no rule deletes it.
+    /// The log is empty, or no rule deletes its segments.
     Kept,
 }
 
 /// The segments of one partition.
 #[derive(Clone, Debug)]
 pub struct Segments {
+    /// The whole log as one run.
     pub all: Run,
-    /// Oldest first; the last is the active segment alone.
+    /// The runs, oldest first. The last run is the active segment alone.
     pub runs: Vec<Run>,
     /// The runs before this offset are only in the bucket.
     pub local_base: Offset,
@@ -49,18 +53,22 @@ impl Segments {
     ) -> Segments {
         let all = Run::of(view.segments);
         let outlook = outlook(view, config, all.bytes, now);
-        let (sealed, active) = view.segments.split_at(all.segments - 1);
-        let going = outlook.run().map_or(0, |run| run.segments);
-        let (going, staying) = sealed.split_at(going.min(sealed.len()));
-        let length = all.segments.div_ceil(RUNS_MAX);
         let local_base = view.segments[remote_count].base;
-        let parts = [going, staying].into_iter().flat_map(|part| {
-            let (remote, local) = part.split_at(part.partition_point(|it| it.base < local_base));
-            [remote, local]
-        });
-        let runs = parts.flat_map(|it| it.chunks(length)).chain([active]);
-        let is_compacted = config.cleanup_policy.compact;
-        Segments { all, runs: runs.map(Run::of).collect(), local_base, outlook, is_compacted }
+        let (sealed, active) = view.segments.split_at(all.segments - 1);
+        let deleted_count = outlook.run().map_or(0, |run| run.segments);
+        let (deleted_next, retained) = sealed.split_at(deleted_count.min(sealed.len()));
+
+        // No run may span the end of the next deletion, or the start of the local segments.
+        let segments_per_run = all.segments.div_ceil(RUNS_MAX);
+        let mut runs = Vec::new();
+        for part in [deleted_next, retained] {
+            let first_local = part.partition_point(|segment| segment.base < local_base);
+            let (remote, local) = part.split_at(first_local);
+            runs.extend(remote.chunks(segments_per_run).map(Run::of));
+            runs.extend(local.chunks(segments_per_run).map(Run::of));
+        }
+        runs.push(Run::of(active));
+        Segments { all, runs, local_base, outlook, is_compacted: config.cleanup_policy.compact }
     }
 
     /// The number of segments on the disk.
@@ -70,7 +78,7 @@ impl Segments {
 }
 
 impl Outlook {
-    /// What goes next.
+    /// The segments that are deleted next.
     pub fn run(self) -> Option<Run> {
         match self {
             Outlook::Due(run, _) | Outlook::Ahead { run, .. } => Some(run),
@@ -85,22 +93,26 @@ impl Run {
             segments: segments.len(),
             base: segments[0].base,
             end: segments[segments.len() - 1].next_base,
-            bytes: segments.iter().map(|it| it.size.0).sum(),
+            bytes: segments.iter().map(|segment| segment.size.0).sum(),
         }
     }
 }
 
+/// Predicts the next deletion. `bytes` is the size of all segments in `view`.
 fn outlook(view: RetentionView<'_>, config: &LogConfig, bytes: u64, now: Timestamp) -> Outlook {
     let expired = retention::expired(view, config, now);
     if let Some(reason) = expired.reason(0) {
         return Outlook::Due(Run::of(&view.segments[..expired.count()]), reason);
     }
     let run = Run::of(&view.segments[..1]);
-    let limit = config.retention_bytes.filter(|_| config.cleanup_policy.delete && bytes != 0);
-    // Only what later segments hold counts, so an active one has to fill up first.
+    let can_expire_by_size = config.cleanup_policy.delete && bytes != 0;
+    let size_limit = if can_expire_by_size { config.retention_bytes } else { None };
+    // Only the later segments count against the limit, so an active segment has to fill up first.
     let is_active = view.segments.len() == 1;
-    let room = if is_active { config.segment_bytes.0.saturating_sub(bytes) } else { 0 };
-    let after_bytes = limit.map(|limit| limit.0.saturating_sub(bytes - run.bytes) + room);
+    let bytes_until_roll = if is_active { config.segment_bytes.0.saturating_sub(bytes) } else { 0 };
+    let later_bytes = bytes - run.bytes;
+    let after_bytes =
+        size_limit.map(|limit| limit.0.saturating_sub(later_bytes) + bytes_until_roll);
     match (retention::next_expiry(view, config), after_bytes) {
         (None, None) => Outlook::Kept,
         (at, after_bytes) => Outlook::Ahead { run, at, after_bytes },
@@ -115,13 +127,15 @@ mod tests {
 
     /// Segment N has offset N, 100 bytes and the time N; it is 1,000 now.
     fn segments(count: u32, retention_ms: Option<u64>, bytes: Option<u64>) -> Segments {
-        let segments = Vec::from_iter((0..count).map(|at| SegmentInfo {
-            base: Offset(at.into()),
-            size: ByteCount(100),
-            largest_timestamp: Timestamp(at.into()),
-            modified_ms: 0,
-            next_base: Offset(u64::from(at) + 1),
-        }));
+        let segments: Vec<_> = (0..count)
+            .map(|at| SegmentInfo {
+                base: Offset(at.into()),
+                size: ByteCount(100),
+                largest_timestamp: Timestamp(at.into()),
+                modified_ms: 0,
+                next_base: Offset(u64::from(at) + 1),
+            })
+            .collect();
         let high_watermark = Offset(count.into());
         let view = RetentionView { segments: &segments, high_watermark, log_start: Offset(0) };
         let retention_bytes = bytes.map(ByteCount);
@@ -148,9 +162,9 @@ mod tests {
         for count in 1..400 {
             let Segments { all, runs, outlook, .. } = segments(count, Some(963), None);
             assert!(runs.len() <= RUNS_MAX + 2);
-            assert_eq!(runs.iter().map(|it| it.bytes).sum::<u64>(), all.bytes);
+            assert_eq!(runs.iter().map(|run| run.bytes).sum::<u64>(), all.bytes);
             let going = outlook.run().expect("some are due");
-            assert!(runs.iter().any(|it| it.end == going.end), "{count}");
+            assert!(runs.iter().any(|run| run.end == going.end), "{count}");
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The records that hold share groups up in the partitions that this broker leads.
+//! Reports *slow records* in the partitions that this broker leads. A slow record is the oldest
+//! unfinished record of a share group, which gets no further records until that one is finished.
 //!
 //! Only the leader knows who has a record's lock. It therefore reports such a record even if
 //! another broker coordinates the group.
+
+use std::cmp::Reverse;
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::share_partitions::HeldUp;
@@ -13,27 +16,30 @@ use crate::monitor::survey::Survey;
 use crate::shard::now;
 use crate::units::Timestamp;
 
-/// Records that the problems name; the others are counted.
+/// The list of problems names at most this many records, and counts the others.
 const NAMED_MAX: usize = 5;
 
-/// Runs on the shard. A first record that outlasts a lock was renewed or delivered again, and is
-/// slow however far the others are.
+/// Returns the slow records of a shard. Runs on the shard.
 pub fn of_shard(broker: &BrokerShard) -> Vec<HeldUp> {
-    let mut all = broker.held_up_shares();
+    let mut records = broker.held_up_shares();
     let now = now();
-    all.retain(|it| {
-        let config = broker.share_config(&it.key.group);
-        is_slow_record(it.window, it.done.into(), now.0 - it.quiet_since.0)
-            || i64::from(config.lock_duration_ms) < now.0 - it.since.0
+    records.retain(|record| {
+        let config = broker.share_config(&record.key.group);
+        let quiet_ms = now.0 - record.quiet_since.0;
+        // A record that outlasts a lock was renewed or delivered again. It is slow however far the
+        // later records have got.
+        let has_outlasted_lock = i64::from(config.lock_duration_ms) < now.0 - record.since.0;
+        is_slow_record(record.window, record.done.into(), quiet_ms) || has_outlasted_lock
     });
-    all
+    records
 }
 
 /// The lock on the slow record of a share-partition, if it has one and this broker leads it.
 pub fn holder<'a>(survey: &'a Survey, key: &ShareKey, now: Timestamp) -> Option<Holder<'a>> {
-    survey.censuses().find_map(|(.., census)| {
-        let all = &census.shares.slow_records;
-        all.binary_search_by(|it| it.key.cmp(key)).ok().map(|at| holder_of(&all[at], now))
+    survey.censuses().find_map(|census| {
+        let records = &census.shares.slow_records;
+        let index = records.binary_search_by(|record| record.key.cmp(key)).ok()?;
+        Some(holder_of(&records[index], now))
     })
 }
 
@@ -43,37 +49,57 @@ pub fn problems(
     is_diagnosed: impl Fn(&str) -> bool,
     now: Timestamp,
 ) -> Vec<String> {
-    let all = with_topics(survey).filter(|(it, _)| !is_diagnosed(&it.key.group));
-    let (named, more) = highest(all, NAMED_MAX, |(it, _)| -it.since.0);
-    let sentences = named.into_iter().map(|(it, topic)| {
-        let place = format!("{topic}-{}", it.key.partition);
-        let group = bounded(&it.key.group);
-        let explanation = holder_of(it, now).explanation(&place);
-        format!("Group {group} lags: slow record. {explanation} {SLOW_RECORD_REMEDY}")
-    });
-    let rest = (more != 0).then(|| format!("Further partitions with a slow record: {more}."));
-    sentences.chain(rest).collect()
+    let undiagnosed =
+        with_topic_names(survey).filter(|(record, _)| !is_diagnosed(&record.key.group));
+    let (oldest, omitted) = highest(undiagnosed, NAMED_MAX, |(record, _)| Reverse(record.since.0));
+
+    let mut sentences = Vec::new();
+    for (record, topic) in oldest {
+        let place = format!("{topic}-{}", record.key.partition);
+        let group = bounded(&record.key.group);
+        let explanation = holder_of(record, now).explanation(&place);
+        sentences
+            .push(format!("Group {group} lags: slow record. {explanation} {SLOW_RECORD_REMEDY}"));
+    }
+    if omitted != 0 {
+        sentences.push(format!("Further partitions with a slow record: {omitted}."));
+    }
+    sentences
 }
 
-/// Writes the offsets of the oldest ones.
+/// Writes the offsets of the `series_max` oldest slow records.
 pub fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
-    let (listed, _) = highest(with_topics(survey), series_max, |(it, _)| -it.since.0);
-    let series = Vec::from_iter(listed.into_iter().map(|(it, topic)| {
-        let labels = Labels::of("group", bounded(&it.key.group)).and("topic", topic);
-        (labels.and("partition", it.key.partition), it.offset)
-    }));
+    let (oldest, _) =
+        highest(with_topic_names(survey), series_max, |(record, _)| Reverse(record.since.0));
+    let mut series = Vec::new();
+    for (record, topic) in oldest {
+        let labels = Labels::of("group", bounded(&record.key.group))
+            .and("topic", topic)
+            .and("partition", record.key.partition);
+        series.push((labels, record.offset));
+    }
     let help = "Offset of the slow record that holds a share group up, while there is one.";
-    out.family("uringlog_group_partition_slow_record_offset", help, &series, |it| Some(*it));
+    out.family("uringlog_group_partition_slow_record_offset", help, &series, |offset| {
+        Some(*offset)
+    });
 }
 
-fn with_topics(survey: &Survey) -> impl Iterator<Item = (&HeldUp, &str)> {
-    survey.censuses().flat_map(|(.., census)| {
-        let all = census.shares.slow_records.iter();
-        all.filter_map(|it| Some((it, census.image.topic_by_id(it.key.topic)?.name.as_str())))
+/// All slow records of a survey, each with the name of its topic.
+fn with_topic_names(survey: &Survey) -> impl Iterator<Item = (&HeldUp, &str)> {
+    survey.censuses().flat_map(|census| {
+        census.shares.slow_records.iter().filter_map(|record| {
+            let topic = census.image.topic_by_id(record.key.topic)?;
+            Some((record, topic.name.as_str()))
+        })
     })
 }
 
-fn holder_of(it: &HeldUp, now: Timestamp) -> Holder<'_> {
-    let age_ms = (now.0 - it.since.0).max(0);
-    Holder { offset: it.offset.to_wire(), member: &it.member, delivery: it.count, age_ms }
+fn holder_of(record: &HeldUp, now: Timestamp) -> Holder<'_> {
+    let age_ms = (now.0 - record.since.0).max(0);
+    Holder {
+        offset: record.offset.to_wire(),
+        member: &record.member,
+        delivery: record.count,
+        age_ms,
+    }
 }

@@ -1,6 +1,6 @@
 //! The share-partitions that give no records, because their leader cannot load their state.
 //!
-//! Consumers get empty answers instead of an error, so only the leader can report this.
+//! Consumers get empty responses instead of an error, so only the leader can report this.
 
 use crate::broker::state::share_partitions::Stall;
 use crate::coordinator::group::beyond_end::shell_word;
@@ -8,21 +8,26 @@ use crate::coordinator::share::ShareKey;
 use crate::monitor::listing::bounded;
 use crate::monitor::survey::Survey;
 
-/// The problems name so many partitions, and count the others.
+/// The list of problems names at most this many partitions, and counts the others.
 const NAMED_MAX: usize = 5;
 
-/// Sentences for the status page.
+/// Returns the sentences for the status page.
 pub fn problems(survey: &Survey) -> Vec<String> {
-    let mut all = survey.censuses().flat_map(|(.., census)| {
-        census.shares.stalled.iter().filter_map(|(key, stall)| {
-            Some((key, census.image.topic_by_id(key.topic)?.name.as_str(), *stall))
-        })
-    });
-    let named = all.by_ref().take(NAMED_MAX);
-    let mut sentences =
-        Vec::from_iter(named.map(|(key, topic, stall)| sentence(key, topic, stall)));
-    if let more @ 1.. = all.count() {
-        sentences.push(format!("Further partitions that give a share group no records: {more}."));
+    let mut sentences = Vec::new();
+    let mut omitted = 0_usize;
+    for census in survey.censuses() {
+        for (key, stall) in &census.shares.stalled {
+            let Some(topic) = census.image.topic_by_id(key.topic) else { continue };
+            if sentences.len() < NAMED_MAX {
+                sentences.push(sentence(key, topic.name.as_str(), *stall));
+            } else {
+                omitted += 1;
+            }
+        }
+    }
+    if omitted != 0 {
+        sentences
+            .push(format!("Further partitions that give a share group no records: {omitted}."));
     }
     sentences
 }
@@ -38,8 +43,9 @@ fn sentence(key: &ShareKey, topic: &str, stall: Stall) -> String {
             code.name()
         );
     }
-    // A shortened name would be that of another group.
-    let word = shell_word(if *group == *key.group { &key.group } else { "GROUP" });
+    // A shortened name would refer to another group, so the command gets a placeholder instead.
+    let is_shown_in_full = *group == *key.group;
+    let word = shell_word(if is_shown_in_full { &key.group } else { "GROUP" });
     format!(
         "{effect}, because it has no state there. To deliver the partition from its start, stop \
          the members and run: uringlog group reset --topic={topic}:{partition} --to-earliest \

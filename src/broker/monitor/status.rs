@@ -1,4 +1,5 @@
-//! `/status`: what the page and `uringlog top` show, as JSON. What is unknown is `null`.
+//! Builds `/status`: the JSON that the status page and `uringlog top` show. Unknown values are
+//! `null`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -14,8 +15,8 @@ use crate::monitor::cluster::Member;
 use crate::monitor::damage;
 use crate::monitor::groups::{self, Groups};
 use crate::monitor::histories::Histories;
-use crate::monitor::lag::{self, GroupLag};
-use crate::monitor::listing::highest;
+use crate::monitor::lag::{self, GroupLag, TopicLag};
+use crate::monitor::listing::{and_more, highest};
 use crate::monitor::placement::Placement;
 use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
@@ -25,48 +26,69 @@ use crate::monitor::{beyond_end, earlier_settings, mismatches, slow_records, sta
 use crate::shard::now;
 use crate::units::Timestamp;
 
-/// Most partitions, and most groups, of one response.
+/// The largest number of partitions, and of groups, that one response lists.
 pub const ROWS_MAX: usize = 1_000;
 const ROWS_DEFAULT: usize = 20;
 const DELETIONS_MAX: usize = 5;
 const MEMBER_NOTE: &str = "Only this broker's replicas and groups; `uringlog cluster` and \
                            `uringlog group list` show all.";
 
-/// The stages that a request passes: the metric's name, a label for people, and its meaning.
-const STAGES: [(&str, &str, &str); 5] = [
-    ("parse", "parse", "checking a producer's request"),
-    ("wait_for_turn", "queue", "waiting to be written"),
-    ("write", "write", "writing to the page cache only"),
-    ("sync", "sync", "writing until it is safe on disk"),
-    ("answer", "answer", "sending the answer"),
+/// A stage that a request passes.
+struct Stage {
+    /// The name of the stage's metric.
+    name: &'static str,
+    /// The name for people.
+    label: &'static str,
+    meaning: &'static str,
+}
+
+const STAGES: [Stage; 5] = [
+    Stage { name: "parse", label: "parse", meaning: "checking a producer's request" },
+    Stage { name: "wait_for_turn", label: "queue", meaning: "waiting to be written" },
+    Stage { name: "write", label: "write", meaning: "writing to the page cache only" },
+    Stage { name: "sync", label: "sync", meaning: "writing until it is safe on disk" },
+    Stage { name: "answer", label: "answer", meaning: "sending the answer" },
 ];
 
-/// Which rows are wanted.
+/// The parameters of a request, which select the rows of the response.
 pub(super) struct Query {
-    is_by_rate: bool,
+    /// Whether partitions are sorted by their traffic, rather than by their size.
+    sorts_by_rate: bool,
     limit: usize,
-    /// In lower case.
+    /// The text, in lower case, that a listed name must contain.
     part_of_name: String,
-    /// The one that is wanted in full.
+    /// The group whose details are requested.
     group: Option<String>,
 }
 
-type Rated<'a> = (&'a Row<'a>, Option<Rates>);
+/// A request has an unknown parameter or an invalid value. The message is the response's body.
+#[derive(Debug, thiserror::Error)]
+#[error("/status takes sort=size|rate, limit=0..{ROWS_MAX}, match=TEXT, group=NAME\n")]
+pub(super) struct InvalidQuery;
+
+/// A partition with its traffic.
+struct RatedRow<'a> {
+    row: &'a Row<'a>,
+    /// `None` unless the partition is known at both ends of the window.
+    rates: Option<Rates>,
+}
 
 impl Query {
-    pub fn parse(text: &str) -> Result<Query, String> {
-        let usage = || {
-            format!("/status takes sort=size|rate, limit=0..{ROWS_MAX}, match=TEXT, group=NAME\n")
+    pub fn parse(text: &str) -> Result<Query, InvalidQuery> {
+        let mut query = Query {
+            sorts_by_rate: false,
+            limit: ROWS_DEFAULT,
+            part_of_name: String::new(),
+            group: None,
         };
-        let mut query =
-            Query { is_by_rate: false, limit: ROWS_DEFAULT, part_of_name: "".into(), group: None };
-        for pair in text.replace('+', " ").split_terminator('&') {
-            match pair.split_once('=').ok_or_else(usage)? {
-                ("sort", by @ ("size" | "rate")) => query.is_by_rate = by == "rate",
-                ("limit", rows) => {
-                    query.limit =
-                        rows.parse().ok().filter(|it| *it <= ROWS_MAX).ok_or_else(usage)?;
-                }
+        for parameter in text.replace('+', " ").split_terminator('&') {
+            match parameter.split_once('=').ok_or(InvalidQuery)? {
+                ("sort", "size") => query.sorts_by_rate = false,
+                ("sort", "rate") => query.sorts_by_rate = true,
+                ("limit", rows) => match rows.parse() {
+                    Ok(limit) if limit <= ROWS_MAX => query.limit = limit,
+                    _ => return Err(InvalidQuery),
+                },
                 ("match", part) => {
                     query.part_of_name =
                         percent_decode_str(part).decode_utf8_lossy().to_lowercase();
@@ -74,7 +96,7 @@ impl Query {
                 ("group", name) => {
                     query.group = Some(percent_decode_str(name).decode_utf8_lossy().into_owned());
                 }
-                _ => return Err(usage()),
+                _ => return Err(InvalidQuery),
             }
         }
         Ok(query)
@@ -84,36 +106,49 @@ impl Query {
         self.part_of_name.is_empty() || name.to_string().to_lowercase().contains(&self.part_of_name)
     }
 
-    /// The topics of the groups that are searched for.
-    fn topics_of<'a>(&self, groups: &[GroupLag<'a>]) -> BTreeSet<&'a str> {
-        let is_sought =
-            |it: &&GroupLag<'a>| !self.part_of_name.is_empty() && self.matches(&it.progress.group);
-        let topics = groups.iter().filter(is_sought).flat_map(|it| &it.topics);
-        topics.map(|it| it.progress).map(|it| &*it.topic).collect()
+    /// The topics of the groups that a search matches. Their partitions are listed too.
+    fn topics_of_matching_groups<'a>(&self, groups: &[GroupLag<'a>]) -> BTreeSet<&'a str> {
+        let mut topics = BTreeSet::new();
+        if self.part_of_name.is_empty() {
+            return topics;
+        }
+        for group in groups.iter().filter(|group| self.matches(&group.progress.group)) {
+            for &TopicLag { progress, .. } in &group.topics {
+                topics.insert(&*progress.topic);
+            }
+        }
+        topics
     }
 
-    fn wants(
-        &self,
-        Row { topic, number, state, figures, .. }: &Row<'_>,
-        read: &BTreeSet<&str>,
-    ) -> bool {
-        let is_found = read.contains(topic.name.as_str())
-            || self.matches(format_args!("{}-{number}", topic.name));
-        let is_unused = topic.name.is_internal() && figures.bytes.unwrap_or(0) == 0;
-        (!is_unused || state.has_failed()) && is_found
+    /// Whether one of this broker's partitions is listed. An empty internal partition is listed
+    /// only if it has failed.
+    fn wants_row(&self, row: &Row<'_>, group_topics: &BTreeSet<&str>) -> bool {
+        let name = &row.topic.name;
+        let is_unused = name.is_internal() && row.figures.bytes.unwrap_or(0) == 0;
+        if is_unused && !row.state.has_failed() {
+            return false;
+        }
+        group_topics.contains(name.as_str()) || self.matches(format_args!("{name}-{}", row.number))
     }
 
-    fn wants_placed(&self, it: &Placement<'_>, read: &BTreeSet<&str>) -> bool {
-        read.contains(it.topic) || self.matches(format_args!("{}-{}", it.topic, it.partition))
+    /// Whether a partition of the cluster is listed.
+    fn wants_placement(&self, placement: &Placement<'_>, group_topics: &BTreeSet<&str>) -> bool {
+        let Placement { topic, partition, .. } = placement;
+        group_topics.contains(topic) || self.matches(format_args!("{topic}-{partition}"))
     }
 
-    fn rank(&self, (row, rates): &Rated<'_>) -> impl Ord + use<> {
-        let rates = rates.filter(|_| self.is_by_rate).unwrap_or_default();
+    /// Partitions with a problem rank highest. Then the traffic counts, if requested, and the size.
+    fn rank(&self, rated: &RatedRow<'_>) -> impl Ord + use<> {
+        let bytes_per_second = match rated.rates {
+            Some(rates) if self.sorts_by_rate => rates.bytes_in + rates.bytes_out,
+            _ => 0.0,
+        };
         // Floats that aren't negative are in the order of their bits.
-        (row.is_troubled(), (rates.bytes_in + rates.bytes_out).to_bits(), row.figures.bytes)
+        (rated.row.is_troubled(), bytes_per_second.to_bits(), rated.row.figures.bytes)
     }
 }
 
+/// Builds the response from the newer survey of `window`, and the rates within the window.
 pub(super) fn of(
     window: &Window,
     histories: &Histories,
@@ -124,20 +159,33 @@ pub(super) fn of(
     let survey = &*window.now;
     let now = now();
     let topics = survey.topics();
-    let before = window.before.topics();
-    let all = Vec::from_iter(topics.values().flatten().map(|it| (it, window.rates(&before, it))));
-    let total = |of: fn(Rates) -> f64| all.iter().flat_map(|it| it.1).fold(0.0, |n, it| n + of(it));
-    let read_topics = survey.read_topics(&topics);
+    let earlier_topics = window.before.topics();
+    let rows: Vec<_> = topics
+        .values()
+        .flatten()
+        .map(|row| RatedRow { row, rates: window.rates(&earlier_topics, row) })
+        .collect();
+    let total_rates = total_rates(&rows);
+    let consumed_topics = survey.consumed_topics(&topics);
     let member = Member::of(survey, &topics);
-    let lags = lag::of_groups(survey, &read_topics);
-    let read = query.topics_of(&lags);
-    let wanted = all.iter().filter(|(row, _)| query.wants(row, &read));
-    let (partitions, more_partitions) = highest(wanted.clone(), query.limit, |it| query.rank(it));
-    let deletions = wanted.filter_map(|it| Some((it, deleted_in(it, now)?)));
-    let (deletions, _) = highest(deletions, DELETIONS_MAX, |(_, wait)| Reverse(*wait));
-    let is_internal = |rows: &&Vec<Row<'_>>| rows.iter().any(|it| it.topic.name.is_internal());
-    let internal = Vec::from_iter(topics.values().filter(is_internal).map(Vec::len));
-    let internal_partitions: usize = internal.iter().sum();
+    let lags = lag::of_groups(survey, &consumed_topics);
+
+    let group_topics = query.topics_of_matching_groups(&lags);
+    let wanted_rows = rows.iter().filter(|rated| query.wants_row(rated.row, &group_topics));
+    let (listed, omitted) = highest(wanted_rows.clone(), query.limit, |rated| query.rank(rated));
+    let partitions: Value = listed.into_iter().map(partition_json).collect();
+    let next_deletions = next_deletions(wanted_rows, now);
+
+    let mut internal_topics = 0;
+    let mut internal_partitions = 0;
+    for topic_rows in topics.values() {
+        if topic_rows.iter().any(|row| row.topic.name.is_internal()) {
+            internal_topics += 1;
+            internal_partitions += topic_rows.len();
+        }
+    }
+
+    let stages: Value = STAGES.iter().filter_map(|stage| stage_json(window, stage)).collect();
     let tiered = TieredStorage::of(survey, &topics);
     let mut status = json!({
         "version": version,
@@ -151,9 +199,9 @@ pub(super) fn of(
         "shards": survey.shards.len(),
         "connections": survey.connections(),
         "listeners": listeners(survey),
-        "topic_count": topics.len() - internal.len(),
-        "partition_count": all.len() - internal_partitions,
-        "internal_topic_count": internal.len(),
+        "topic_count": topics.len() - internal_topics,
+        "partition_count": rows.len() - internal_partitions,
+        "internal_topic_count": internal_topics,
         "internal_partition_count": internal_partitions,
         "size_bytes": bytes_of(topics.values().flatten()),
         "disk_size_bytes": survey.host.disk_bytes,
@@ -161,69 +209,97 @@ pub(super) fn of(
         "disk_used_bytes": survey.host.disk_used_bytes,
         "disk_used_percent": survey.host.disk_used_percent(),
         "retention_check_ms": survey.shared.config.retention_check_ms,
-        "records_in_per_second": total(|it| it.records_in),
-        "bytes_in_per_second": total(|it| it.bytes_in),
-        "bytes_out_per_second": total(|it| it.bytes_out),
-        "requests_per_second": window.requests(),
-        "stages": Value::from_iter(STAGES.iter().filter_map(|it| stage(window, *it))),
-        "partitions": Value::from_iter(partitions.into_iter().map(partition)),
-        "partitions_omitted": more_partitions,
-        "next_deletions": Value::from_iter(deletions.into_iter().map(|it| partition(it.0))),
+        "records_in_per_second": total_rates.records_in,
+        "bytes_in_per_second": total_rates.bytes_in,
+        "bytes_out_per_second": total_rates.bytes_out,
+        "requests_per_second": window.requests_per_second(),
+        "stages": stages,
+        "partitions": partitions,
+        "partitions_omitted": omitted,
+        "next_deletions": next_deletions,
     });
     if let Some(member) = &member {
-        status["cluster"] = member.json(|it| query.wants_placed(it, &read), query.limit);
+        status["cluster"] =
+            member.json(|placement| query.wants_placement(placement, &group_topics), query.limit);
         status["note"] = MEMBER_NOTE.into();
     }
     if let Some(remote) = tiered.json(query.limit) {
         status["remote"] = remote;
     }
-    add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);
+    add_groups(&mut status, &Groups { lags: &lags, survey, histories, now }, query);
     status
 }
 
-/// Those that lag for a known cause are the last of the problems.
+/// The traffic of all partitions together.
+fn total_rates(rows: &[RatedRow<'_>]) -> Rates {
+    let mut total = Rates::default();
+    for rates in rows.iter().filter_map(|rated| rated.rates) {
+        total.records_in += rates.records_in;
+        total.bytes_in += rates.bytes_in;
+        total.bytes_out += rates.bytes_out;
+    }
+    total
+}
+
+/// Lists the partitions in which retention deletes segments soonest.
+fn next_deletions<'a>(rows: impl Iterator<Item = &'a RatedRow<'a>>, now: Timestamp) -> Value {
+    let deletions = rows.filter_map(|rated| Some((rated, time_until_deletion(rated, now)?)));
+    let (soonest, _) = highest(deletions, DELETIONS_MAX, |(_, wait)| Reverse(*wait));
+    soonest.into_iter().map(|(rated, _)| partition_json(rated)).collect()
+}
+
+/// Adds the list of groups, and appends their problems. The groups that lag for a known cause come
+/// last among the problems.
 fn add_groups(status: &mut Value, groups: &Groups<'_>, query: &Query) {
-    let wanted = groups.all.iter().filter(|it| {
-        let reads_it = it.topics.iter().any(|it| query.matches(&it.progress.topic));
-        reads_it || query.matches(&it.progress.group)
+    let wanted_groups = groups.lags.iter().filter(|lag| {
+        let reads_matching_topic =
+            lag.topics.iter().any(|topic| query.matches(&topic.progress.topic));
+        reads_matching_topic || query.matches(&lag.progress.group)
     });
-    let (listed, more) = highest(wanted, query.limit, |it| (it.records.unwrap_or(0), it.unknown));
-    status["group_count"] = groups.all.len().into();
-    status["groups"] = Value::from_iter(listed.into_iter().map(|it| groups.row(it)));
-    status["groups_omitted"] = more.into();
-    let (lagging, more) = groups.lagging();
-    let problems = status["problems"].as_array_mut().expect("they are a list");
-    problems.extend(stalled_shares::problems(groups.survey).into_iter().map(Value::from));
+    let (listed, omitted) = highest(wanted_groups, query.limit, |lag| {
+        (lag.records.unwrap_or(0), lag.unknown_partitions)
+    });
+    status["group_count"] = groups.lags.len().into();
+    status["groups"] = listed.into_iter().map(|lag| groups.row(lag)).collect();
+    status["groups_omitted"] = omitted.into();
+
+    let (lagging, lagging_omitted) = groups.lagging();
     let is_diagnosed =
-        |name: &str| groups.all.binary_search_by(|it| (*it.progress.group).cmp(name)).is_ok();
-    problems.extend(
-        slow_records::problems(groups.survey, is_diagnosed, groups.now)
-            .into_iter()
-            .map(Value::from),
-    );
-    problems.extend(lagging.iter().map(|it| it["problem"].clone()));
-    problems.extend(groups::more_lagging(more).map(Value::from));
+        |name: &str| groups.lags.binary_search_by(|lag| (*lag.progress.group).cmp(name)).is_ok();
+    let mut share_problems = stalled_shares::problems(groups.survey);
+    share_problems.extend(slow_records::problems(groups.survey, is_diagnosed, groups.now));
+    let problems = status["problems"].as_array_mut().expect("they are a list");
+    problems.extend(share_problems.into_iter().map(Value::from));
+    problems.extend(lagging.iter().map(|group| group["problem"].clone()));
+    problems.extend(groups::more_lagging(lagging_omitted).map(Value::from));
     status["lagging"] = lagging.into();
-    status["lagging_omitted"] = more.into();
+    status["lagging_omitted"] = lagging_omitted.into();
+
     if let Some(name) = &query.group {
-        status["group"] = groups.opened(name, query.limit);
+        status["group"] = groups.details(name, query.limit);
     }
 }
 
-/// Each with the address that its clients are told, and its own port if that is set to another.
+/// Lists each listener with its advertised address. `listen_port` is given only if the listener is
+/// configured with another port than the advertised one.
 fn listeners(survey: &Survey) -> Value {
-    let both = survey.shared.config.listeners.iter().zip(&survey.shared.endpoints);
-    Value::from_iter(both.map(|(listener, told)| {
-        json!({
+    let mut listeners = Vec::new();
+    for (listener, endpoint) in survey.shared.config.listeners.iter().zip(&survey.shared.endpoints)
+    {
+        let advertised = HostPort { host: endpoint.host.clone(), port: endpoint.port };
+        let port = listener.address.port;
+        let listen_port = if port == 0 || port == advertised.port { None } else { Some(port) };
+        listeners.push(json!({
             "name": listener.name,
             "protocol": listener.protocol.name(),
-            "address": HostPort { host: told.host.clone(), port: told.port }.to_string(),
-            "listen_port": Some(listener.address.port).filter(|it| ![0, told.port].contains(it)),
-        })
-    }))
+            "address": advertised.to_string(),
+            "listen_port": listen_port,
+        }));
+    }
+    listeners.into()
 }
 
-/// What an operator has to act on, a sentence each.
+/// A sentence for each problem that an operator has to act on.
 fn problems(
     survey: &Survey,
     topics: &Topics<'_>,
@@ -231,23 +307,26 @@ fn problems(
     tiered: &TieredStorage<'_>,
     is_ready: bool,
 ) -> Vec<String> {
-    let silent = survey.shards.iter().enumerate().filter(|(_, it)| !it.is_up);
-    let mut problems = Vec::from_iter(silent.map(|(shard, _)| {
-        format!("Shard {shard} does not answer; its disk may hang. Its figures are old.")
-    }));
+    let mut problems = Vec::new();
+    for (number, shard) in survey.shards.iter().enumerate() {
+        if !shard.is_up {
+            problems.push(format!(
+                "Shard {number} does not answer; its disk may hang. Its figures are old."
+            ));
+        }
+    }
     if !is_ready {
         problems.push("Starting: partitions are still being opened or recovered.".to_owned());
     }
-    problems.extend(member.into_iter().flat_map(Member::problems));
-    for (state, word) in [(State::Offline, "Offline"), (State::ReadOnly, "Read-only")] {
+    if let Some(member) = member {
+        problems.extend(member.problems());
+    }
+    for (state, title) in [(State::Offline, "Offline"), (State::ReadOnly, "Read-only")] {
         let mut failed = topics.values().flatten().filter(|row| row.state == state);
         let Some(Row { topic, number, figures, .. }) = failed.next() else { continue };
-        let others = match failed.count() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
+        let others = and_more(failed.count());
         let cause = figures.cause.as_deref().unwrap_or("see the log");
-        problems.push(format!("{word}: {}-{number}{others} ({cause}).", topic.name));
+        problems.push(format!("{title}: {}-{number}{others} ({cause}).", topic.name));
     }
     problems.extend(damage::problems(survey, topics, now()));
     problems.extend(tiered.sentences());
@@ -263,55 +342,72 @@ fn problems(
     problems.extend(super::dropped_lines::problem());
     problems.extend(survey.usages.problems());
     problems.extend(survey.shortages.iter().cloned());
-    if survey.host.disk_used_percent().is_some_and(|it| 90 < it) {
+    if survey.host.disk_used_percent().is_some_and(|percent| 90 < percent) {
         problems.push("Less than 10% of the disk is free.".to_owned());
     }
-    if survey.coordinators_loading() != 0 {
+    if survey.group_coordinators_loading() != 0 {
         problems.push("Some consumer groups are not loaded, and are missing here.".to_owned());
     }
     problems
 }
 
-/// What an operator should know, although the server works.
+/// A sentence for each risk that an operator should know of, although the server works.
 fn warnings(survey: &Survey, member: Option<&Member<'_>>) -> Vec<String> {
     let mut warnings = earlier_settings::warnings(&survey.shared);
-    warnings.extend(member.into_iter().flat_map(Member::warnings));
+    if let Some(member) = member {
+        warnings.extend(member.warnings());
+    }
     if let Some(tier) = &survey.shared.tier {
         warnings.extend(tier.warnings.sentences());
     }
     warnings
 }
 
-fn stage(window: &Window, (name, label, meaning): (&str, &str, &str)) -> Option<Value> {
-    let (within, all) = window.latencies(name)?;
-    let at = |of: &Histogram<u64>, part| (!of.is_empty()).then(|| of.value_at_quantile(part));
+fn stage_json(window: &Window, stage: &Stage) -> Option<Value> {
+    let latencies = window.latencies(stage.name)?;
     Some(json!({
-        "name": name,
-        "label": label,
-        "meaning": meaning,
-        "per_second": window.rate(0, within.len()),
-        "p50_us": at(&within, 0.5),
-        "p99_us": at(&within, 0.99),
-        "p99_since_start_us": at(&all, 0.99),
+        "name": stage.name,
+        "label": stage.label,
+        "meaning": stage.meaning,
+        "per_second": window.rate(0, latencies.in_window.len()),
+        "p50_us": quantile(&latencies.in_window, 0.5),
+        "p99_us": quantile(&latencies.in_window, 0.99),
+        "p99_since_start_us": quantile(&latencies.since_start, 0.99),
     }))
 }
 
-/// How long until retention takes something, if the partition goes on growing as it does.
-fn deleted_in((row, rates): &Rated<'_>, now: Timestamp) -> Option<Duration> {
-    match row.figures.segments.as_ref()?.outlook {
-        _ if row.state == State::Offline => None,
+fn quantile(histogram: &Histogram<u64>, fraction: f64) -> Option<u64> {
+    if histogram.is_empty() { None } else { Some(histogram.value_at_quantile(fraction)) }
+}
+
+/// The time until retention deletes a segment, if the partition keeps growing at its current rate.
+fn time_until_deletion(rated: &RatedRow<'_>, now: Timestamp) -> Option<Duration> {
+    if rated.row.state == State::Offline {
+        return None;
+    }
+    match rated.row.figures.segments.as_ref()?.outlook {
         Outlook::Kept => None,
         Outlook::Due(..) => Some(Duration::ZERO),
         Outlook::Ahead { at, after_bytes, .. } => {
-            let by_time = at.map(|at| Duration::from_millis((at.0 - now.0).max(0).unsigned_abs()));
-            let seconds = after_bytes.zip(*rates).map(|(bytes, it)| bytes as f64 / it.bytes_in);
-            let by_size = seconds.and_then(|it| Duration::try_from_secs_f64(it).ok());
-            by_time.into_iter().chain(by_size).chain([Duration::MAX]).min()
+            let mut wait = Duration::MAX;
+            if let Some(expires_at) = at {
+                wait = Duration::from_millis((expires_at.0 - now.0).max(0).unsigned_abs());
+            }
+            // Without traffic the quotient is not finite, and the conversion fails.
+            if let Some(bytes) = after_bytes
+                && let Some(rates) = rated.rates
+                && let Ok(until_full) = Duration::try_from_secs_f64(bytes as f64 / rates.bytes_in)
+            {
+                wait = wait.min(until_full);
+            }
+            Some(wait)
         }
     }
 }
 
-fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> Value {
+fn partition_json(rated: &RatedRow<'_>) -> Value {
+    let Row { topic, number, state, figures, .. } = rated.row;
+    let rates = rated.rates;
     let segments = figures.segments.as_ref();
     let mut row = json!({
         "topic": topic.name.as_str(),
@@ -320,15 +416,15 @@ fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> 
         "cause": figures.cause,
         "damaged": figures.is_damaged,
         "size_bytes": figures.bytes,
-        "log_start": figures.log_start.map(|it| it.0),
-        "high_watermark": figures.high_watermark.map(|it| it.0),
-        "records_in_per_second": rates.map(|it| it.records_in),
-        "bytes_in_per_second": rates.map(|it| it.bytes_in),
-        "bytes_out_per_second": rates.map(|it| it.bytes_out),
-        "segment_count": segments.map(|it| it.all.segments),
-        "segments": segments.map(runs),
-        "compacted": segments.map(|it| it.is_compacted),
-        "deletes_next": segments.and_then(deletion),
+        "log_start": figures.log_start.map(|offset| offset.0),
+        "high_watermark": figures.high_watermark.map(|offset| offset.0),
+        "records_in_per_second": rates.map(|rates| rates.records_in),
+        "bytes_in_per_second": rates.map(|rates| rates.bytes_in),
+        "bytes_out_per_second": rates.map(|rates| rates.bytes_out),
+        "segment_count": segments.map(|segments| segments.all.segments),
+        "segments": segments.map(runs_json),
+        "compacted": segments.map(|segments| segments.is_compacted),
+        "deletes_next": segments.and_then(deletion_json),
     });
     if let Some(replica) = &figures.replica {
         row["replica"] = replica.json();
@@ -339,25 +435,36 @@ fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> 
     row
 }
 
-fn runs(segments: &Segments) -> Value {
-    Value::from_iter(segments.runs.iter().map(|it| {
-        let mut drawn = run(it);
-        if it.base < segments.local_base {
-            drawn["only_remote"] = true.into();
+fn runs_json(segments: &Segments) -> Value {
+    let mut runs = Vec::new();
+    for run in &segments.runs {
+        let mut json = run_json(run);
+        if run.base < segments.local_base {
+            json["only_remote"] = true.into();
         }
-        drawn
-    }))
+        runs.push(json);
+    }
+    runs.into()
 }
 
-fn run(Run { segments, base, end, bytes }: &Run) -> Value {
+fn run_json(Run { segments, base, end, bytes }: &Run) -> Value {
     json!({"count": segments, "base_offset": base.0, "end_offset": end.0, "size_bytes": bytes})
 }
 
-fn deletion(segments: &Segments) -> Option<Value> {
-    let (going, due, at, after) = match segments.outlook {
-        Outlook::Kept => return None,
-        Outlook::Due(run, reason) => (run, Some(reason.to_string()), None, None),
-        Outlook::Ahead { run, at, after_bytes } => (run, None, at.map(|it| it.0), after_bytes),
-    };
-    Some(json!({"segments": run(&going), "due_because": due, "at_ms": at, "after_bytes": after}))
+fn deletion_json(segments: &Segments) -> Option<Value> {
+    match segments.outlook {
+        Outlook::Kept => None,
+        Outlook::Due(run, reason) => Some(json!({
+            "segments": run_json(&run),
+            "due_because": reason.to_string(),
+            "at_ms": null,
+            "after_bytes": null,
+        })),
+        Outlook::Ahead { run, at, after_bytes } => Some(json!({
+            "segments": run_json(&run),
+            "due_because": null,
+            "at_ms": at.map(|time| time.0),
+            "after_bytes": after_bytes,
+        })),
+    }
 }

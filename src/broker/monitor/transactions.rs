@@ -1,4 +1,4 @@
-//! Open transactions, which keep readers of committed records from reading on.
+//! Open transactions, which keep `read_committed` consumers from reading on.
 //!
 //! Ages are by this server's clock, since a producer may give its records any time. A partition
 //! knows when it first saw a transaction, which after a restart is when it was opened. The
@@ -33,24 +33,34 @@ impl Oldest {
     }
 
     /// With what a coordinator knows of the same producer.
-    pub fn with(self, coordinated: Option<&Unfinished>) -> Oldest {
-        Oldest { age: coordinated.map_or(self.age, |it| it.age.max(self.age)), ..self }
+    /// Takes the age that the producer's coordinator knows, if that age is larger.
+    pub fn with_age_from(self, at_coordinator: Option<&Unfinished>) -> Oldest {
+        match at_coordinator {
+            Some(unfinished) => Oldest { age: unfinished.age.max(self.age), ..self },
+            None => self,
+        }
     }
 }
 
-/// Those of one coordinator; none while it loads. Runs on the shard.
+/// Returns the unfinished transactions of one coordinator, or none while it loads. Runs on the
+/// shard.
 pub fn unfinished(broker: &BrokerShard, number: PartitionId, now: Timestamp) -> Vec<Unfinished> {
-    let copy = |(id, it): (&TransactionalId, &Described)| Unfinished {
+    let copy = |(id, transaction): (&TransactionalId, &Described)| Unfinished {
         id: id.clone(),
-        producer_id: it.producer_id,
-        age: age(it.started, now),
+        producer_id: transaction.producer_id,
+        age: age(transaction.started, now),
     };
-    let store = &broker.coordinators.transactions;
-    store.look(number, |it| Vec::from_iter(it.unfinished().map(copy))).unwrap_or_default()
+    let coordinators = &broker.coordinators.transactions;
+    coordinators
+        .look(number, |coordinator| coordinator.unfinished().map(copy).collect())
+        .unwrap_or_default()
 }
 
-/// Zero if there is no such time, or the clock was set back beyond it.
+/// The age is zero if `since` is unset (negative), or if the clock was set back beyond it.
 fn age(since: Timestamp, now: Timestamp) -> Duration {
-    let millis = u64::try_from(now.0.saturating_sub(since.0)).ok().filter(|_| 0 <= since.0);
-    Duration::from_millis(millis.unwrap_or(0))
+    if since.0 < 0 {
+        return Duration::ZERO;
+    }
+    let age_ms = u64::try_from(now.0.saturating_sub(since.0)).unwrap_or(0);
+    Duration::from_millis(age_ms)
 }

@@ -1,4 +1,5 @@
-//! Surveys on a timer, so that the log has its warnings and groups a history when nobody scrapes.
+//! Takes surveys of the broker on a timer, so that warnings are logged and groups have a history
+//! even when nobody scrapes.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use crate::monitor::Monitor;
 
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A pause is so many times as long as the survey before it.
+/// The ratio of a pause to the time that the survey before it took.
 const PAUSE_FACTOR: u32 = 200;
 /// The ratio of pause to survey time while consumers run. Their histories need a few surveys to
 /// show why they lag.
@@ -29,17 +30,18 @@ fn run(monitor: &Monitor, stopped: &Receiver<()>) {
     while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
         let began = Instant::now();
         let survey = runtime.block_on(monitor.survey());
-        let has_members = survey.groups().any(|(it, _)| it.members != 0);
-        let partitions = survey.censuses().map(|(.., it)| it.partitions.len()).sum();
+        let has_members = survey.groups().any(|group| group.progress.members != 0);
+        let partitions = survey.censuses().map(|census| census.partitions.len()).sum();
         pause = pause_after(began.elapsed(), partitions, has_members);
     }
 }
 
-fn pause_after(survey: Duration, partitions: usize, has_members: bool) -> Duration {
+fn pause_after(survey_time: Duration, partitions: usize, has_members: bool) -> Duration {
     let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
-    let pause = match has_members {
-        true => survey * CONSUMING_PAUSE_FACTOR,
-        false => (survey * PAUSE_FACTOR).max(PARTITION_PAUSE * partitions),
+    let pause = if has_members {
+        survey_time * CONSUMING_PAUSE_FACTOR
+    } else {
+        (survey_time * PAUSE_FACTOR).max(PARTITION_PAUSE * partitions)
     };
     pause.clamp(PAUSE_MIN, PAUSE_MAX)
 }

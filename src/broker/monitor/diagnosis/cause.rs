@@ -1,17 +1,18 @@
 //! The rules that name the likely cause of a lag.
 
-use super::history::Reader;
+use super::history::{MemberHistory, PartitionHistory};
 use super::{Group, History, Partition, Sharing};
 
-/// A transaction that is open for less is ordinary work.
+/// A transaction that has been open for a shorter time is ordinary work.
 const TRANSACTION_MS_MIN: i64 = 10_000;
 /// A member that needs longer to catch up is too slow.
 const CATCH_UP_SECONDS_MAX: f64 = 600.0;
 
-/// Why a group lags in a partition. The first that a group has stands for the group.
+/// The cause of a group's lag in a partition. If its partitions have several causes, the first in
+/// this order stands for the group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Cause {
-    /// Nobody reads it.
+    /// No member reads the partition.
     NoMembers,
     /// A share group gets no further records until the oldest unfinished one is finished.
     SlowRecord,
@@ -21,7 +22,7 @@ pub enum Cause {
     UnreadableBucket,
     /// Records wait, and the committed offset stands still.
     StalledPartition,
-    /// The member commits, and does not catch up.
+    /// The member commits, but does not catch up.
     SlowConsumer,
 }
 
@@ -29,7 +30,7 @@ pub enum Cause {
 pub struct Diagnosis<'a> {
     pub(super) group: &'a Group<'a>,
     pub(super) history: Option<&'a History>,
-    /// In the order of the partitions.
+    /// The cause in each partition, in the order of `group.partitions`.
     pub(super) causes: Vec<Option<Cause>>,
 }
 
@@ -43,7 +44,7 @@ impl Cause {
         Cause::SlowConsumer,
     ];
 
-    /// For programs.
+    /// The name in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Cause::NoMembers => "no_members",
@@ -55,7 +56,7 @@ impl Cause {
         }
     }
 
-    /// For people.
+    /// The name in text for people.
     pub fn label(self) -> &'static str {
         match self {
             Cause::NoMembers => "no members",
@@ -69,63 +70,97 @@ impl Cause {
 }
 
 impl<'a> Diagnosis<'a> {
-    /// Without a history, only missing members and open transactions can be told.
+    /// Diagnoses a group. The causes that depend on time are found only with a history; missing
+    /// members and open transactions are found without one.
     pub fn of(group: &'a Group<'a>, history: Option<&'a History>) -> Diagnosis<'a> {
-        let causes = group.partitions.iter().map(|it| cause(group, it, history)).collect();
+        let causes =
+            group.partitions.iter().map(|partition| cause_in(group, partition, history)).collect();
         Diagnosis { group, history, causes }
     }
 
-    /// That of the whole group.
+    /// The cause that stands for the whole group.
     pub fn cause(&self) -> Option<Cause> {
-        let abandoned = self.history.and_then(|it| it.abandoned.as_ref());
-        abandoned.map(|_| Cause::NoMembers).or(self.causes.iter().flatten().min().copied())
+        if self.history.is_some_and(|history| history.abandoned.is_some()) {
+            return Some(Cause::NoMembers);
+        }
+        self.causes.iter().flatten().min().copied()
     }
 }
 
-fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>) -> Option<Cause> {
-    let now_ms = history.map_or(0, |it| it.now_ms);
-    let reader = history.and_then(|it| it.reader(partition));
-    let is_read =
-        partition.holder.is_some() || reader.is_some_and(|it| it.commits_unjoined(now_ms));
-    if group.has_no_member_for(partition) && !is_read {
-        let has_records = 0 < partition.readable() || partition.is_at_transaction();
+/// Applies the rules to one partition. The first rule that matches decides.
+fn cause_in(
+    group: &Group<'_>,
+    partition: &Partition<'_>,
+    history: Option<&History>,
+) -> Option<Cause> {
+    let now_ms = history.map_or(0, |history| history.now_ms);
+    let member = history.and_then(|history| history.of_member(partition));
+    let past = history.and_then(|history| history.of_partition(partition));
+    let share = group.share.as_ref();
+
+    let has_other_reader = partition.holder.is_some()
+        || member.is_some_and(|member| member.commits_without_joining(now_ms));
+    if group.has_no_member_for(partition) && !has_other_reader {
+        let has_records = 0 < partition.readable_records() || partition.is_at_transaction();
         return (partition.committed.is_some() && has_records).then_some(Cause::NoMembers);
     }
-    let track = history.and_then(|it| it.track(partition));
-    let waited_ms = track.and_then(|it| it.waiting_since).map(|since| now_ms - since);
-    let share = group.share.as_ref();
-    if share.is_some_and(|it| it.has_slow_record(partition, waited_ms.unwrap_or(0))) {
+
+    let waited_ms = past.and_then(|past| past.waiting_since).map(|since| now_ms - since);
+    if share.is_some_and(|share| share.has_slow_record(partition, waited_ms.unwrap_or(0))) {
         return Some(Cause::SlowRecord);
     }
-    let is_old = partition.transaction.is_some_and(|it| TRANSACTION_MS_MIN <= it.age_ms);
-    // Without a commit the group may have passed the transaction, and only time can tell.
-    let is_placed = partition.committed.is_some() || track.is_none();
-    let blocked_ms = track.and_then(|it| it.blocked_since).map_or(0, |since| now_ms - since);
-    let is_blocked =
-        (partition.is_at_transaction() && is_old && is_placed) || TRANSACTION_MS_MIN <= blocked_ms;
-    if is_blocked && share.is_none_or(|it| it.config.is_committed) {
+
+    let may_read_committed = share.is_none_or(|share| share.config.is_committed);
+    if may_read_committed && is_blocked_by_transaction(partition, past, now_ms) {
         return Some(Cause::OpenTransaction);
     }
-    let reader = reader?;
+
+    // The remaining causes need a history in which records have waited.
+    let member = member?;
     let waited_ms = waited_ms?;
-    // A busy member has just not come to this partition yet.
-    if reader.is_busy(now_ms) {
-        return is_slow(reader).then_some(Cause::SlowConsumer);
+    // If the member is busy, it has just not come to this partition yet.
+    if member.is_busy(now_ms) {
+        return is_slow(member).then_some(Cause::SlowConsumer);
     }
-    let stall = if partition.waits_for_bucket() {
-        Cause::UnreadableBucket
+    let stall_timeout_ms =
+        member.stall_timeout_ms().max(share.map_or(0, Sharing::stall_timeout_ms));
+    if waited_ms < stall_timeout_ms {
+        None
+    } else if partition.waits_for_bucket() {
+        Some(Cause::UnreadableBucket)
     } else {
-        Cause::StalledPartition
-    };
-    (reader.patience_ms().max(share.map_or(0, Sharing::patience_ms)) <= waited_ms).then_some(stall)
+        Some(Cause::StalledPartition)
+    }
 }
 
-fn is_slow(reader: &Reader) -> bool {
-    reader.speed.is_some() && catch_up_seconds(reader).is_none_or(|it| CATCH_UP_SECONDS_MAX < it)
+/// Whether the group stands at a transaction that is old, or has stood at one for a long time.
+fn is_blocked_by_transaction(
+    partition: &Partition<'_>,
+    past: Option<&PartitionHistory>,
+    now_ms: i64,
+) -> bool {
+    let blocked_since = past.and_then(|past| past.blocked_since);
+    if blocked_since.is_some_and(|since| TRANSACTION_MS_MIN <= now_ms - since) {
+        return true;
+    }
+    // Without a commit the group may have passed the transaction, so a history has the last word.
+    if partition.committed.is_none() && past.is_some() {
+        return false;
+    }
+    let is_old =
+        partition.transaction.is_some_and(|transaction| TRANSACTION_MS_MIN <= transaction.age_ms);
+    is_old && partition.is_at_transaction()
 }
 
-/// `None` unless the member is behind and gains on the producers.
-pub(super) fn catch_up_seconds(reader: &Reader) -> Option<f64> {
-    let gain = reader.speed.map(|it| it.read - it.arrived).filter(|it| 0.0 < *it)?;
-    Some(reader.waiting as f64 / gain)
+fn is_slow(member: &MemberHistory) -> bool {
+    member.speed.is_some()
+        && catch_up_seconds(member).is_none_or(|seconds| CATCH_UP_SECONDS_MAX < seconds)
+}
+
+/// The time that a member needs to catch up. It is `None` unless the member is behind and reads
+/// faster than records arrive.
+pub(super) fn catch_up_seconds(member: &MemberHistory) -> Option<f64> {
+    let speed = member.speed?;
+    let gain_per_second = speed.read - speed.arrived;
+    (0.0 < gain_per_second).then(|| member.waiting as f64 / gain_per_second)
 }

@@ -1,40 +1,46 @@
-//! What earlier looks at a group have shown. Looks may come at any intervals.
+//! Remembers the earlier observations of a group. They may come at any intervals.
 //!
-//! Only a commit that changes an offset counts as progress: some clients commit the same offset
-//! again and again. Speed is measured by member and from commit to commit, because a client works
-//! through its partitions one after another, and the lag rises between any two commits.
+//! Only a commit that changes an offset counts as progress, because some clients commit the same
+//! offset again and again. Speed is measured for each member and from commit to commit, because a
+//! client works through its partitions one after another, and the lag rises between any two
+//! commits.
+//!
+//! Records *wait* if the group could read them and has not committed them. A member is *busy* if it
+//! commits, but leaves records waiting that have been there for a while.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::trend::Trend;
-use super::{Group, LogOffsets, Partition, per_second, sum};
+use super::{Group, LogOffsets, Partition, per_second, saturating_sum};
 use crate::sorting::DynSort;
 
-/// Three times the interval at which clients commit by default.
-const PATIENCE_MIN_MS: i64 = 15_000;
-const PATIENCE_MAX_MS: i64 = 300_000;
-/// A member is busy if a commit of it stops short of records that are so old.
+/// The shortest wait that counts as a stall: three times the interval at which clients commit by
+/// default.
+const STALL_TIMEOUT_MIN_MS: i64 = 15_000;
+const STALL_TIMEOUT_MAX_MS: i64 = 300_000;
+/// A member is busy if its commit stops short of records that are at least this old.
 const BUSY_MS: i64 = 3_000;
-/// Its speed is measured once it is so far behind.
+/// A member's speed is measured once it is this far behind.
 const BEHIND_MS: i64 = 8_000;
-const MARKS_MAX: usize = 8;
-/// A stall is remembered for so long after the last member has left.
+const CHECKPOINTS_MAX: usize = 8;
+/// A stall is remembered for this long after the last member has left.
 const ABANDONED_MS_MAX: i64 = 600_000;
 
-/// The memory of one group. Its size follows the partitions and members, not the time.
+/// The history of one group. Its size depends on the partitions and members, not on the time.
 #[derive(Default, Debug)]
 pub struct History {
-    /// The time of the last look.
+    /// The time of the last observation.
     pub(super) now_ms: i64,
     pub(super) trend: Trend,
     pub(super) abandoned: Option<Abandoned>,
+    /// The group's epoch at the last observation.
     epoch: i32,
     had_members: bool,
-    /// By topic and number.
-    tracks: Vec<Track>,
-    /// By the member's id. The empty id stands for partitions without a member.
-    readers: BTreeMap<Box<str>, Reader>,
+    /// Sorted by topic and number.
+    partitions: Vec<PartitionHistory>,
+    /// The key is the member's id. The empty id stands for the partitions without a member.
+    members: BTreeMap<Box<str>, MemberHistory>,
 }
 
 /// A partition that was stalled, without a commit, when the group's last member left. The group
@@ -43,190 +49,261 @@ pub struct History {
 pub(super) struct Abandoned {
     pub topic: Arc<str>,
     pub number: i32,
+    /// The time of the last observation in which the group had a member.
     left_ms: i64,
 }
 
-/// The memory of one partition.
+/// The history of a group in one partition.
 #[derive(Clone, Debug)]
-pub(super) struct Track {
+pub(super) struct PartitionHistory {
     topic: Arc<str>,
     number: i32,
-    committed: Option<i64>,
-    first: LogOffsets,
-    last: LogOffsets,
-    /// Two times at least `BUSY_MS` apart, the newer first, and how far the group could get then.
-    reachable: [(i64, i64); 2],
-    /// Whether a commit has come late enough to be compared with one of those.
-    is_judged: bool,
-    /// Since when records have been there for the group while its offset has not moved.
+    /// The value of [`Partition::progress`] at the last observation.
+    progress: Option<i64>,
+    /// The log's offsets at the first observation.
+    first_log: LogOffsets,
+    /// The log's offsets at the last observation.
+    last_log: LogOffsets,
+    /// Two samples that are taken at least `BUSY_MS` apart. A commit is compared with them to see
+    /// whether it leaves old records waiting.
+    newer_sample: ReachableSample,
+    older_sample: ReachableSample,
+    /// Whether a commit has come late enough to be compared with one of the samples.
+    has_compared_commit: bool,
+    /// The time since which records have waited while the group's offset has not moved.
     pub waiting_since: Option<i64>,
-    /// Since when it has stood at the same open transaction.
+    /// The time since which the group has stood at the same open transaction.
     pub blocked_since: Option<i64>,
 }
 
-/// The memory of one member.
+/// The offset that the group could have reached at a given time.
+#[derive(Clone, Copy, Debug)]
+struct ReachableSample {
+    time_ms: i64,
+    offset: i64,
+}
+
+/// The history of one member.
 #[derive(Default, Debug)]
-pub(super) struct Reader {
-    partitions: usize,
-    /// Running totals of records.
+pub(super) struct MemberHistory {
+    partition_count: usize,
+    /// The running total of the records that the member has committed.
     read: i64,
+    /// The running total of the records that have arrived in the member's partitions.
     arrived: i64,
-    /// The records that are there for it.
+    /// The number of records that wait for the member.
     pub waiting: i64,
-    /// Looks at which an offset had moved, since a member last came or went.
-    moves: u32,
-    /// The last such look, and the last that found it busy.
-    moved_ms: i64,
-    busy_ms: Option<i64>,
-    /// The longest recent time for which records waited for its commit.
-    pause_ms: i64,
-    /// Its commits while busy, back to the oldest whose waiting records it has not finished.
-    marks: VecDeque<Mark>,
-    /// Known only while it is behind.
+    /// The number of observations in which an offset had moved, since a member last joined or left.
+    commits_observed: u32,
+    /// The time of the last such observation.
+    last_commit_observed_ms: i64,
+    /// The time of the last observation that found the member busy.
+    last_busy_ms: Option<i64>,
+    /// The longest recent time for which records waited for the member's commit. It decays.
+    longest_wait_ms: i64,
+    /// The member's commits while it was busy, back to the oldest commit whose waiting records the
+    /// member has not finished.
+    checkpoints: VecDeque<Checkpoint>,
+    /// The speed is known only while the member is behind.
     pub speed: Option<Speed>,
 }
 
-/// Records per second.
+/// The records per second that a member commits, and that arrive in its partitions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Speed {
     pub read: f64,
     pub arrived: f64,
 }
 
-/// A member's totals at the first look after a commit.
+/// A member's totals at the first observation after a commit.
 #[derive(Clone, Copy, Debug)]
-struct Mark {
-    seen_ms: i64,
-    moved_ms: i64,
+struct Checkpoint {
+    observed_ms: i64,
+    committed_ms: i64,
     read: i64,
     arrived: i64,
     waiting: i64,
 }
 
-/// What has happened in a member's partitions between two looks.
+/// The changes in a member's partitions between two observations.
 #[derive(Default)]
 struct Change {
-    partitions: usize,
+    partition_count: usize,
     read: i64,
     arrived: i64,
     waiting: i64,
-    moved_ms: Option<i64>,
+    /// The time of the latest commit that moved an offset.
+    committed_ms: Option<i64>,
     /// The shortest wait that a commit has ended.
-    pause_ms: Option<i64>,
-    /// How much of that wait may have had other commits, which no look has seen.
-    unseen_ms: i64,
+    shortest_wait_ms: Option<i64>,
+    /// The part of that wait in which there may have been other commits that were not observed.
+    unobserved_ms: i64,
     is_busy: bool,
 }
 
-/// The circumstances of a look at one partition.
+/// The context in which a partition is observed.
 #[derive(Clone, Copy)]
-struct Look {
-    before_ms: i64,
+struct Observation {
+    /// The time of the previous observation.
+    previous_ms: i64,
     now_ms: i64,
     /// Whether the group has an offset in any partition of the topic.
     is_topic_committed: bool,
 }
 
 impl History {
-    /// Takes in a look at the group. The time is that of a clock that never goes back.
+    /// Adds an observation of the group. The time must come from a clock that never goes back.
     pub fn observe(&mut self, group: &Group<'_>, now_ms: i64) {
-        let before_ms = std::mem::replace(&mut self.now_ms, now_ms);
+        let previous_ms = self.now_ms;
+        self.now_ms = now_ms;
         let has_members = !group.members.is_empty();
+
         if !has_members && self.had_members && group.share.is_none() {
-            self.note_departure(before_ms);
+            self.note_departure(previous_ms);
         }
-        self.abandoned.take_if(|it| {
-            let mut committed = group.partitions.iter().filter(|it| it.committed.is_some());
-            has_members
-                || ABANDONED_MS_MAX < now_ms - it.left_ms
-                || committed.any(|one| (one.topic, one.number) == (&*it.topic, it.number))
-        });
+        if self.abandoned.as_ref().is_some_and(|abandoned| abandoned.is_obsolete(group, now_ms)) {
+            self.abandoned = None;
+        }
         if has_members && !self.had_members {
             // The time without members is not held against the new ones.
-            self.tracks.clear();
-            self.readers.clear();
+            self.partitions.clear();
+            self.members.clear();
         }
-        let mut tracks = Vec::new();
-        let mut changes = BTreeMap::<&str, Change>::new();
-        for topic in group.partitions.chunk_by(|one, next| one.topic == next.topic) {
-            let is_topic_committed = topic.iter().any(|it| it.committed.is_some());
-            let look = Look { before_ms, now_ms, is_topic_committed };
-            for partition in topic {
-                let is_unread = has_members && group.has_no_member_for(partition);
-                let Some(log) = partition.log.filter(|_| !is_unread) else { continue };
-                let known = self.track(partition).cloned();
-                let mut track = known.unwrap_or_else(|| Track::new(partition, log, now_ms));
-                let change = changes.entry(partition.member.unwrap_or_default()).or_default();
-                track.follow(partition, log, look, change);
-                tracks.push(track);
-            }
-        }
-        tracks.dyn_sort_by(|one, other| one.key().cmp(&other.key()));
-        self.tracks = tracks;
-        self.readers.retain(|id, _| changes.contains_key(&**id));
+
+        let changes = self.update_partitions(group, previous_ms);
+        self.members.retain(|id, _| changes.contains_key(&**id));
         for (id, change) in changes {
-            let reader = self.readers.entry(id.into()).or_default();
-            reader.follow(&change, now_ms);
+            let member = self.members.entry(id.into()).or_default();
+            member.update(&change, now_ms);
             if has_members || self.epoch != group.epoch {
-                reader.moves = 0;
+                member.commits_observed = 0;
             }
         }
         self.epoch = group.epoch;
         self.had_members = has_members;
-        // Without a commit the lag is unknown, but it rises with each record that is left waiting.
-        let uncommitted = self.tracks.iter().filter(|it| it.committed.is_none());
-        let arrived = uncommitted.map(|it| (it.last.end - it.first.end).max(0));
-        let lags = group.partitions.iter().filter_map(Partition::lag);
-        match group.partitions.is_empty() {
-            true => self.trend = Trend::default(),
-            false => self.trend.add(now_ms, sum(lags.chain(arrived))),
-        }
+        self.update_trend(group);
     }
 
-    /// The last member has left since the look at `left_ms`.
+    /// Continues the histories of the group's partitions, and drops those of other partitions.
+    /// Returns the changes by the member's id.
+    fn update_partitions<'a>(
+        &mut self,
+        group: &Group<'a>,
+        previous_ms: i64,
+    ) -> BTreeMap<&'a str, Change> {
+        let now_ms = self.now_ms;
+        let has_members = !group.members.is_empty();
+        let mut histories = Vec::new();
+        let mut changes = BTreeMap::<&str, Change>::new();
+        for topic in group.partitions.chunk_by(|partition, next| partition.topic == next.topic) {
+            let is_topic_committed = topic.iter().any(|partition| partition.committed.is_some());
+            let observation = Observation { previous_ms, now_ms, is_topic_committed };
+            for partition in topic {
+                if has_members && group.has_no_member_for(partition) {
+                    continue;
+                }
+                let Some(log) = partition.log else { continue };
+                let mut history = match self.of_partition(partition) {
+                    Some(history) => history.clone(),
+                    None => PartitionHistory::new(partition, log, now_ms),
+                };
+                let change = changes.entry(partition.member.unwrap_or_default()).or_default();
+                history.update(partition, log, observation, change);
+                histories.push(history);
+            }
+        }
+        histories.dyn_sort_by(|left, right| left.key().cmp(&right.key()));
+        self.partitions = histories;
+        changes
+    }
+
+    fn update_trend(&mut self, group: &Group<'_>) {
+        if group.partitions.is_empty() {
+            self.trend = Trend::default();
+            return;
+        }
+        let known_lags = group.partitions.iter().filter_map(Partition::lag);
+        // Without a commit the lag is unknown, but it rises with each record that arrives.
+        let uncommitted_arrivals = self
+            .uncommitted_partitions()
+            .map(|history| (history.last_log.end - history.first_log.end).max(0));
+        let lag = saturating_sum(known_lags.chain(uncommitted_arrivals));
+        self.trend.add(self.now_ms, lag);
+    }
+
+    /// Notes that the last member has left since the observation at `left_ms`.
     fn note_departure(&mut self, left_ms: i64) {
-        let mut uncommitted = self.tracks.iter().filter(|it| it.committed.is_none()).peekable();
-        if uncommitted.peek().is_some() {
-            // These partitions drop out of the sum, which would look like progress.
+        if self.uncommitted_partitions().next().is_some() {
+            // These partitions drop out of the sum of lags, which would look like progress.
             self.trend = Trend::default();
         }
-        let stalled = uncommitted
-            .find(|it| it.waiting_since.is_some_and(|at| PATIENCE_MIN_MS <= left_ms - at));
-        self.abandoned =
-            stalled.map(|it| Abandoned { topic: it.topic.clone(), number: it.number, left_ms });
+        let stalled = self.uncommitted_partitions().find(|history| {
+            history.waiting_since.is_some_and(|since| STALL_TIMEOUT_MIN_MS <= left_ms - since)
+        });
+        self.abandoned = stalled.map(|history| Abandoned {
+            topic: history.topic.clone(),
+            number: history.number,
+            left_ms,
+        });
     }
 
-    /// Whether further looks may show a cause: records wait where no commit has been judged yet, or
-    /// a member is behind at an unknown speed.
+    fn uncommitted_partitions(&self) -> impl Iterator<Item = &PartitionHistory> {
+        self.partitions.iter().filter(|history| history.progress.is_none())
+    }
+
+    /// Whether further observations may show a cause: the group stands at a transaction, records
+    /// wait where no commit has been judged yet, or a member is behind at an unknown speed.
     pub fn is_undecided(&self) -> bool {
-        let waits = |it: &Track| {
-            it.blocked_since.is_some() || (it.waiting_since.is_some() && !it.is_judged)
+        let is_partition_undecided = |history: &PartitionHistory| {
+            let awaits_commit = history.waiting_since.is_some() && !history.has_compared_commit;
+            history.blocked_since.is_some() || awaits_commit
         };
-        let is_behind =
-            |it: &Reader| 0 < it.waiting && it.speed.is_none() && it.is_busy(self.now_ms);
-        self.tracks.iter().any(waits) || self.readers.values().any(is_behind)
+        let is_member_undecided = |member: &MemberHistory| {
+            0 < member.waiting && member.speed.is_none() && member.is_busy(self.now_ms)
+        };
+        self.partitions.iter().any(is_partition_undecided)
+            || self.members.values().any(is_member_undecided)
     }
 
-    pub(super) fn track(&self, partition: &Partition<'_>) -> Option<&Track> {
+    pub(super) fn of_partition(&self, partition: &Partition<'_>) -> Option<&PartitionHistory> {
         let key = (partition.topic, partition.number);
-        self.tracks.binary_search_by(|it| it.key().cmp(&key)).ok().map(|at| &self.tracks[at])
+        let index = self.partitions.binary_search_by(|history| history.key().cmp(&key)).ok()?;
+        Some(&self.partitions[index])
     }
 
-    pub(super) fn reader(&self, partition: &Partition<'_>) -> Option<&Reader> {
-        self.readers.get(partition.member.unwrap_or_default())
+    /// The history of the member to which the partition is assigned.
+    pub(super) fn of_member(&self, partition: &Partition<'_>) -> Option<&MemberHistory> {
+        self.members.get(partition.member.unwrap_or_default())
     }
 }
 
-impl Track {
-    fn new(partition: &Partition<'_>, log: LogOffsets, now_ms: i64) -> Track {
-        Track {
+impl Abandoned {
+    /// Whether the group has members again, the stall is too old, or the partition has a commit
+    /// now.
+    fn is_obsolete(&self, group: &Group<'_>, now_ms: i64) -> bool {
+        if !group.members.is_empty() || ABANDONED_MS_MAX < now_ms - self.left_ms {
+            return true;
+        }
+        group.partitions.iter().any(|partition| {
+            partition.committed.is_some()
+                && partition.topic == &*self.topic
+                && partition.number == self.number
+        })
+    }
+}
+
+impl PartitionHistory {
+    fn new(partition: &Partition<'_>, log: LogOffsets, now_ms: i64) -> PartitionHistory {
+        let sample = ReachableSample { time_ms: now_ms, offset: partition.reachable_offset(log) };
+        PartitionHistory {
             topic: partition.topic.into(),
             number: partition.number,
-            committed: partition.progress(),
-            first: log,
-            last: log,
-            reachable: [(now_ms, partition.reachable(log)); 2],
-            is_judged: false,
+            progress: partition.progress(),
+            first_log: log,
+            last_log: log,
+            newer_sample: sample,
+            older_sample: sample,
+            has_compared_commit: false,
             waiting_since: None,
             blocked_since: None,
         }
@@ -236,101 +313,183 @@ impl Track {
         (&*self.topic, self.number)
     }
 
-    fn follow(&mut self, now: &Partition<'_>, log: LogOffsets, look: Look, all: &mut Change) {
-        if now.committed.is_some() && now.progress() != self.committed {
-            self.count_commit(now, log, look, all);
+    /// Adds an observation, and adds the partition's part to the `change` of its member.
+    fn update(
+        &mut self,
+        partition: &Partition<'_>,
+        log: LogOffsets,
+        observation: Observation,
+        change: &mut Change,
+    ) {
+        let now_ms = observation.now_ms;
+        if partition.committed.is_some() && partition.progress() != self.progress {
+            self.count_commit(partition, log, observation, change);
         }
-        // A consumer that starts at the end commits nothing until a record comes.
-        let has_begun =
-            now.committed.is_some() || look.is_topic_committed || self.first.stable < log.stable;
-        let waiting = if has_begun { now.readable() } else { 0 };
-        let is_passed_over = !has_begun && log.stable < log.end && self.first.end < log.end;
-        let is_blocked = now.is_at_transaction() || is_passed_over;
-        let since = self.blocked_since.filter(|_| self.last.stable == log.stable);
-        self.blocked_since = is_blocked.then_some(since.unwrap_or(look.now_ms));
-        self.waiting_since = (0 < waiting).then_some(self.waiting_since.unwrap_or(look.now_ms));
-        all.partitions += 1;
-        all.waiting = all.waiting.saturating_add(waiting);
+
+        // A consumer that starts at the end commits nothing until a record comes. Until then, no
+        // records count as waiting for it.
+        let should_have_committed = partition.committed.is_some()
+            || observation.is_topic_committed
+            || self.first_log.stable < log.stable;
+        let waiting = if should_have_committed { partition.readable_records() } else { 0 };
+        if waiting <= 0 {
+            self.waiting_since = None;
+        } else if self.waiting_since.is_none() {
+            self.waiting_since = Some(now_ms);
+        }
+
+        // Such a consumer is also blocked if all new records come after an open transaction.
+        let has_only_unstable_arrivals =
+            !should_have_committed && log.stable < log.end && self.first_log.end < log.end;
+        let is_blocked = partition.is_at_transaction() || has_only_unstable_arrivals;
+        let is_same_transaction = self.last_log.stable == log.stable;
         if !is_blocked {
-            all.arrived = all.arrived.saturating_add((log.end - self.last.end).max(0));
+            self.blocked_since = None;
+        } else if self.blocked_since.is_none() || !is_same_transaction {
+            self.blocked_since = Some(now_ms);
         }
-        if BUSY_MS <= look.now_ms - self.reachable[0].0 {
-            self.reachable = [(look.now_ms, now.reachable(log)), self.reachable[0]];
+
+        change.partition_count += 1;
+        change.waiting = change.waiting.saturating_add(waiting);
+        if !is_blocked {
+            let arrived = (log.end - self.last_log.end).max(0);
+            change.arrived = change.arrived.saturating_add(arrived);
         }
-        self.committed = now.progress();
-        self.last = log;
+
+        if BUSY_MS <= now_ms - self.newer_sample.time_ms {
+            self.older_sample = self.newer_sample;
+            self.newer_sample =
+                ReachableSample { time_ms: now_ms, offset: partition.reachable_offset(log) };
+        }
+        self.progress = partition.progress();
+        self.last_log = log;
     }
 
+    /// Accounts for a commit that has moved the offset since the previous observation.
     fn count_commit(
         &mut self,
-        now: &Partition<'_>,
+        partition: &Partition<'_>,
         log: LogOffsets,
-        Look { before_ms, now_ms, .. }: Look,
-        all: &mut Change,
+        observation: Observation,
+        change: &mut Change,
     ) {
-        let moved_ms = now.commit_age_ms.map_or(before_ms, |age| (now_ms - age).max(before_ms));
-        let from = self.committed.unwrap_or(0).max(log.start);
-        let to = now.position(log);
-        all.read = all.read.saturating_add((to.min(log.end) - from).max(0));
-        all.moved_ms = all.moved_ms.max(Some(moved_ms));
-        let pause_ms = self.waiting_since.take().map_or(0, |since| moved_ms - since);
-        all.pause_ms = Some(all.pause_ms.map_or(pause_ms, |it| it.min(pause_ms)));
-        all.unseen_ms = all.unseen_ms.max(moved_ms - before_ms);
-        self.is_judged |= BUSY_MS <= moved_ms - self.reachable[1].0;
-        all.is_busy |= self.reachable.iter().any(|&(at, end)| BUSY_MS <= moved_ms - at && to < end);
+        let Observation { previous_ms, now_ms, .. } = observation;
+        let committed_ms = match partition.commit_age_ms {
+            Some(age_ms) => (now_ms - age_ms).max(previous_ms),
+            None => previous_ms,
+        };
+        change.committed_ms = change.committed_ms.max(Some(committed_ms));
+        change.unobserved_ms = change.unobserved_ms.max(committed_ms - previous_ms);
+
+        let old_offset = self.progress.unwrap_or(0).max(log.start);
+        let new_offset = partition.next_offset(log);
+        let read = (new_offset.min(log.end) - old_offset).max(0);
+        change.read = change.read.saturating_add(read);
+
+        // The commit ends the wait.
+        let wait_ms = self.waiting_since.map_or(0, |since| committed_ms - since);
+        self.waiting_since = None;
+        if change.shortest_wait_ms.is_none_or(|shortest_ms| wait_ms < shortest_ms) {
+            change.shortest_wait_ms = Some(wait_ms);
+        }
+
+        let is_old_enough = |sample: ReachableSample| BUSY_MS <= committed_ms - sample.time_ms;
+        if is_old_enough(self.older_sample) {
+            self.has_compared_commit = true;
+        }
+        for sample in [self.newer_sample, self.older_sample] {
+            if is_old_enough(sample) && new_offset < sample.offset {
+                change.is_busy = true;
+            }
+        }
     }
 }
 
-impl Reader {
-    /// For how long records may wait. A member that has committed rarely is given longer.
-    pub fn patience_ms(&self) -> i64 {
-        (2 * self.pause_ms).max(PATIENCE_MIN_MS)
+impl MemberHistory {
+    /// The time after which waiting records count as a stall. A member that has committed rarely is
+    /// given longer.
+    pub fn stall_timeout_ms(&self) -> i64 {
+        (2 * self.longest_wait_ms).max(STALL_TIMEOUT_MIN_MS)
     }
 
-    /// Whether it has lately been working through old records.
+    /// Whether the member has lately been working through old records.
     pub fn is_busy(&self, now_ms: i64) -> bool {
-        self.busy_ms.is_some_and(|at| now_ms - at < self.patience_ms())
+        self.last_busy_ms.is_some_and(|busy_ms| now_ms - busy_ms < self.stall_timeout_ms())
     }
 
     /// Whether commits keep coming without a member: consumers may assign partitions to themselves.
-    pub fn commits_unjoined(&self, now_ms: i64) -> bool {
-        2 <= self.moves && now_ms - self.moved_ms < self.patience_ms()
+    pub fn commits_without_joining(&self, now_ms: i64) -> bool {
+        2 <= self.commits_observed
+            && now_ms - self.last_commit_observed_ms < self.stall_timeout_ms()
     }
 
-    fn follow(&mut self, change: &Change, now_ms: i64) {
+    fn update(&mut self, change: &Change, now_ms: i64) {
         self.read = self.read.saturating_add(change.read);
         self.arrived = self.arrived.saturating_add(change.arrived);
         self.waiting = change.waiting;
-        if std::mem::replace(&mut self.partitions, change.partitions) != change.partitions {
-            self.marks.clear();
+        if self.partition_count != change.partition_count {
+            self.partition_count = change.partition_count;
+            self.checkpoints.clear();
             self.speed = None;
         }
-        let Some((moved_ms, pause_ms)) = change.moved_ms.zip(change.pause_ms) else { return };
+
+        // The rest applies only if the member has committed.
+        let Some(committed_ms) = change.committed_ms else { return };
+        let Some(wait_ms) = change.shortest_wait_ms else { return };
         // A stall that is over says nothing about the speed.
-        if !change.is_busy || self.patience_ms() <= pause_ms - change.unseen_ms {
-            self.marks.clear();
+        let was_stalled = self.stall_timeout_ms() <= wait_ms - change.unobserved_ms;
+        if !change.is_busy || was_stalled {
+            self.checkpoints.clear();
         }
-        self.pause_ms = pause_ms.max(self.pause_ms * 7 / 8).min(PATIENCE_MAX_MS / 2);
-        self.moves = self.moves.saturating_add(1);
-        self.moved_ms = now_ms;
-        let read = self.read;
-        let arrived = self.arrived;
-        let waiting = self.waiting;
-        self.marks.retain(|it| read - it.read < it.waiting);
-        let oldest = self.marks.front().filter(|it| BEHIND_MS <= moved_ms - it.seen_ms);
-        self.speed = oldest.map(|it| Speed {
-            read: per_second(read - it.read, moved_ms - it.moved_ms),
-            arrived: per_second(arrived - it.arrived, now_ms - it.seen_ms),
-        });
-        if !change.is_busy {
+        let decayed_wait_ms = self.longest_wait_ms * 7 / 8;
+        self.longest_wait_ms = wait_ms.max(decayed_wait_ms).min(STALL_TIMEOUT_MAX_MS / 2);
+        self.commits_observed = self.commits_observed.saturating_add(1);
+        self.last_commit_observed_ms = now_ms;
+
+        let current = Checkpoint {
+            observed_ms: now_ms,
+            committed_ms,
+            read: self.read,
+            arrived: self.arrived,
+            waiting: self.waiting,
+        };
+        // A checkpoint is dropped once the member has read all records that waited at its time.
+        self.checkpoints.retain(|checkpoint| current.read - checkpoint.read < checkpoint.waiting);
+        self.speed = self.measure_speed(current);
+        if change.is_busy {
+            self.last_busy_ms = Some(now_ms);
+            self.add_checkpoint(current);
+        }
+    }
+
+    /// The speed since the oldest checkpoint, if that shows the member to be far enough behind.
+    fn measure_speed(&self, current: Checkpoint) -> Option<Speed> {
+        let oldest = self.checkpoints.front()?;
+        if current.committed_ms - oldest.observed_ms < BEHIND_MS {
+            return None;
+        }
+        Some(Speed {
+            read: per_second(
+                current.read - oldest.read,
+                current.committed_ms - oldest.committed_ms,
+            ),
+            arrived: per_second(
+                current.arrived - oldest.arrived,
+                current.observed_ms - oldest.observed_ms,
+            ),
+        })
+    }
+
+    /// Keeps the checkpoint, unless the previous one is less than `BUSY_MS` older.
+    fn add_checkpoint(&mut self, checkpoint: Checkpoint) {
+        if let Some(previous) = self.checkpoints.back()
+            && checkpoint.observed_ms - previous.observed_ms < BUSY_MS
+        {
             return;
         }
-        self.busy_ms = Some(now_ms);
-        if self.marks.back().is_none_or(|it| BUSY_MS <= now_ms - it.seen_ms) {
-            if self.marks.len() == MARKS_MAX {
-                self.marks.pop_front();
-            }
-            self.marks.push_back(Mark { seen_ms: now_ms, moved_ms, read, arrived, waiting });
+        if self.checkpoints.len() == CHECKPOINTS_MAX {
+            self.checkpoints.pop_front();
         }
+        self.checkpoints.push_back(checkpoint);
     }
 }

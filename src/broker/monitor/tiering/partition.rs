@@ -1,4 +1,4 @@
-//! A tiered partition in a census.
+//! The figures that a shard reports about a tiered partition.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,21 +17,21 @@ use crate::units::{Offset, PartitionId, Timestamp, TopicId, u64_of};
 pub struct Tiered {
     pub local_start: Offset,
     pub uploaded_end: Offset,
-    /// The size of its segments in the bucket. Some of them may be on the disk too.
+    /// The size of the partition's segments in the bucket. Some of them may be on the disk too.
     pub bytes: u64,
     pub segments: usize,
-    /// `None` unless this broker is the one that uploads.
+    /// The upload lag. It is `None` unless this broker is the one that uploads.
     pub lag: Option<UploadLag>,
     /// Whether reads before the local start are known to fail.
     pub is_unreadable: bool,
 }
 
-/// The sealed segments that the bucket lacks, and its oldest missing record.
+/// The sealed segments that the bucket lacks, and the oldest record that it lacks.
 #[derive(Clone, Copy, Default)]
 pub struct UploadLag {
     pub segments: u64,
     pub bytes: u64,
-    /// The time since the last write to the oldest one.
+    /// The time since the last write to the oldest of these segments.
     pub age: Duration,
     /// The age of the oldest record that is only on the disk. It may be in the active segment.
     pub oldest_record: Duration,
@@ -39,39 +39,55 @@ pub struct UploadLag {
     pub is_held: bool,
 }
 
-/// The partitions whose reads from the bucket fail. `None` stands for all of them.
-pub struct Unreadable(HashSet<Option<(TopicId, PartitionId)>>);
+/// The partitions whose reads from the bucket fail.
+pub enum Unreadable {
+    All,
+    Partitions(HashSet<(TopicId, PartitionId)>),
+}
 
 impl Unreadable {
     pub fn of(shared: &Shared) -> Unreadable {
-        let Some(tier) = &shared.tier else { return Unreadable(HashSet::from([None])) };
-        let problems = tier.status.problems().into_iter();
-        let failed = problems.filter(|it| matches!(it.work, Work::Read | Work::Integrity));
-        Unreadable(failed.map(|it| it.partition.map(|it| (it.topic_id, it.partition))).collect())
+        let Some(tier) = &shared.tier else { return Unreadable::All };
+        let mut partitions = HashSet::new();
+        for problem in tier.status.problems() {
+            if !matches!(problem.work, Work::Read | Work::Integrity) {
+                continue;
+            }
+            // A problem without a partition concerns the whole bucket.
+            let Some(name) = problem.partition else { return Unreadable::All };
+            partitions.insert((name.topic_id, name.partition));
+        }
+        Unreadable::Partitions(partitions)
     }
 }
 
 impl Tiered {
+    /// Returns `None` if the partition is not tiered and has no segments in the bucket.
     pub fn of(
         partition: &Partition,
         tiering: Tiering,
-        Unreadable(unreadable): &Unreadable,
+        unreadable: &Unreadable,
         now: Timestamp,
     ) -> Option<Tiered> {
-        let uploads = matches!(tiering, Tiering::On(_)) && partition.leadership().is_some();
+        let is_uploader = matches!(tiering, Tiering::On(_)) && partition.leadership().is_some();
         let log = partition.cell().log();
         let catalog = log.catalog();
         if catalog.is_none() && matches!(tiering, Tiering::Off | Tiering::Deleted) {
             return None;
         }
-        let id = catalog.map(|it| (it.partition.topic_id, it.partition.partition));
+        let is_unreadable = match unreadable {
+            Unreadable::All => true,
+            Unreadable::Partitions(partitions) => catalog.is_some_and(|catalog| {
+                partitions.contains(&(catalog.partition.topic_id, catalog.partition.partition))
+            }),
+        };
         Some(Tiered {
             local_start: log.local_start(),
             uploaded_end: log.uploaded_end(),
-            bytes: catalog.map_or(0, |it| it.size().0),
-            segments: catalog.map_or(0, |it| it.segments.len()),
-            lag: uploads.then(|| UploadLag::of(&log, now)),
-            is_unreadable: unreadable.contains(&None) || unreadable.contains(&id),
+            bytes: catalog.map_or(0, |catalog| catalog.size().0),
+            segments: catalog.map_or(0, |catalog| catalog.segments.len()),
+            lag: is_uploader.then(|| UploadLag::of(&log, now)),
+            is_unreadable,
         })
     }
 

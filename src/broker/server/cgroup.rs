@@ -3,7 +3,7 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// The first version writes "no limit" as a number just below 2^63.
+/// Cgroups v1 writes "no limit" as a number just below 2^63.
 const UNLIMITED_FROM_BYTES: u64 = 1 << 62;
 
 pub(super) struct Cgroups {
@@ -19,50 +19,74 @@ impl Cgroups {
     }
 
     /// The lowest memory limit.
+    /// The lowest memory limit.
     pub fn memory_bytes(&self) -> Option<u64> {
-        let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
-        let groups = self.groups("memory");
-        let files = groups.iter().flat_map(|group| names.map(|name| group.join(name)));
-        let limits = files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok());
-        // A container does not see its ancestors, but the first version tells it their limit.
-        let inherited = groups.iter().filter_map(|group| {
-            let stat = read_to_string(group.join("memory.stat")).ok()?;
-            stat.lines().find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok())
-        });
-        limits.chain(inherited).min().filter(|it| *it < UNLIMITED_FROM_BYTES)
+        let directories = self.directories("memory");
+        let mut limits = Vec::new();
+        for directory in &directories {
+            for name in ["memory.max", "memory.high", "memory.limit_in_bytes"] {
+                limits.extend(read_number(&directory.join(name)));
+            }
+        }
+        limits.extend(directories.iter().filter_map(|directory| inherited_memory_limit(directory)));
+        limits.into_iter().min().filter(|&limit| limit < UNLIMITED_FROM_BYTES)
     }
 
     /// The lowest CPU quota, rounded up as the JVM does, so that all of it can be used.
+    /// The lowest CPU quota, rounded up as the JVM does, so that all of it can be used.
     pub fn cpus(&self) -> Option<usize> {
-        let of_group = |group: &PathBuf| {
-            let read = |name: &str| read_to_string(group.join(name)).ok();
-            let first_version =
-                || Some(format!("{} {}", read("cpu.cfs_quota_us")?, read("cpu.cfs_period_us")?));
-            let text = read("cpu.max").or_else(first_version)?;
-            // No quota is written as "max" or -1.
-            let mut numbers =
-                text.split_whitespace().map(|it| it.parse::<usize>().ok().filter(|it| *it != 0));
-            Some(numbers.next()??.div_ceil(numbers.next()??))
-        };
-        self.groups("cpu").iter().filter_map(of_group).min()
+        self.directories("cpu").iter().filter_map(|directory| cpu_quota(directory)).min()
     }
 
-    /// A container sees its own cgroup at the root of the mount, whatever its path says.
-    fn groups(&self, controller: &str) -> Vec<PathBuf> {
-        let of_line = |line: &str| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            let root = match controllers {
-                "" => self.mount.clone(),
-                _ if controllers.split(',').any(|it| it == controller) => {
-                    self.mount.join(controller)
-                }
-                _ => return None,
+    /// The directories of the process's cgroup and of all its ancestors, for one controller. The
+    /// root is included, because a container sees its own cgroup there, whatever its path says.
+    fn directories(&self, controller: &str) -> Vec<PathBuf> {
+        let mut directories = Vec::new();
+        // Each line is `ID:CONTROLLERS:PATH`. In cgroups v2 the list of controllers is empty.
+        for line in self.membership.lines() {
+            let Some((_id, rest)) = line.split_once(':') else { continue };
+            let Some((controllers, path)) = rest.split_once(':') else { continue };
+            let root = if controllers.is_empty() {
+                self.mount.clone()
+            } else if controllers.split(',').any(|name| name == controller) {
+                self.mount.join(controller)
+            } else {
+                continue;
             };
-            let ancestors = Path::new(path.trim_start_matches('/')).ancestors();
-            Some(Vec::from_iter(ancestors.map(|it| root.join(it))))
-        };
-        self.membership.lines().filter_map(of_line).flatten().collect()
+            for ancestor in Path::new(path.trim_start_matches('/')).ancestors() {
+                directories.push(root.join(ancestor));
+            }
+        }
+        directories
     }
+}
+
+fn read_number(file: &Path) -> Option<u64> {
+    read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// A container does not see its ancestors, but cgroups v1 reports their limit in `memory.stat`.
+fn inherited_memory_limit(directory: &Path) -> Option<u64> {
+    let stat = read_to_string(directory.join("memory.stat")).ok()?;
+    stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse().ok())
+}
+
+/// The quota of one cgroup in whole CPUs, rounded up.
+fn cpu_quota(directory: &Path) -> Option<usize> {
+    let read = |name: &str| read_to_string(directory.join(name)).ok();
+    // Cgroups v2 has the quota and the period in one file, and v1 has them in two.
+    let text = match read("cpu.max") {
+        Some(text) => text,
+        None => format!("{} {}", read("cpu.cfs_quota_us")?, read("cpu.cfs_period_us")?),
+    };
+    // The absence of a quota is written as "max" or -1, which fails to parse.
+    let mut words = text.split_whitespace();
+    let quota_us: usize = words.next()?.parse().ok()?;
+    let period_us: usize = words.next()?.parse().ok()?;
+    if quota_us == 0 || period_us == 0 {
+        return None;
+    }
+    Some(quota_us.div_ceil(period_us))
 }
 
 #[cfg(test)]

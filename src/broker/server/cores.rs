@@ -1,4 +1,4 @@
-//! How many shards a start has, and which cores they are pinned to.
+//! Chooses the number of shards, and the cores that they are pinned to.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -10,34 +10,41 @@ use crate::ring::affinity;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::start::cores";
 
-/// So many take more than a network card brings. Each further one costs a journal, and splits a
-/// client's requests finer.
+/// This many shards can handle more traffic than a network card delivers. Each further shard costs
+/// a journal, and splits a client's requests into smaller parts.
 const SHARDS_DEFAULT_MAX: usize = 8;
 
-/// The number of shards where nobody names one; `docs/dev/decisions.md` has the reason.
+/// The number of shards if none is configured. `docs/dev/decisions.md` has the reason.
 pub fn default_shards() -> usize {
     cpus().min(SHARDS_DEFAULT_MAX)
 }
 
-/// The cores that the process may run on, or fewer under a cgroup's CPU quota.
+/// The number of cores that the process may run on, or fewer under a cgroup's CPU quota, which is
+/// rounded up.
 pub fn cpus() -> usize {
-    let quota = Cgroups::of_process().cpus();
-    quota.map_or_else(whole_cpus, |it| it.min(affinity::allowed_cores().len()))
+    match Cgroups::of_process().cpus() {
+        Some(quota) => quota.min(affinity::allowed_cores().len()),
+        None => whole_cpus(),
+    }
 }
 
-/// The cores that the process may run on, or fewer under a CPU quota, which is rounded down.
+/// The number of cores that the process may run on, or fewer under a CPU quota, which is rounded
+/// down.
 fn whole_cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// A core that no other server pins a shard to while this exists.
+/// The reservation of a core. While it exists, no other server pins a shard to that core.
 pub(super) struct Claim {
     pub core: usize,
-    /// An abstract name needs no directory that all users may write, and goes with its process.
-    _name: UnixDatagram,
+    /// A socket that is bound to the core's name, and so acts as a lock. A name in the abstract
+    /// namespace needs no directory that all users may write, and is released when its process
+    /// ends.
+    _socket: UnixDatagram,
 }
 
-/// Cores for the first of so many shards; the others are left to the scheduler.
+/// Claims a free core for each shard. If there are too few, the last shards are left to the
+/// scheduler.
 pub(super) fn claim(shards: usize) -> Vec<Claim> {
     let cores = affinity::allowed_cores();
     if !affinity::may_pin() {
@@ -47,7 +54,8 @@ pub(super) fn claim(shards: usize) -> Vec<Claim> {
         );
         return Vec::new();
     }
-    // A quota means neighbours on these cores, in containers whose claims can't be seen from here.
+    // A CPU quota suggests that other containers share these cores, and their claims can't be seen
+    // from here.
     if whole_cpus() < cores.len() {
         return Vec::new();
     }
@@ -55,11 +63,11 @@ pub(super) fn claim(shards: usize) -> Vec<Claim> {
 }
 
 fn claim_among(cores: &[usize], shards: usize, prefix: &str) -> Vec<Claim> {
-    let claim = |core: &usize| {
+    let try_claim = |core: &usize| {
         let name = SocketAddr::from_abstract_name(format!("{prefix}/core/{core}")).ok()?;
-        Some(Claim { core: *core, _name: UnixDatagram::bind_addr(&name).ok()? })
+        Some(Claim { core: *core, _socket: UnixDatagram::bind_addr(&name).ok()? })
     };
-    cores.iter().filter_map(claim).take(shards).collect()
+    cores.iter().filter_map(try_claim).take(shards).collect()
 }
 
 #[cfg(test)]
@@ -70,7 +78,7 @@ mod tests {
     fn two_servers_share_no_core() {
         let prefix = format!("uringlog-test-{}", std::process::id());
         let claim = |shards| claim_among(&[2, 3, 5], shards, &prefix);
-        let cores = |claims: &[Claim]| Vec::from_iter(claims.iter().map(|it| it.core));
+        let cores = |claims: &[Claim]| claims.iter().map(|claim| claim.core).collect::<Vec<_>>();
         let first = claim(2);
         let second = claim(2);
         let third = claim(2);

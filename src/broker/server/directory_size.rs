@@ -1,5 +1,6 @@
-//! Refuses a data directory whose partitions, segments and metadata alone would have the server
-//! killed. One that merely exceeds its shares of the memory budget is served, with warnings.
+//! Refuses a data directory whose partitions, segments and metadata alone need so much memory that
+//! the kernel would kill the server. A directory that merely exceeds its shares of the memory
+//! budget is served, with warnings.
 
 use std::fs::{self, DirEntry};
 use std::path::Path;
@@ -16,7 +17,8 @@ const OPEN_PARTITION_BYTES: u64 = 10 << 10;
 /// The memory of a sealed segment whose indexes are not loaded.
 const SEALED_SEGMENT_BYTES: u64 = 340;
 
-/// The memory of the image for each byte of its snapshot, if that consists of short ACLs.
+/// The memory that the metadata image takes for each byte of its snapshot, if the snapshot consists
+/// of short ACLs.
 const IMAGE_BYTES_PER_SNAPSHOT_BYTE: u64 = 10;
 
 /// A directory of this size has too few segments to be worth listing.
@@ -25,11 +27,11 @@ const SMALL_DIRECTORY_BYTES: u64 = 4096;
 /// An advised budget is a multiple of this.
 const ADVICE_STEP_BYTES: u64 = 16 << 20;
 
-/// Looks at the directory, and changes nothing in it.
+/// Estimates the memory that the directory needs, without changing anything in it.
 pub(super) fn check(directory: &Path, config: &ServerConfig) -> Result<(), StartError> {
-    let Some((budget, cgroup)) = config.memory.bytes.zip(config.memory.cgroup_bytes) else {
-        return Ok(());
-    };
+    let Some(budget) = config.memory.bytes else { return Ok(()) };
+    let Some(cgroup_limit) = config.memory.cgroup_bytes else { return Ok(()) };
+
     let mut partitions = 0;
     let mut segments = 0;
     for entry in entries(directory).filter(is_partition) {
@@ -41,9 +43,11 @@ pub(super) fn check(directory: &Path, config: &ServerConfig) -> Result<(), Start
     let state_bytes = OPEN_PARTITION_BYTES * partitions
         + SEALED_SEGMENT_BYTES * segments
         + IMAGE_BYTES_PER_SNAPSHOT_BYTE * metadata_bytes;
-    let room = budget.max(cgroup).0.saturating_sub(config.memory.fixed_bytes());
-    // If the shards leave less than half of the budget, the start has warned of them instead.
-    if state_bytes <= room.max(budget.0 / 2) {
+
+    let available_bytes = budget.max(cgroup_limit).0.saturating_sub(config.memory.fixed_bytes());
+    // Half of the budget is always accepted. If the shards leave less than that, the start has
+    // warned of their number instead.
+    if state_bytes <= available_bytes.max(budget.0 / 2) {
         return Ok(());
     }
     let needed_bytes = (2 * state_bytes).next_multiple_of(ADVICE_STEP_BYTES);
@@ -65,13 +69,17 @@ fn segment_count(partition: &DirEntry) -> u64 {
 
 /// The size of the newest snapshot of the metadata log.
 fn snapshot_bytes(directory: &Path) -> u64 {
-    let snapshots = entries(&directory.join(format!("{CLUSTER_METADATA}-0"))).filter_map(|entry| {
-        Some((SnapshotId::parse(entry.file_name().to_str()?)?, entry.metadata().ok()?.len()))
+    let metadata_directory = directory.join(format!("{CLUSTER_METADATA}-0"));
+    let snapshots = entries(&metadata_directory).filter_map(|entry| {
+        let id = SnapshotId::parse(entry.file_name().to_str()?)?;
+        let bytes = entry.metadata().ok()?.len();
+        Some((id, bytes))
     });
     snapshots.max().map_or(0, |(_, bytes)| bytes)
 }
 
-/// The start reports a directory that can't be read when it opens that directory.
+/// Lists a directory and ignores errors. The start reports an unreadable directory later, when it
+/// opens that directory.
 fn entries(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }

@@ -1,4 +1,4 @@
-//! Why a start or a stop fails.
+//! The errors of a start and of a stop.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,13 +12,13 @@ use crate::bucket::BucketError;
 use crate::config::{ConfigError, ConfigFault, Mebibytes};
 use crate::log::JournalError;
 
-/// Why the broker doesn't start.
+/// The reason for which the broker doesn't start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Too many shards, or none.
+    /// The number of shards is zero or too high.
     #[error("{shards} shards: use 1 to {SHARDS_MAX}")]
     Shards {
-        /// How many were asked for.
+        /// The requested number.
         shards: usize,
     },
     /// The data directory can't be used.
@@ -51,7 +51,7 @@ pub enum StartError {
         .0.join("; ")
     )]
     LessSecurity(Vec<String>),
-    /// A listener's certificates, users or limits can't be had.
+    /// A listener's certificates, users or limits can't be loaded.
     #[error(transparent)]
     Listener(#[from] Box<ConfigFault>),
     /// A declared topic breaks a limit, or can't be created.
@@ -60,29 +60,29 @@ pub enum StartError {
     /// The bucket's endpoint or credentials are malformed or missing.
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// A port can't be had.
+    /// A port can't be bound.
     #[error("cannot listen on {address}: {error}{}", port_remedy(.error))]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         error: io::Error,
     },
-    /// The thread that accepts can't be had.
+    /// The thread that accepts connections can't be started.
     #[error("cannot accept connections: {0}")]
     Accept(io::Error),
-    /// `--engine uring`, and the host refuses io_uring.
+    /// `--engine uring` was given, but the host refuses io_uring.
     #[error("{reason}. --engine auto falls back to plain files")]
     Refused {
-        /// What the probe found, and the remedy.
+        /// The probe's finding, and the remedy.
         reason: String,
     },
-    /// A shard's thread, runtime or ring.
+    /// A shard's thread, runtime or ring has failed.
     #[error("shard {shard}: {reason}")]
     Shard {
-        /// Which one.
+        /// The shard's number.
         shard: usize,
-        /// What went wrong.
+        /// The description of the failure.
         reason: String,
     },
     /// A journal of the last run can't be replayed.
@@ -107,25 +107,25 @@ fn port_remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Why a stop was not clean: the next start recovers.
+/// The reason for which a stop was not clean. The next start then recovers.
 #[derive(Debug, thiserror::Error)]
 pub enum StopError {
-    /// A file at the root can't be written.
+    /// A file at the root of the data directory can't be written.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// What says that there are journals can't be removed.
+    /// The marker which says that there are journals can't be removed.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// Partitions that could not be closed, or shards that failed.
+    /// Some partitions could not be closed, or some shards failed.
     #[error("not everything could be closed: {}", .0.join("; "))]
     Unclosed(Vec<String>),
-    /// It came during a recovery; nothing is wrong.
+    /// The stop came during a recovery, with this many partitions left. Nothing is wrong.
     #[error("{0} partitions have not been recovered yet")]
     Unrecovered(usize),
     /// Batches that were not acknowledged have been dropped, and the partitions were left open.
     #[error("the disk was too slow to close the partitions; the next start recovers them")]
     SlowDisk,
-    /// The node has left its cluster unasked. Its logs may be closed in order all the same.
+    /// The node had to leave its cluster. Its logs may have been closed in order all the same.
     #[error(transparent)]
     Cluster(ClusterFault),
 }

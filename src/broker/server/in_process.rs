@@ -1,5 +1,6 @@
-//! The way into the broker for the REST port: connections inside the process, each as a principal
-//! that the port has proved. They are socket pairs, so no other process can open one.
+//! The REST port's access to the broker. The port opens connections inside the process, each as a
+//! principal that the port has authenticated. They are socket pairs, so no other process can open
+//! one.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
@@ -21,7 +22,7 @@ use crate::monitor::rest::RestTraffic;
 use crate::net::{Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
 
-/// A running broker as the REST port sees it; cheap to clone, usable from any thread.
+/// A running broker as the REST port sees it. It is cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct InProcess {
     shared: Arc<Shared>,
@@ -29,15 +30,15 @@ pub struct InProcess {
     monitor: Monitor,
     /// The policy of in-process connections: their listener's number, without TLS or a login.
     policy: Arc<ListenerPolicy>,
-    /// The number of the listener whose TLS the port has.
-    encrypts_as: Option<usize>,
+    /// The number of the listener whose TLS settings the port uses.
+    tls_listener: Option<usize>,
 }
 
 impl InProcess {
     pub(super) fn new(shared: Arc<Shared>, dispatcher: Dispatcher, monitor: Monitor) -> InProcess {
-        let (number, encrypts_as) = shared.config.rest_listeners();
+        let (number, tls_listener) = shared.config.rest_listeners();
         let policy = ListenerPolicy { number, is_in_process: true, ..ListenerPolicy::default() };
-        InProcess { shared, dispatcher, monitor, policy: Arc::new(policy), encrypts_as }
+        InProcess { shared, dispatcher, monitor, policy: Arc::new(policy), tls_listener }
     }
 
     /// The settings at the start.
@@ -45,7 +46,7 @@ impl InProcess {
         &self.shared.config
     }
 
-    /// The users and quotas now.
+    /// The current users and quotas.
     pub fn settings(&self) -> Arc<Settings> {
         self.shared.listeners.settings()
     }
@@ -55,9 +56,9 @@ impl InProcess {
         &self.shared.listeners.all[self.policy.number]
     }
 
-    /// The port's TLS if it has any, and the listener that this belongs to.
+    /// The port's TLS if it has any, and the policy of the listener that the TLS belongs to.
     pub fn tls(&self) -> Option<(&ServerTls, &ListenerPolicy)> {
-        let policy: &ListenerPolicy = &self.shared.listeners.all[self.encrypts_as?].policy;
+        let policy: &ListenerPolicy = &self.shared.listeners.all[self.tls_listener?].policy;
         Some((policy.tls.as_deref()?, policy))
     }
 
@@ -65,25 +66,31 @@ impl InProcess {
     pub fn security_to_brokers(&self) -> Result<Security, ConfigFault> {
         let outbound = &self.shared.listeners.outbound;
         let security = outbound.load(&self.config().rest_to_brokers())?;
-        let (all, own) = self.settings().of_brokers(self.shared.node);
-        outbound.reload(Some(&self.config().changed(&all, &own)));
+        let (for_all_brokers, for_this_broker) = self.settings().of_brokers(self.shared.node);
+        let current_config = self.config().changed(&for_all_brokers, &for_this_broker);
+        outbound.reload(Some(&current_config));
         Ok(security)
     }
 
     /// The names that the server listens on or tells its clients.
+    /// The host names that the server listens on or advertises.
     pub fn host_names(&self) -> Vec<String> {
         let config = self.config();
-        let own = config.listeners.iter().map(|it| &it.address).chain(&config.rest.address);
-        let told = self.shared.endpoints.iter().map(|it| it.host.clone());
-        own.map(|it| it.host.clone()).chain(told).collect()
+        let mut names = Vec::new();
+        names.extend(config.listeners.iter().map(|listener| listener.address.host.clone()));
+        if let Some(address) = &config.rest.address {
+            names.push(address.host.clone());
+        }
+        names.extend(self.shared.endpoints.iter().map(|endpoint| endpoint.host.clone()));
+        names
     }
 
-    /// What the metrics show of the port.
+    /// The port's counters, which the metrics show.
     pub fn traffic(&self) -> Arc<RestTraffic> {
         self.monitor.rest.clone()
     }
 
-    /// A connection that the broker takes for one of this principal from this address.
+    /// Opens a connection that the broker treats as coming from this principal at this address.
     ///
     /// # Errors
     /// A limit of connections is reached, or no descriptor is left.
@@ -92,38 +99,42 @@ impl InProcess {
         self.dispatcher.connect(principal, peer, self.policy.clone(), limits)
     }
 
-    /// What a topic accepts from this principal at this address.
+    /// The rules for writes to a topic by this principal at this address.
     pub async fn write_rules(
         &self,
         topic: TopicName,
         principal: Arc<str>,
         peer: IpAddr,
     ) -> WriteRules {
-        let rules = self.monitor.ask_any(move |it| it.write_rules(&topic, &principal, peer)).await;
+        let rules =
+            self.monitor.ask_any(move |broker| broker.write_rules(&topic, &principal, peer)).await;
         rules.unwrap_or(WriteRules::Unavailable)
     }
 
     /// Whether this principal at this address may read a topic; `None` when the broker has stopped.
     pub async fn may_read(&self, topic: String, principal: Arc<str>, peer: IpAddr) -> Option<bool> {
-        self.monitor.ask_any(move |it| it.allows(Operation::Read, &topic, &principal, peer)).await
+        self.monitor
+            .ask_any(move |broker| broker.allows(Operation::Read, &topic, &principal, peer))
+            .await
     }
 
-    /// Host and port by which the port's listener names this broker.
+    /// The host and port that the REST port's listener advertises for this broker.
     pub fn address(&self) -> String {
-        let own = &self.shared.endpoints[self.policy.number];
-        join_address(&own.host, own.port.into())
+        let endpoint = &self.shared.endpoints[self.policy.number];
+        join_address(&endpoint.host, endpoint.port.into())
     }
 
-    /// How long the principal has to wait for its quota because of what it has produced here.
+    /// The time for which the principal's quota makes it wait, because of what it has produced on
+    /// this broker.
     pub fn producer_wait(&self, principal: &str, client_id: &str) -> Duration {
         let settings = self.settings();
-        let user = principal.split_once(':').map_or("", |it| it.1);
+        let user = principal.split_once(':').map_or("", |(_type, name)| name);
         if settings.quotas().is_empty() {
             return Duration::ZERO;
         }
         let limit = quota::limit(settings.quotas(), user, client_id, PRODUCER_BYTE_RATE);
         let meters = self.shared.meters.lock().unwrap_or_else(PoisonError::into_inner);
-        let until_ms = limit.map_or(0, |it| meters.held_until_ms(&it));
+        let until_ms = limit.map_or(0, |limit| meters.held_until_ms(&limit));
         Duration::from_millis(until_ms).saturating_sub(self.shared.started.elapsed())
     }
 }

@@ -1,8 +1,9 @@
-//! The broker as a whole: starts the shards, keeps the files at the directory's root, stops in
-//! order.
+//! The life cycle of the broker: starts the shards, maintains the files at the root of the data
+//! directory, and stops in order.
 //!
-//! One thread per shard, one that accepts, and one for the control plane's file work (checkpoints,
-//! removal of deleted directories), so that no shard ever waits for a file of the root.
+//! There is one thread for each shard, and one that accepts connections. Another thread does the
+//! control plane's file work (checkpoints, removal of deleted directories), so that no shard ever
+//! waits for a file of the root.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -48,8 +49,8 @@ pub use crate::server::error::{StartError, StopError};
 use crate::server::in_process::InProcess;
 use crate::server::ports::{Listen, Ports};
 use crate::server::ready_lines::{durability_line, ready_lines, remote_line};
-use crate::server::restored::Recorded;
-use crate::server::shards::{Shards, Starting};
+use crate::server::restored::RecordedSettings;
+use crate::server::shards::{Shards, ShardsSetup};
 use crate::server::{directory_size, memory, write_cache};
 use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::{self, RuntimeKind};
@@ -62,37 +63,39 @@ use crate::wire::topics::NodeEndpoint;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::start::server";
 
-/// While a start is waited for: how often it may be given up, and how often it says where it is.
-const ASK_EVERY: Duration = Duration::from_millis(20);
-const SAY_EVERY: Duration = Duration::from_secs(2);
+/// The interval at which a waiting start checks whether it should give up.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval at which a recovery logs its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Which engine is wanted (`--engine`).
+/// The requested storage engine (`--engine`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EngineChoice {
-    /// The ring where it works, else plain files.
+    /// io_uring where it works, and plain files otherwise.
     Auto,
-    /// The ring or nothing.
+    /// io_uring. The start fails where that is not available.
     Uring,
     /// Plain files.
     PlainFile,
 }
 
-/// What a broker starts with.
+/// The options with which a broker starts.
 #[derive(Clone)]
 pub struct ServerOptions {
     /// The settings.
     pub config: ServerConfig,
-    /// The data directory; made when it isn't there.
+    /// The data directory. It is created if it doesn't exist.
     pub directory: PathBuf,
-    /// Where its first listener listens; the others are in the settings.
+    /// The address of the first listener. The other listeners are in the settings.
     pub listen: Listen,
-    /// Host and port that clients are told, when they differ from `listen`; port 0: the one bound.
+    /// The host and port that are advertised to clients, if they differ from `listen`. Port 0
+    /// stands for the port that was bound.
     pub advertise: Option<(String, u16)>,
-    /// How many shards.
+    /// The number of shards.
     pub shards: usize,
-    /// Which engine.
+    /// The storage engine.
     pub engine: EngineChoice,
-    /// Levels of what this process logs, for clients to change; without, they can't.
+    /// The log levels of this process, which clients may then change. With `None`, they can't.
     pub log_levels: Option<Arc<LogLevels>>,
     /// Faults for tests; `None` in production.
     pub faults: Option<FaultHook>,
@@ -101,8 +104,8 @@ pub struct ServerOptions {
 /// A running broker.
 pub struct Server {
     shared: Arc<Shared>,
-    /// Whether the last run has crashed.
-    recovers: bool,
+    /// Whether the last run has crashed, so that this start recovers.
+    is_recovering: bool,
     /// `None` in standalone mode.
     member: Option<Member>,
     acceptor: Acceptor,
@@ -113,14 +116,21 @@ pub struct Server {
     /// `None` in a recovery, which serves nobody.
     backups: Option<backup::Listener>,
     monitor: Monitor,
-    lines: Vec<String>,
+    ready_lines: Vec<String>,
+}
+
+/// A cluster's member whose shards are yet to start.
+pub(super) struct JoiningMember<'a> {
+    member: Member,
+    /// Returns true if the start should stop waiting for the controllers.
+    gives_up: GivesUp<'a>,
 }
 
 impl Server {
     /// Starts a broker and returns when it is ready.
     ///
     /// # Errors
-    /// The reason, with what to do about it; nothing is left running.
+    /// The reason for the failure, with its remedy. Nothing is left running.
     pub fn start(options: ServerOptions) -> Result<Server, StartError> {
         let server = Server::begin(options)?;
         if let Err(error) = server.wait_until_complete(|| false) {
@@ -140,7 +150,8 @@ impl Server {
     }
 
     /// Starts a broker like [`Server::begin`]. A node of a cluster lets clients in only when it is
-    /// ready, and asks `gives_up` while it waits for the controllers.
+    /// ready. While it waits for the controllers it calls `gives_up`, and aborts if that returns
+    /// true.
     ///
     /// # Errors
     /// As [`Server::start`].
@@ -148,57 +159,66 @@ impl Server {
         mut options: ServerOptions,
         gives_up: GivesUp<'_>,
     ) -> Result<Server, StartError> {
-        check(&options)?;
-        let chosen = choose(options.engine, &mut options.config)?;
+        check_shard_count(&options)?;
+        let chosen = choose_engine(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
         let faults = declared_topics::faults(&options.config);
         if !faults.is_empty() {
             return Err(StartError::Declared(ConfigError(faults)));
         }
         directory_size::check(&options.directory, &options.config)?;
-        let recorded = Recorded::read(&options.directory);
+
+        let recorded = RecordedSettings::read(&options.directory);
         recorded.check_access(&options.config)?;
         recorded.keep_retention(&mut options.config);
+
         let tier = open_tier(&options.config)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
         let ports = Ports::listen(&options)?;
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
         recorded.mark_backup(directory.path())?;
-        let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
-        let recovers = !directory.was_clean && directory.metadata_log()?.is_some();
-        let wanted = options.config.journal;
-        match (recovers, &member, ports.addresses.first()) {
-            (true, None, Some((_, address))) => {
+
+        let is_recovering = !directory.was_clean && directory.metadata_log()?.is_some();
+        if is_recovering {
+            if member.is_none()
+                && let Some((_, address)) = ports.addresses.first()
+            {
                 logger::warn!(
                     target: LOGGER,
                     "the last stop was not clean: recovering, and serving on {address}"
                 );
+            } else {
+                logger::warn!(target: LOGGER, "the last stop was not clean: recovering");
             }
-            (true, ..) => logger::warn!(target: LOGGER, "the last stop was not clean: recovering"),
-            (false, ..) => {}
         }
+
+        let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
+        let journal_config = options.config.journal;
         let part_bytes = memory::replay_part_bytes(&options.config);
         let replay = |root: &DataDirectory| {
-            let journals = journals::start(root.path(), root.id(), shards, wanted, part_bytes)?;
+            let journals =
+                journals::start(root.path(), root.id(), shards, journal_config, part_bytes)?;
             logger::info!(target: LOGGER, "durability: {}", journals.line);
             Ok(journals)
         };
-        let member = member.map(|it| (it, gives_up));
-        let server = Server::open(options, chosen, directory, replay, member, ports, tier)?;
+        let joining = member.map(|member| JoiningMember { member, gives_up });
+        let server = Server::open(options, chosen, directory, replay, joining, ports, tier)?;
+
         recorded.replace(&server.shared);
         let backups =
             backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
-        Ok(Server { recovers, backups, ..server })
+        Ok(Server { is_recovering, backups, ..server })
     }
 
     /// Waits until all partitions that need it are recovered, and a node of a cluster is unfenced.
-    /// Says what was found; `None` when `gives_up` says so before, or after a fault.
+    /// Returns a report on each partition that was opened. Returns `None` if `gives_up` returns
+    /// true first, or after a fault in the cluster.
     pub fn wait_until_ready(&self, mut gives_up: impl FnMut() -> bool) -> Option<Vec<Opened>> {
         let Some(member) = &self.member else { return self.wait_until_recovered(gives_up) };
-        let mut is_over = || gives_up() || member.has_failed();
-        let opened = self.wait_until_recovered(&mut is_over)?;
-        while !member.wait_until_serving(ASK_EVERY) {
-            if is_over() {
+        let mut should_abort = || gives_up() || member.has_failed();
+        let opened = self.wait_until_recovered(&mut should_abort)?;
+        while !member.wait_until_serving(POLL_INTERVAL) {
+            if should_abort() {
                 return None;
             }
         }
@@ -206,7 +226,7 @@ impl Server {
     }
 
     /// Waits like [`Server::wait_until_ready`], and then until the declared topics exist. Returns
-    /// whether they do, which is false when `gives_up` says so before, or after a fault.
+    /// false if `gives_up` returns true first, or after a fault in the cluster.
     ///
     /// # Errors
     /// A declared topic can't be created. The caller has to stop the server.
@@ -220,17 +240,22 @@ impl Server {
         if self.shared.config.declared_topics.is_empty() {
             return Ok(true);
         }
-        let (response, answered) = mpsc::channel();
-        let create = move |broker: &Rc<BrokerShard>| {
+
+        let (response, receiver) = mpsc::channel();
+        let create_topics = move |broker: &Rc<BrokerShard>| {
             let broker = broker.clone();
-            runtime::spawn(
-                async move { drop(response.send(declared_topics::create(&broker).await)) },
-            );
+            runtime::spawn(async move {
+                let outcome = declared_topics::create(&broker).await;
+                let _ = response.send(outcome);
+            });
         };
-        let order = ShardCommand::Look(Box::new(create));
-        self.shards.mailboxes[0].send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
+        let command = ShardCommand::Look(Box::new(create_topics));
+        self.shards.mailboxes[0]
+            .send_blocking(command)
+            .map_err(|_| ControllerError::ShardStopped)?;
+
         while !gives_up() && !self.member.as_ref().is_some_and(Member::has_failed) {
-            match answered.recv_timeout(ASK_EVERY) {
+            match receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(Ok(())) => return Ok(true),
                 Ok(Err(fault)) => return Err(StartError::Declared(ConfigError(vec![fault]))),
                 Err(RecvTimeoutError::Disconnected) => {
@@ -242,7 +267,8 @@ impl Server {
         Ok(false)
     }
 
-    /// Has `call` called when the node can't stay in its cluster; [`Server::stop`] says why.
+    /// Registers `call`, which runs when the node can't stay in its cluster. [`Server::stop`] then
+    /// returns the reason.
     pub fn on_fault(&self, call: impl FnOnce() + Send + 'static) {
         if let Some(member) = &self.member {
             member.on_fault(Box::new(call));
@@ -251,12 +277,12 @@ impl Server {
 
     fn wait_until_recovered(&self, mut gives_up: impl FnMut() -> bool) -> Option<Vec<Opened>> {
         let progress = &self.shared.progress;
-        let mut said = Instant::now();
+        let mut last_logged_at = Instant::now();
         while !gives_up() {
-            if let Some(mut opened) = progress.wait(ASK_EVERY) {
-                if self.recovers {
+            if let Some(mut opened) = progress.wait(POLL_INTERVAL) {
+                if self.is_recovering {
                     let ms = self.shared.started.elapsed().as_millis();
-                    let bytes_read: u64 = opened.iter().map(|(_, it)| it.checked.0).sum();
+                    let bytes_read: u64 = opened.iter().map(|(_, report)| report.checked.0).sum();
                     logger::warn!(
                         target: LOGGER,
                         partitions = opened.len(), bytes_read, ms, "recovered"
@@ -264,70 +290,81 @@ impl Server {
                 }
                 let log_dir = self.shared.log_dir();
                 log_dir.startup_state().unclean_shutdown.record_boot_id(log_dir.path());
-                opened.dyn_sort_by(|(one, _), (other, _)| one.cmp(other));
+                opened.dyn_sort_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
                 return Some(opened);
             }
-            if SAY_EVERY <= said.elapsed() {
+            if PROGRESS_INTERVAL <= last_logged_at.elapsed() {
                 let (done, total) = progress.counts();
                 logger::warn!(target: LOGGER, "recovering: {done} of {total} partitions");
-                said = Instant::now();
+                last_logged_at = Instant::now();
             }
         }
         None
     }
 
-    /// Serves a directory to the clients that come to these ports, or to nobody.
+    /// Starts the threads that serve a directory. Clients connect through the given ports, of which
+    /// a recovery has none. `replay` replays the journals once the shards run.
     ///
     /// # Errors
     /// As [`Server::start`].
     pub(super) fn open(
         options: ServerOptions,
-        chosen: Chosen,
+        chosen: ChosenEngine,
         directory: DataDirectory,
         replay: impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
-        mut member: Option<(Member, GivesUp<'_>)>,
+        mut joining: Option<JoiningMember<'_>>,
         Ports { sockets, addresses, endpoints, listeners }: Ports,
         tier: Option<Arc<Tier>>,
     ) -> Result<Server, StartError> {
         let faults = options.faults.clone();
-        let cluster = member.as_ref().map(|it| it.0.membership());
-        let shared = Arc::new(share(options, directory, endpoints, listeners, cluster, tier));
+        let cluster = joining.as_ref().map(|joining| joining.member.membership());
+        let shared =
+            Arc::new(shared_state(options, directory, endpoints, listeners, cluster, tier));
         let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
-        // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
-        // in before it is read would stay in. A node of a cluster lets them in when it is unfenced.
-        if shared.listeners.have_locks() || member.is_some() {
+        // Connections are held back until the metadata log is read. That log may have withdrawn a
+        // trust store or shortened sessions, and a client that came in earlier would stay in. A
+        // node of a cluster lets clients in when it is unfenced.
+        if shared.listeners.have_locks() || joining.is_some() {
             limits.hold();
         }
         let acceptor =
             Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
-        let starting = Starting { chosen, arrivals, faults };
+
+        let setup = ShardsSetup { chosen, arrivals, faults };
         let mut lines = Vec::new();
         let mut unwritten_max = ByteCount(0);
         let replay = || {
             let log_dir = shared.log_dir();
             let journals = replay(&log_dir.root)?;
             log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals)?);
-            let cached = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
-            lines.push(durability_line(&shared, &journals, cached.as_ref().err()));
-            unwritten_max = cached.unwrap_or_default();
-            if let (Some(cluster), false) = (&shared.cluster, log_dir.startup_state().was_clean) {
-                // The clean marker may have said otherwise.
+            let cache_check = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
+            lines.push(durability_line(&shared, &journals, cache_check.as_ref().err()));
+            unwritten_max = cache_check.unwrap_or_default();
+            if let Some(cluster) = &shared.cluster
+                && !log_dir.startup_state().was_clean
+            {
+                // Records may be lost, even if the clean marker said otherwise when the member
+                // joined.
                 cluster.note_loss();
             }
             Ok(journals.files)
         };
-        let shards = match &mut member {
-            None => Shards::start(&shared, starting, replay)
-                .inspect(|_| shared.listeners.limits.release())?,
-            Some((member, gives_up)) => {
+        let shards = match &mut joining {
+            None => {
+                let shards = Shards::start(&shared, setup, replay)?;
+                shared.listeners.limits.release();
+                shards
+            }
+            Some(JoiningMember { member, gives_up }) => {
                 let attach = |shards, commands| {
                     let attachment = Attachment { shared: shared.clone(), shards, commands };
                     Ok(member.attach(attachment, *gives_up)?)
                 };
-                Shards::start_in_cluster(&shared, starting, replay, attach)?
+                Shards::start_in_cluster(&shared, setup, replay, attach)?
             }
         };
+
         lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let mut background_tasks = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
@@ -336,26 +373,27 @@ impl Server {
         Ok(Server {
             shared,
             monitor,
-            recovers: false,
-            member: member.map(|it| it.0),
+            is_recovering: false,
+            member: joining.map(|joining| joining.member),
             acceptor,
             dispatcher,
             addresses,
             shards,
             background_tasks,
             backups: None,
-            lines,
+            ready_lines: lines,
         })
     }
 
-    /// How acknowledgements are made durable; then broker id, address, cores and engine.
+    /// The lines to print when the server is ready. The first says how acknowledged records are
+    /// made durable. Later ones give the broker's id, address, cores and engine.
     pub fn ready_lines(&self) -> &[String] {
-        &self.lines
+        &self.ready_lines
     }
 
-    /// Where it listens; the first is the one that is announced.
+    /// The addresses that the server listens on. The first is the one that is announced.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.addresses.iter().map(|it| it.1)
+        self.addresses.iter().map(|&(_, address)| address)
     }
 
     /// The listener number and address of each socket.
@@ -363,12 +401,12 @@ impl Server {
         &self.addresses
     }
 
-    /// For whoever scrapes.
+    /// Returns the source of the metrics and the status page.
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
     }
 
-    /// For the REST port.
+    /// Returns the REST port's access to the broker.
     pub fn in_process(&self) -> InProcess {
         InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.clone())
     }
@@ -379,17 +417,17 @@ impl Server {
         *self.shared.stop_began.get_or_init(Instant::now)
     }
 
-    /// Stops in order: a node of a cluster hands its leaderships over and leaves the ISRs, the
-    /// requests that were taken are answered, every partition is closed, checkpoints and the clean
-    /// marker are written.
+    /// Stops in order. A node of a cluster first hands its leaderships over and leaves the ISRs.
+    /// Then the requests that were taken get their responses, every partition is closed, and the
+    /// checkpoints and the clean marker are written.
     ///
     /// # Errors
-    /// What could not be closed; the next start then recovers.
+    /// Something could not be closed. The next start then recovers.
     pub fn stop(mut self) -> Result<(), StopError> {
-        let storing_ends = self.begin_stop() + self.shared.config.disk_timeout;
+        let storing_deadline = self.begin_stop() + self.shared.config.disk_timeout;
         // After a fault the node has begun to leave already.
-        if self.member.as_ref().is_some_and(|it| !it.has_failed()) {
-            handover::prepare(&self.shards.mailboxes, storing_ends);
+        if self.member.as_ref().is_some_and(|member| !member.has_failed()) {
+            handover::prepare(&self.shards.mailboxes, storing_deadline);
         }
         let Some(mut departure) = self.member.take().map(Member::leave) else {
             return self.close(None);
@@ -414,45 +452,56 @@ impl Server {
         self.background_tasks.request_stop();
         self.shared.log_dir().reserve.release();
         self.shards.drain_controller();
-        let mut all = Closed::default();
-        for closed in self.shards.stop() {
-            match closed {
-                Ok(closed) => {
-                    all.reports.extend(closed.reports);
-                    all.failed.extend(closed.failed);
-                    all.unrecovered += closed.unrecovered;
-                    all.has_dropped_batches |= closed.has_dropped_batches;
-                }
-                Err(reason) => all.failed.push(reason.to_string()),
-            }
-        }
-        all.reports.dyn_sort_by(|one, other| one.key.cmp(&other.key));
-        // What it was writing comes before the last word.
+        let closed = stop_shards(self.shards);
+
+        // The background threads finish their writes before the final checkpoints are written.
         self.background_tasks.stop();
         let root = &self.shared.log_dir().root;
-        let _alone = root.checkpointing.lock();
-        // The control thread may have been at it.
+        let _checkpoint_guard = root.checkpointing.lock();
+        // The control thread may have been filling the reserve during the first release.
         self.shared.log_dir().reserve.release();
-        if all.has_dropped_batches {
+        if closed.has_dropped_batches {
             return Err(StopError::SlowDisk);
         }
-        root.write_checkpoints(&all.reports)?;
-        if !all.failed.is_empty() {
-            return Err(StopError::Unclosed(all.failed));
+        root.write_checkpoints(&closed.reports)?;
+        if !closed.failed.is_empty() {
+            return Err(StopError::Unclosed(closed.failed));
         }
         if self.shared.tier.is_some() || remote_guard::exists(root.path()) {
             remote_guard::update(root.path())?;
         }
         retire_journals(root.path())?;
-        if 0 < all.unrecovered {
-            return Err(StopError::Unrecovered(all.unrecovered));
+        if 0 < closed.unrecovered {
+            return Err(StopError::Unrecovered(closed.unrecovered));
         }
-        Ok(departure
-            .map_or_else(|| root.mark_clean(), |it| root.mark_clean_at(it.clean_epoch()))?)
+        match departure {
+            Some(departure) => root.mark_clean_at(departure.clean_epoch())?,
+            None => root.mark_clean()?,
+        }
+        Ok(())
     }
 }
 
-/// A node of a cluster has to be admitted and registered before it may change its directory.
+/// Stops the shards and merges their results.
+fn stop_shards(shards: Shards) -> Closed {
+    let mut merged = Closed::default();
+    for result in shards.stop() {
+        match result {
+            Ok(closed) => {
+                merged.reports.extend(closed.reports);
+                merged.failed.extend(closed.failed);
+                merged.unrecovered += closed.unrecovered;
+                merged.has_dropped_batches |= closed.has_dropped_batches;
+            }
+            Err(error) => merged.failed.push(error.to_string()),
+        }
+    }
+    merged.reports.dyn_sort_by(|left, right| left.key.cmp(&right.key));
+    merged
+}
+
+/// Opens the data directory. A node of a cluster joins the cluster first, because it has to be
+/// admitted and registered before it may change its directory.
 fn take_directory(
     options: &ServerOptions,
     ports: &Ports,
@@ -473,13 +522,14 @@ fn take_directory(
     Ok((Some(member), directory))
 }
 
-/// Sends no request, so that the server starts while the store is away.
+/// Prepares tiered storage. It sends no request, so that the server starts even while the object
+/// store is unreachable.
 fn open_tier(config: &ServerConfig) -> Result<Option<Arc<Tier>>, StartError> {
     let Some(location) = config.remote() else { return Ok(None) };
     Ok(Some(Tier::new(config.open_bucket(&location)?, config.tier_options())))
 }
 
-fn share(
+fn shared_state(
     options: ServerOptions,
     directory: DataDirectory,
     endpoints: Vec<NodeEndpoint>,
@@ -515,12 +565,12 @@ fn share(
 
 /// The engine that runs, and the runtime of the network side.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chosen {
+pub(super) struct ChosenEngine {
     pub kind: EngineKind,
     pub runtime: RuntimeKind,
 }
 
-pub(super) fn check(options: &ServerOptions) -> Result<(), StartError> {
+pub(super) fn check_shard_count(options: &ServerOptions) -> Result<(), StartError> {
     let shards = options.shards;
     if (1..=SHARDS_MAX).contains(&shards) {
         return Ok(());
@@ -528,30 +578,31 @@ pub(super) fn check(options: &ServerOptions) -> Result<(), StartError> {
     Err(StartError::Shards { shards })
 }
 
-/// Chooses the engine and the runtime, and fits the defaults to a fallback.
-pub(super) fn choose(
+/// Chooses the engine and the runtime. After a fallback to plain files, adapts the defaults in
+/// `config`.
+pub(super) fn choose_engine(
     choice: EngineChoice,
     config: &mut ServerConfig,
-) -> Result<Chosen, StartError> {
-    let found = probe().ring;
-    let runtime = match &found {
-        // The edge's ring asks for all flags, and has no way back on Linux 5.19.
+) -> Result<ChosenEngine, StartError> {
+    let ring_probe = probe().ring;
+    let runtime = match &ring_probe {
+        // The network's ring requires all setup flags, and has no fallback for Linux 5.19.
         Ok(features) if features.socket_reads_wait && features.flags == SetupFlags::All => {
             RuntimeKind::Uring
         }
         Ok(_) | Err(_) => RuntimeKind::Tokio,
     };
-    match (choice, found) {
+    match (choice, ring_probe) {
         (EngineChoice::Auto | EngineChoice::Uring, Ok(_)) => {
-            Ok(Chosen { kind: EngineKind::Ring, runtime })
+            Ok(ChosenEngine { kind: EngineKind::Ring, runtime })
         }
-        (EngineChoice::PlainFile, _) => Ok(Chosen { kind: EngineKind::PlainFile, runtime }),
+        (EngineChoice::PlainFile, _) => Ok(ChosenEngine { kind: EngineKind::PlainFile, runtime }),
         (EngineChoice::Uring, Err(error)) => Err(StartError::Refused { reason: error.to_string() }),
         (EngineChoice::Auto, Err(error)) => {
             config.fall_back_to_plain_files();
-            let form = config.plain_files_summary();
-            logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({form})");
-            Ok(Chosen { kind: EngineKind::PlainFile, runtime })
+            let summary = config.plain_files_summary();
+            logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({summary})");
+            Ok(ChosenEngine { kind: EngineKind::PlainFile, runtime })
         }
     }
 }

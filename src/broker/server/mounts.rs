@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 /// A mounted file system.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mount {
-    /// Where.
+    /// The mount point.
     pub point: PathBuf,
-    /// Its type.
+    /// The file system's type.
     pub kind: String,
-    /// What is mounted.
+    /// The mounted device or other source.
     pub device: String,
-    /// Options of the mount and of the file system, each once.
+    /// The options of the mount and of the file system, separated by commas and without duplicates.
     pub options: String,
     /// Whether an ext4 has a file system journal; `None` for other types, or if sysfs doesn't say.
     pub has_journal: Option<bool>,
@@ -67,25 +67,25 @@ impl Mount {
 
     /// The risks of this mount, worst first. Both `doctor` and a starting server report them.
     pub fn risks(&self) -> Vec<Risk> {
-        let has = |names: [&str; 2]| self.options.split(',').any(|it| names.contains(&it));
-        let all = [
+        let has_option = |name: &str| self.options.split(',').any(|option| option == name);
+        let checks = [
             (self.is_memory(), IN_MEMORY),
-            (has(["volatile", "fsync=volatile"]), VOLATILE),
-            (has(["nobarrier", "barrier=0"]), NO_BARRIERS),
+            (has_option("volatile") || has_option("fsync=volatile"), VOLATILE),
+            (has_option("nobarrier") || has_option("barrier=0"), NO_BARRIERS),
             (self.has_journal == Some(false), NO_JOURNAL),
             (["ext2", "vfat", "exfat"].contains(&self.kind.as_str()), NEVER_A_JOURNAL),
             (self.is_remote(), REMOTE),
             (self.kind == "overlay", OVERLAY),
         ];
-        all.into_iter().filter_map(|(applies, risk)| applies.then_some(risk)).collect()
+        checks.into_iter().filter_map(|(applies, risk)| applies.then_some(risk)).collect()
     }
 
-    /// Whether nothing can be written.
+    /// Whether the mount is read-only.
     pub fn is_read_only(&self) -> bool {
         self.options.split(',').any(|option| option == "ro")
     }
 
-    /// Whether it is gone with the host's memory.
+    /// Whether the file system keeps its files only in memory.
     pub fn is_memory(&self) -> bool {
         matches!(self.kind.as_str(), "tmpfs" | "ramfs" | "rootfs")
     }
@@ -98,12 +98,12 @@ impl Mount {
     }
 }
 
-/// The mount that `path`, absolute and without links, lies on: the longest mount point above it,
-/// and of equal ones the last.
+/// Finds the mount of `path`, which must be absolute and without links. That is the mount with the
+/// longest mount point above the path, and the last one if several have that mount point.
 fn mount_of(mountinfo: &str, path: &Path) -> Option<Mount> {
     let mounts = mountinfo.lines().filter_map(parse);
-    let above = mounts.filter(|mount| path.starts_with(&mount.point));
-    above.max_by_key(|mount| mount.point.components().count())
+    let candidates = mounts.filter(|mount| path.starts_with(&mount.point));
+    candidates.max_by_key(|mount| mount.point.components().count())
 }
 
 fn has_journal(mount: &Mount) -> Option<bool> {
@@ -111,23 +111,28 @@ fn has_journal(mount: &Mount) -> Option<bool> {
     let device = fs::canonicalize(&mount.device).unwrap_or_else(|_| mount.device.clone().into());
     let device = device.file_name()?.to_str()?;
     let path = format!("/sys/fs/ext4/{device}/journal_task");
-    let task = (mount.kind == "ext4").then(|| fs::read_to_string(path).ok())??;
+    if mount.kind != "ext4" {
+        return None;
+    }
+    // The file has the id of the journal's thread, if there is a journal.
+    let task = fs::read_to_string(path).ok()?;
     Some(task.trim().parse::<u32>().is_ok())
 }
 
-/// One line: id, parent, device number, root, mount point, options, optional fields, a dash, type,
-/// source, options of the file system.
+/// Parses a line of `mountinfo`. Its fields are: id, parent, device number, root, mount point,
+/// options, optional fields, a dash, type, source, and the options of the file system.
 fn parse(line: &str) -> Option<Mount> {
-    let (front, back) = line.split_once(" - ")?;
-    let mut front = front.split(' ').skip(4);
-    let mut back = back.split(' ');
-    let point = front.next()?;
-    let own = front.next()?;
-    let kind = back.next()?;
-    let device = back.next()?;
-    let shared = back.next().unwrap_or("");
-    let mut options: Vec<&str> = own.split(',').collect();
-    for option in shared.split(',').filter(|option| !option.is_empty()) {
+    let (mount_fields, file_system_fields) = line.split_once(" - ")?;
+    let mut mount_fields = mount_fields.split(' ').skip(4);
+    let mut file_system_fields = file_system_fields.split(' ');
+    let point = mount_fields.next()?;
+    let mount_options = mount_fields.next()?;
+    let kind = file_system_fields.next()?;
+    let device = file_system_fields.next()?;
+    let file_system_options = file_system_fields.next().unwrap_or("");
+
+    let mut options: Vec<&str> = mount_options.split(',').collect();
+    for option in file_system_options.split(',').filter(|option| !option.is_empty()) {
         // The file system's "rw" says nothing about a mount that is "ro".
         if !options.contains(&option) && option != "rw" {
             options.push(option);
@@ -142,10 +147,10 @@ fn parse(line: &str) -> Option<Mount> {
     })
 }
 
-/// Blanks, tabs, newlines and backslashes stand as three octal digits.
+/// Undoes the escapes of `mountinfo`, which writes blanks, tabs, newlines and backslashes as three
+/// octal digits.
 fn unescaped(text: &str) -> String {
-    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 #[cfg(test)]

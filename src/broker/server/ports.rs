@@ -1,4 +1,4 @@
-//! Where clients come in, and what they are told about it.
+//! Binds the listeners' ports, and decides which addresses are advertised to clients.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -19,27 +19,27 @@ use crate::wire::topics::NodeEndpoint;
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::start::ports";
 
-/// How long a port that is in use is waited for: a server that was killed may still be ending, and
-/// whoever starts it again would fail.
-const WAIT_TURNS_MAX: u32 = 50;
-const WAIT_TURN: Duration = Duration::from_millis(100);
+/// The number of retries for a port that is in use. A server that was killed may still be ending,
+/// and without the retries its restart would fail.
+const BIND_RETRIES_MAX: u32 = 50;
+const BIND_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Connections that may wait to be accepted, if `net.core.somaxconn` allows: after a restart all
-/// clients come at once.
+/// The number of connections that may wait to be accepted, if `net.core.somaxconn` allows it. After
+/// a restart, all clients come at once.
 const BACKLOG: i32 = 4096;
 
-/// How often the system is asked for a port that is free on all addresses.
+/// The number of times that the system is asked for a port that is free on all addresses.
 const PORT_TRIES_MAX: u32 = 8;
 
-/// Where a broker listens.
+/// The addresses and the port on which a broker listens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listen {
-    /// All addresses of one name, at least one.
+    /// All addresses of one host name. There is at least one.
     pub addresses: Vec<IpAddr>,
-    /// The port on each of them; 0 lets the system choose.
+    /// The port on each address. With 0, the system chooses one.
     pub port: u16,
-    /// Whether the same broker also answers on port + i for each shard i. Release 0.1.0 showed a
-    /// broker there, and clients may have been given these ports.
+    /// Whether the broker also listens on `port + i` for each shard `i`. Release 0.1.0 advertised a
+    /// broker on each of these ports, and clients may have been configured with them.
     pub has_shard_ports: bool,
 }
 
@@ -50,12 +50,13 @@ impl From<SocketAddr> for Listen {
 }
 
 impl Listen {
-    /// Every address that a name has, IPv4 first: Java's clients try no other.
+    /// Resolves a name to all its addresses. IPv4 comes first, because Java's clients try no other.
     ///
     /// # Errors
-    /// It has none.
+    /// The name has no address.
     pub fn resolve(host: &str, port: u16) -> io::Result<Listen> {
-        let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.map(|it| it.ip()).collect();
+        let mut addresses: Vec<_> =
+            (host, port).to_socket_addrs()?.map(|address| address.ip()).collect();
         addresses.dyn_sort();
         addresses.dedup();
         if addresses.is_empty() {
@@ -64,43 +65,61 @@ impl Listen {
         Ok(Listen { addresses, port, has_shard_ports: false })
     }
 
-    /// Listens on a port of every address that this host has; at least one.
+    /// Listens on the same port of all the addresses. An address that this host lacks is skipped,
+    /// but at least one must remain.
     ///
     /// # Errors
-    /// The address that can't be had, and why.
+    /// The address that can't be bound, and the system's error.
     pub fn bind(&self, port: u16) -> Result<Bound, (SocketAddr, io::Error)> {
+        // The port that the system chooses for the first address may be in use on another.
         let tries = if port == 0 { PORT_TRIES_MAX } else { 1 };
-        (1..tries).find_map(|_| self.bind_once(port).ok()).map_or_else(|| self.bind_once(port), Ok)
+        for _ in 1..tries {
+            if let Ok(bound) = self.bind_once(port) {
+                return Ok(bound);
+            }
+        }
+        self.bind_once(port)
     }
 
     fn bind_once(&self, mut port: u16) -> Result<Bound, (SocketAddr, io::Error)> {
         let mut bound = Vec::new();
-        let mut absent = None;
-        for address in &self.addresses {
-            let address = SocketAddr::new(*address, port);
-            let listening = TcpListener::bind(address).and_then(|listener| {
-                rustix::net::listen(&listener, BACKLOG)?;
-                Ok((listener.local_addr()?, listener))
-            });
-            match listening {
-                Ok(listening) => {
-                    port = listening.0.port();
-                    bound.push(listening);
+        let mut first_absent = None;
+        for &ip in &self.addresses {
+            let address = SocketAddr::new(ip, port);
+            match listen_on(address) {
+                Ok((local_address, listener)) => {
+                    // If the system has chosen the port, the other addresses get the same one.
+                    port = local_address.port();
+                    bound.push((local_address, listener));
                 }
                 // `localhost` names ::1 also where IPv6 is switched off.
-                Err(error) if is_absent(&error) => absent = absent.or(Some((address, error))),
+                Err(error) if is_absent(&error) => {
+                    first_absent.get_or_insert((address, error));
+                }
                 Err(error) => return Err((address, error)),
             }
         }
-        absent.filter(|_| bound.is_empty()).map_or(Ok(bound), Err)
+        match first_absent {
+            Some(failure) if bound.is_empty() => Err(failure),
+            _ => Ok(bound),
+        }
     }
 }
 
+/// Returns the listening socket with the address that it has got.
+fn listen_on(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
+    let listener = TcpListener::bind(address)?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok((listener.local_addr()?, listener))
+}
+
+/// Whether the error says that this host lacks the address or its family.
 fn is_absent(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
 }
 
-/// The broker's listeners, and what clients are told. By the default nobody can reach it.
+/// The broker's listeners and their advertised addresses. The default value has no sockets, so
+/// nobody can reach a broker that starts with it.
 #[derive(Default)]
 pub(super) struct Ports {
     pub sockets: Vec<ListenSocket>,
@@ -112,28 +131,42 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Loads what the listeners need, and takes their ports. Nobody is accepted yet.
+    /// Loads the listeners' certificates and users, and binds their ports. No connection is
+    /// accepted yet.
     ///
     /// # Errors
     /// [`StartError::Listener`], [`StartError::Listen`].
     pub fn listen(options: &ServerOptions) -> Result<Ports, StartError> {
         let ServerOptions { config, listen, .. } = options;
-        let mut ports =
-            Ports { listeners: Listeners::load(config).map_err(Box::new)?, ..Ports::default() };
+        let listeners = Listeners::load(config).map_err(Box::new)?;
+        let mut ports = Ports { listeners, ..Ports::default() };
         ports.listeners.watch(config).map_err(Box::new)?;
+
         let first = ports.open(listen, options.advertise.clone(), config.node_id)?;
         for ListenerConfig { address, advertised, .. } in &config.listeners[1..] {
-            let unknown =
-                |error| Box::new(config.fault("listeners", &format!("{address}: {error}")));
-            let listen = Listen::resolve(&address.host, address.port).map_err(unknown)?;
-            let told = advertised.as_ref().or(Some(address).filter(|it| !it.is_wildcard()));
-            ports.open(&listen, told.map(|it| (it.host.clone(), it.port)), config.node_id)?;
+            let listen = Listen::resolve(&address.host, address.port).map_err(|error| {
+                Box::new(config.fault("listeners", &format!("{address}: {error}")))
+            })?;
+            let advertise = match advertised {
+                Some(advertised) => Some((advertised.host.clone(), advertised.port)),
+                None if address.is_wildcard() => None,
+                None => Some((address.host.clone(), address.port)),
+            };
+            ports.open(&listen, advertise, config.node_id)?;
         }
-        let sides = (listen.port..=u16::MAX).zip(0..options.shards).skip(1);
-        for (port, shard) in sides.filter(|_| listen.has_shard_ports && config.listeners.len() == 1)
-        {
-            match listen.bind(if listen.port == 0 { 0 } else { port }) {
-                Ok(bound) => ports.add(bound, 0, Some(shard)),
+        if listen.has_shard_ports && config.listeners.len() == 1 {
+            ports.open_shard_ports(listen, options.shards, first);
+        }
+        Ok(ports)
+    }
+
+    /// Binds `port + i` for each shard `i` after shard 0, which has the address `first`. A failure
+    /// is only logged.
+    fn open_shard_ports(&mut self, listen: &Listen, shards: usize, first: SocketAddr) {
+        for (port, shard) in (listen.port..=u16::MAX).zip(0..shards).skip(1) {
+            let port = if listen.port == 0 { 0 } else { port };
+            match listen.bind(port) {
+                Ok(bound) => self.add(bound, 0, Some(shard)),
                 Err((address, error)) => {
                     logger::warn!(
                         target: LOGGER,
@@ -142,32 +175,33 @@ impl Ports {
                 }
             }
         }
-        Ok(ports)
     }
 
-    /// Takes the port of the next listener; its first address.
+    /// Binds the port of the next listener, and returns that listener's first address.
     fn open(
         &mut self,
         listen: &Listen,
         advertise: Option<(String, u16)>,
         id: BrokerId,
     ) -> Result<SocketAddr, StartError> {
-        let bound = bind(listen, |turn| {
-            if turn == 0 {
+        let bound = bind_with_retries(listen, |retry| {
+            if retry == 0 {
                 logger::warn!(
                     target: LOGGER,
                     "port {} is in use; waiting up to 5 s for it", listen.port
                 );
             }
-            thread::sleep(WAIT_TURN);
+            thread::sleep(BIND_RETRY_PAUSE);
         });
         let bound = bound.map_err(|(address, error)| StartError::Listen { address, error })?;
-        let first = bound[0].0;
-        self.add(bound, self.endpoints.len(), None);
+        let (first, _) = bound[0];
+        let listener_number = self.endpoints.len();
+        self.add(bound, listener_number, None);
+
         let (host, port) = match advertise {
             Some((host, 0)) => (host, first.port()),
-            Some(told) => told,
-            None => (own_host(first), first.port()),
+            Some(advertised) => advertised,
+            None => (default_advertised_host(first), first.port()),
         };
         self.endpoints.push(NodeEndpoint { id, host, port, rack: None });
         Ok(first)
@@ -182,19 +216,24 @@ impl Ports {
     }
 }
 
-fn bind(listen: &Listen, mut wait: impl FnMut(u32)) -> Result<Bound, (SocketAddr, io::Error)> {
-    for turn in 0..WAIT_TURNS_MAX {
+/// Binds the port, and retries while it is in use. Before each retry, calls `wait` with the retry's
+/// number, from 0.
+fn bind_with_retries(
+    listen: &Listen,
+    mut wait: impl FnMut(u32),
+) -> Result<Bound, (SocketAddr, io::Error)> {
+    for retry in 0..BIND_RETRIES_MAX {
         match listen.bind(listen.port) {
-            Err((_, error)) if error.kind() == io::ErrorKind::AddrInUse => wait(turn),
+            Err((_, error)) if error.kind() == io::ErrorKind::AddrInUse => wait(retry),
             bound => return bound,
         }
     }
     listen.bind(listen.port)
 }
 
-/// What clients are told when nothing is advertised: the address that we listen on, or the host's
-/// name when that is every address.
-fn own_host(listen: SocketAddr) -> String {
+/// The host that is advertised if none is configured: the address that the broker listens on, or
+/// the host's name if that address is a wildcard.
+fn default_advertised_host(listen: SocketAddr) -> String {
     if listen.ip().is_unspecified() {
         let name = canonical_host_name().to_owned();
         logger::info!(
@@ -212,12 +251,14 @@ mod tests {
 
     #[test]
     fn all_addresses_that_this_host_has_get_the_same_port() {
-        let all = ["127.0.0.1", "2001:db8::1", "127.0.0.2"].map(|it| it.parse().expect("legal"));
+        let all =
+            ["127.0.0.1", "2001:db8::1", "127.0.0.2"].map(|text| text.parse().expect("legal"));
         let listen = |addresses: &[IpAddr]| {
             Listen { addresses: addresses.to_vec(), port: 0, has_shard_ports: false }.bind(0)
         };
-        let bound = Vec::from_iter(listen(&all).expect("two are here").iter().map(|it| it.0));
-        assert_eq!(bound, [all[0], all[2]].map(|it| SocketAddr::new(it, bound[0].port())));
+        let bound: Vec<_> =
+            listen(&all).expect("two are here").iter().map(|(address, _)| *address).collect();
+        assert_eq!(bound, [all[0], all[2]].map(|ip| SocketAddr::new(ip, bound[0].port())));
         assert!(listen(&all[1..2]).is_err());
     }
 
@@ -226,23 +267,24 @@ mod tests {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = other.local_addr().expect("bound");
         let mut other = Some(other);
-        let mut turns = 0;
-        let bound = bind(&address.into(), |turn| {
-            turns = turn + 1;
-            if turn == 2 {
+        let mut retries = 0;
+        let bound = bind_with_retries(&address.into(), |retry| {
+            retries = retry + 1;
+            if retry == 2 {
                 other = None;
             }
         });
         assert_eq!(bound.expect("free by then")[0].0, address);
-        assert_eq!(turns, 3);
+        assert_eq!(retries, 3);
     }
 
     #[test]
     fn a_port_that_stays_in_use_is_given_up() {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let mut turns = 0;
-        let refused = bind(&other.local_addr().expect("bound").into(), |_| turns += 1);
+        let mut retries = 0;
+        let refused =
+            bind_with_retries(&other.local_addr().expect("bound").into(), |_| retries += 1);
         assert_eq!(refused.expect_err("in use").1.kind(), io::ErrorKind::AddrInUse);
-        assert_eq!(turns, WAIT_TURNS_MAX);
+        assert_eq!(retries, BIND_RETRIES_MAX);
     }
 }

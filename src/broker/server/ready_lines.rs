@@ -1,44 +1,47 @@
-//! What a server says when it is ready.
+//! The lines that a server prints when it is ready.
 
 use std::net::SocketAddr;
 
 use crate::broker::state::Shared;
 use crate::disk::plain::file_system_type;
 use crate::log::Durability;
-use crate::server::lifecycle::Chosen;
+use crate::server::cores::Claim;
+use crate::server::lifecycle::ChosenEngine;
 use crate::server::mounts::{Mount, Risk};
 use crate::server::shards::Shards;
 use crate::server::write_cache::WriteThrough;
 use crate::shard::journals::Journals;
 
-/// What an acknowledgement promises.
+/// The line that states what an acknowledgement promises. `fallback` is the reason for which the
+/// write cache is not used, if there is one.
 pub(super) fn durability_line(
     shared: &Shared,
     journals: &Journals,
     fallback: Option<&WriteThrough>,
 ) -> String {
-    /// tmpfs and ramfs.
+    /// The magic numbers of tmpfs and ramfs.
     const IN_MEMORY: [Option<u32>; 2] = [Some(0x0102_1994), Some(0x8584_58f6)];
     let directory = shared.log_dir().path().to_owned();
     // The type is known even where /proc is not mounted.
     let promise = if IN_MEMORY.contains(&file_system_type(&directory)) {
         "on a file system in memory; a restart of the host loses all of them".to_owned()
     } else {
-        let risks = Mount::of(&directory).map(|it| it.risks()).unwrap_or_default();
+        let risks = Mount::of(&directory).map(|mount| mount.risks()).unwrap_or_default();
         promise(shared.config.durability(), &risks)
     };
-    // A missing journal costs speed, and its reason may be a full disk.
-    let how = match fallback {
+    // A missing journal is mentioned because it costs speed, and its reason may be a full disk.
+    let fallback_note = match fallback {
         None => String::new(),
         Some(WriteThrough::NoJournal) => format!("; {}", journals.line),
-        Some(why) => format!("; no direct writes: {why}"),
+        Some(reason) => format!("; no direct writes: {reason}"),
     };
-    format!("durability: acknowledged records are {promise}{how}")
+    format!("durability: acknowledged records are {promise}{fallback_note}")
 }
 
 fn promise(durability: Durability, risks: &[Risk]) -> String {
     const CACHED: &str = "in the page cache; a power cut can lose the newest";
-    let problems = Vec::from_iter(risks.iter().map(|it| it.problem)).join("; ");
+    let problems: Vec<_> = risks.iter().map(|risk| risk.problem).collect();
+    let problems = problems.join("; ");
     match (durability, risks) {
         (Durability::Device, []) => "on disk, and survive a power cut".to_owned(),
         (Durability::Device, _) => format!("on disk, but {problems} (see uringlog doctor)"),
@@ -53,28 +56,37 @@ pub(super) fn remote_line(shared: &Shared) -> Option<String> {
     Some(format!("remote: tiered topics use {} ({})", bucket.location(), bucket.endpoint()))
 }
 
-/// Scripts wait for the first of these, and take the address from it.
+/// One line for each address. Scripts wait for the first line, and take the address from it.
 pub(super) fn ready_lines(
     shared: &Shared,
-    chosen: Chosen,
+    chosen: ChosenEngine,
     shards: &Shards,
-    at: &[(usize, SocketAddr)],
+    addresses: &[(usize, SocketAddr)],
 ) -> Vec<String> {
-    let cores: Vec<_> = shards.claims.iter().map(|claim| claim.core.to_string()).collect();
-    let cores = match (shared.shards, cores.len(), cores.join(" ")) {
-        (1, 0, _) => "any core".to_owned(),
-        (1, _, core) => format!("core {core}"),
-        (all, 0, _) => format!("{all} shards on any core"),
-        (all, pinned, cores) if pinned == all => format!("{all} shards on cores {cores}"),
-        (all, pinned, cores) => format!("{all} shards ({pinned} pinned: {cores})"),
-    };
     let id = shared.node;
+    let cores = describe_cores(shared.shards, &shards.claims);
     let engine = chosen.kind.name();
-    let line = |(number, &(_, address))| match number {
-        0 => format!("ready: broker {id} on {address}, {cores}, engine {engine}"),
-        _ => format!("ready: the same broker at {address}"),
-    };
-    at.iter().enumerate().map(line).collect()
+    let mut lines = Vec::new();
+    for (_, address) in addresses {
+        if lines.is_empty() {
+            lines.push(format!("ready: broker {id} on {address}, {cores}, engine {engine}"));
+        } else {
+            lines.push(format!("ready: the same broker at {address}"));
+        }
+    }
+    lines
+}
+
+fn describe_cores(shard_count: usize, claims: &[Claim]) -> String {
+    let cores: Vec<_> = claims.iter().map(|claim| claim.core.to_string()).collect();
+    let cores = cores.join(" ");
+    match (shard_count, claims.len()) {
+        (1, 0) => "any core".to_owned(),
+        (1, _) => format!("core {cores}"),
+        (_, 0) => format!("{shard_count} shards on any core"),
+        (_, pinned) if pinned == shard_count => format!("{shard_count} shards on cores {cores}"),
+        (_, pinned) => format!("{shard_count} shards ({pinned} pinned: {cores})"),
+    }
 }
 
 #[cfg(test)]

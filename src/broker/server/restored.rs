@@ -1,6 +1,8 @@
-//! A start is compared with the settings that the directory has recorded. No default deletes what
-//! those kept. Less security causes a warning, or a refusal at the first start on restored data.
-//! Every start then records its own settings.
+//! Compares a start's settings with those that the data directory has recorded.
+//!
+//! A default retention never deletes records that the recorded settings kept. Less security than
+//! before causes a warning, or a refusal at the first start on restored data. Every start then
+//! records its own settings.
 
 use std::path::{Path, PathBuf};
 
@@ -20,11 +22,13 @@ use crate::server::error::StartError;
 const LOGGER: &str = "uringlog::broker::start::restored";
 
 /// The settings that a data directory has recorded, as a start finds them.
-pub(super) struct Recorded {
+pub(super) struct RecordedSettings {
+    /// The record, or `Ok(None)` if the directory has none.
     file: Result<Option<SettingsRecord>, Unreadable>,
     /// The file's content, if another program may have served the directory since it was written.
     unconfirmed: Option<SettingsRecord>,
-    data: Provenance,
+    /// Whether the data is original, a backup, or restored from one.
+    provenance: Provenance,
     root: PathBuf,
 }
 
@@ -39,12 +43,13 @@ struct Downgrade {
     lost_access: bool,
 }
 
-impl Recorded {
+impl RecordedSettings {
     /// Reads the directory, which need not exist.
-    pub fn read(root: &Path) -> Recorded {
+    pub fn read(root: &Path) -> RecordedSettings {
         let file = SettingsRecord::read(root);
-        let has = |name: &str| fs::exists(root.join(name));
-        let data = match (&file, has(BACKUP_MANIFEST_NAME), has(unclean_shutdown::FILE_NAME)) {
+        let has_manifest = fs::exists(root.join(BACKUP_MANIFEST_NAME));
+        let was_served = fs::exists(root.join(unclean_shutdown::FILE_NAME));
+        let provenance = match (&file, has_manifest, was_served) {
             (Ok(Some(record)), ..) => record.data,
             (_, true, false) => Provenance::Backup,
             (Err(_), true, true) => Provenance::Restored,
@@ -57,12 +62,12 @@ impl Recorded {
             }
             _ => None,
         };
-        Recorded { file, unconfirmed, data, root: root.to_owned() }
+        RecordedSettings { file, unconfirmed, provenance, root: root.to_owned() }
     }
 
     /// Refuses the first start on restored data if it has less security than was recorded.
     pub fn check_access(&self, config: &ServerConfig) -> Result<(), StartError> {
-        if self.data != Provenance::Backup {
+        if self.provenance != Provenance::Backup {
             return Ok(());
         }
         if matches!(self.file, Ok(None | Some(SettingsRecord { access: None, .. }))) {
@@ -79,69 +84,76 @@ impl Recorded {
         Err(StartError::LessSecurity(missing))
     }
 
-    /// Replaces the defaults that would delete what was kept so far.
+    /// Replaces the default retention settings that would delete records which were kept so far.
     pub fn keep_retention(&self, config: &mut ServerConfig) {
         if let Some(retention) = self.confirmed().and_then(|record| record.retention.as_ref()) {
             config.keep_retention(retention);
-        } else if self.data != Provenance::Original || self.file.is_err() {
+        } else if self.provenance != Provenance::Original || self.file.is_err() {
             config.keep_retention(&Retention::unlimited());
         }
         if let Some(SettingsRecord { retention: Some(retention), .. }) = &self.unconfirmed {
             config.keep_retention(&retention.clone().without_compaction());
         }
         if config.cluster.is_none() {
-            config.keep_retention(&retention_survey::read(&self.root).kept_alone(config.node_id));
+            let retention = retention_survey::read(&self.root).kept_alone(config.node_id);
+            config.keep_retention(&retention);
         }
     }
 
-    /// Gives a backup of an earlier release its record. That has to precede all other changes of
-    /// the directory, because those make it look like one that the earlier release has served.
+    /// Writes a record into a backup of an earlier release, which has none. This has to precede all
+    /// other changes to the directory, because those make it look like a directory that the earlier
+    /// release has served.
     pub fn mark_backup(&self, root: &Path) -> Result<(), DirectoryError> {
-        match (self.data, &self.file) {
+        match (self.provenance, &self.file) {
             (Provenance::Backup, Ok(None)) => SettingsRecord::of_backup(None).write(root),
             _ => Ok(()),
         }
     }
 
-    /// After a start has succeeded: warns of the values that stand in for defaults and of missing
-    /// security, and records the settings if they have changed.
+    /// Warns of the values that replace defaults and of missing security, and records the settings
+    /// if they have changed. It is called after a start has succeeded.
     pub fn replace(self, shared: &Shared) {
-        self.warn_of_kept(shared);
+        self.warn_of_kept_retention(shared);
         let root = shared.log_dir().path();
         let config = &shared.config;
         let downgrade = self.downgrade(config);
         self.warn_of_downgrade(shared, &downgrade);
-        let is_original = self.data == Provenance::Original;
+
+        let accepts_downgrade = config.allows_less_security();
+        let is_original = self.provenance == Provenance::Original;
         let record = SettingsRecord {
             data: if is_original { Provenance::Original } else { Provenance::Restored },
             retention: Some(config.retention()),
             access: Some(access(config)),
-            unaccepted: if config.allows_less_security() { Vec::new() } else { downgrade.earlier },
-            lost_access: downgrade.lost_access && !config.allows_less_security(),
+            unaccepted: if accepts_downgrade { Vec::new() } else { downgrade.earlier },
+            lost_access: downgrade.lost_access && !accepts_downgrade,
         };
-        if self.confirmed() != Some(&record)
-            && let Err(error) = record.write(root)
-        {
+        if self.confirmed() == Some(&record) {
+            return;
+        }
+        if let Err(error) = record.write(root) {
             logger::warn!(
                 target: LOGGER,
                 "this server's settings are not recorded until its next start, so backups lack \
                  them: {error}"
             );
             if is_original {
-                // Outdated settings might delete records of a backup, which therefore ignores a
-                // file without its marker. The next start still keeps what the file has kept.
+                // The file is now outdated, and its settings might delete records of a backup. A
+                // backup ignores a file without its marker, so the marker is removed. The next
+                // start still keeps the records that the file's settings kept.
                 let _ = fs::remove_file(root.join(SETTINGS_MARKER_NAME));
             }
         }
     }
 
-    fn warn_of_kept(&self, shared: &Shared) {
-        let (all, own) = shared.listeners.settings().of_brokers(shared.node);
-        let kept = shared.config.changed(&all, &own).kept_retention();
+    fn warn_of_kept_retention(&self, shared: &Shared) {
+        let (for_all_brokers, for_this_broker) =
+            shared.listeners.settings().of_brokers(shared.node);
+        let kept = shared.config.changed(&for_all_brokers, &for_this_broker).kept_retention();
         if kept.is_empty() {
             return;
         }
-        let past = match (self.data, &self.file) {
+        let reason = match (self.provenance, &self.file) {
             (Provenance::Original, Err(unreadable)) => unreadable.to_string(),
             (Provenance::Original, Ok(_)) => "earlier settings are not given".to_owned(),
             (Provenance::Backup | Provenance::Restored, _) => {
@@ -150,7 +162,7 @@ impl Recorded {
         };
         logger::warn!(
             target: LOGGER,
-            "{past}, and the default retention could delete records that were kept so far. Until \
+            "{reason}, and the default retention could delete records that were kept so far. Until \
              they are set explicitly, these values apply: {}",
             kept.join(", ")
         );
@@ -162,7 +174,8 @@ impl Recorded {
         }
         let missing = downgrade.missing.join("; ");
         if shared.config.allows_less_security() {
-            let earlier = if self.data == Provenance::Backup { "the backup's" } else { "before" };
+            let earlier =
+                if self.provenance == Provenance::Backup { "the backup's" } else { "before" };
             logger::warn!(
                 target: LOGGER,
                 "it is accepted that this server has less security than {earlier}: {missing}"
@@ -182,6 +195,7 @@ impl Recorded {
         shared.security_warning.set(warning).expect("a server starts once");
     }
 
+    /// Lists the ways in which `config` is less secure than the recorded settings.
     fn downgrade(&self, config: &ServerConfig) -> Downgrade {
         let mut downgrade = Downgrade::default();
         if let Err(unreadable) = &self.file {
@@ -190,7 +204,7 @@ impl Recorded {
         }
         // An unconfirmed file in a backup may be another server's, and must cause no refusal.
         let record = match &self.unconfirmed {
-            Some(unconfirmed) if self.data != Provenance::Backup => Some(unconfirmed),
+            Some(unconfirmed) if self.provenance != Provenance::Backup => Some(unconfirmed),
             _ => self.confirmed(),
         };
         let Some(record) = record else { return downgrade };
@@ -212,6 +226,7 @@ impl Recorded {
         downgrade
     }
 
+    /// The record, if the directory has one that is readable.
     fn confirmed(&self) -> Option<&SettingsRecord> {
         self.file.as_ref().ok()?.as_ref()
     }

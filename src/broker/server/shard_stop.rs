@@ -1,9 +1,10 @@
-//! A shard's part of the orderly stop: it answers the requests that it has taken, and closes its
-//! partitions.
+//! A shard's part of the orderly stop: it responds to the requests that it has taken, and closes
+//! its partitions.
 //!
 //! Producers stay connected until their batches are stored, since they would send them again
-//! otherwise. Supervisors kill a server that takes long, so the batches that are still staged
-//! `uringlog.disk.timeout.ms` after the order to stop are refused and dropped.
+//! otherwise. But supervisors kill a server that takes long to stop. So if batches still wait to be
+//! written when `uringlog.disk.timeout.ms` has passed since the stop began, they are refused and
+//! dropped.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -18,14 +19,15 @@ use crate::internals::EngineInternals;
 use crate::logger;
 use crate::net::{STOP_GRACE, Serving};
 
-/// After the disk's timeout, producers wait at most so long for the appends in flight.
+/// After the disk's timeout, producers wait at most this long for the appends in flight.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(20);
 
-/// Stops the shard. All shards pass `deserted` when none has a connection any more.
+/// Stops the shard. The shards pass the barrier `all_disconnected` once none of them has a
+/// connection.
 pub(super) async fn run(
     broker: &BrokerShard,
     serving: Serving<BrokerShard>,
-    deserted: &Barrier,
+    all_disconnected: &Barrier,
 ) -> Closed {
     broker.stopping.close();
     // After a start that has failed, requests would wait in vain for the shard to serve.
@@ -33,12 +35,15 @@ pub(super) async fn run(
         serving.stop(Duration::ZERO).await;
         return apply::close(broker).await;
     }
+
     let core = broker.engine.core();
     let disk_timeout = broker.shared.config.disk_timeout;
     let began = *broker.shared.stop_began.get_or_init(Instant::now);
-    let storing = storing_time(disk_timeout, began.elapsed());
-    let mut answering = pin!(respond(broker, serving, deserted, storing + IN_FLIGHT_MAX));
-    if timeout(storing, &mut answering).await.is_err() {
+    let storing_time = storing_time(disk_timeout, began.elapsed());
+    let mut responding =
+        pin!(finish_requests(broker, serving, all_disconnected, storing_time + IN_FLIGHT_MAX));
+    let has_timed_out = timeout(storing_time, &mut responding).await.is_err();
+    if has_timed_out {
         let records = core.unstored_offsets();
         if 0 < records {
             logger::warn!(
@@ -48,12 +53,13 @@ pub(super) async fn run(
                 broker.shard,
                 began.elapsed().as_millis()
             );
-            tokio::join!(core.drop_staged(IN_FLIGHT_MAX), answering);
+            tokio::join!(core.drop_staged(IN_FLIGHT_MAX), responding);
             return Closed { has_dropped_batches: true, ..Closed::default() };
         }
-        answering.await;
+        responding.await;
     }
-    // The reserve has made room, and a read-only log can't be closed in order.
+    // A log that a full disk has made read-only can't be closed in order. The stop has released the
+    // disk reserve, so such logs can resume now.
     core.resume_now();
     apply::close(broker).await
 }
@@ -65,15 +71,15 @@ fn storing_time(disk_timeout: Duration, spent: Duration) -> Duration {
     disk_timeout.saturating_sub(spent).max(at_least)
 }
 
-/// Returns when the connections of all shards have ended.
-async fn respond(
+/// Responds to the requests that were taken. Returns when the connections of all shards have ended.
+async fn finish_requests(
     broker: &BrokerShard,
     serving: Serving<BrokerShard>,
-    deserted: &Barrier,
+    all_disconnected: &Barrier,
     storing_max: Duration,
 ) {
     serving.stop_after_storing(STOP_GRACE, storing_max).await;
-    // What any connection has handed over is appended before a log closes.
+    // The batches that any connection has handed to another shard are appended before a log closes.
     broker.peers.caught_up(0..broker.shared.shards).await;
-    let _ = timeout(storing_max + STOP_GRACE + peers::SILENCE_MAX, deserted.wait()).await;
+    let _ = timeout(storing_max + STOP_GRACE + peers::SILENCE_MAX, all_disconnected.wait()).await;
 }

@@ -26,7 +26,7 @@ use crate::internals::StateLimits;
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::server::cores::{self, Claim};
-use crate::server::lifecycle::{Chosen, StartError};
+use crate::server::lifecycle::{ChosenEngine, StartError};
 use crate::server::{shard_stop, write_cache};
 use crate::shard::{
     Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
@@ -34,22 +34,26 @@ use crate::shard::{
 };
 use crate::units::{ByteCount, usize_of};
 
+/// The outer result is that of the thread's runtime, and the inner one that of the shard.
+type ShardThread = JoinHandle<io::Result<Result<Closed, EngineError>>>;
+
 /// The shards of a broker.
 pub(super) struct Shards {
     pub mailboxes: Vec<Mailbox<ShardCommand>>,
     pub claims: Vec<Claim>,
     controller: Mailbox<ControllerCommand>,
-    threads: Vec<JoinHandle<io::Result<Result<Closed, EngineError>>>>,
+    threads: Vec<ShardThread>,
 }
 
-/// What the shards start with.
-pub(super) struct Starting {
-    pub chosen: Chosen,
+/// The inputs for starting all shards.
+pub(super) struct ShardsSetup {
+    pub chosen: ChosenEngine,
+    /// For each shard, the queue of its new connections.
     pub arrivals: Vec<Arrivals>,
     pub faults: Option<FaultHook>,
 }
 
-/// What one shard's thread starts with.
+/// The inputs of one shard's thread.
 struct ShardStart {
     shard: usize,
     shared: Arc<Shared>,
@@ -57,54 +61,59 @@ struct ShardStart {
     arrivals: Arrivals,
     inbox: Inbox<ShardCommand>,
     controller: Mailbox<ControllerCommand>,
-    /// All shards in a cluster, where logs are truncated.
+    /// The mailboxes of all shards. They are given only in a cluster, where logs are truncated.
     cluster_shards: Option<Vec<Mailbox<ShardCommand>>>,
-    /// Shard 0 of a standalone server only.
-    control: Option<Control>,
-    /// Passed when no shard has a connection any more.
-    deserted: Arc<Barrier>,
+    /// Only shard 0 of a standalone server runs the controller.
+    controller_start: Option<ControllerStart>,
+    /// The shards pass this barrier when none of them has a connection any more.
+    all_disconnected: Arc<Barrier>,
 }
 
-/// What the controller starts with.
-struct Control {
-    orders: Inbox<ControllerCommand>,
+/// The inputs of a standalone server's controller.
+struct ControllerStart {
+    commands: Inbox<ControllerCommand>,
     shards: Vec<Mailbox<ShardCommand>>,
-    /// Tells when the directory may be used.
+    /// Receives a message when the journals are replayed and the directory may be used.
     replayed: oneshot::Receiver<()>,
-    /// Told when all shards serve.
+    /// Gets the outcome of the start, which is `Ok` once all shards serve.
     opened: mpsc::Sender<Result<(), ControllerError>>,
 }
 
 impl Shards {
-    /// Starts them and waits until all serve. They answer what needs no topic while `replay` makes
-    /// the directory ready, and a journal for each shard or for none.
+    /// Starts the shards of a standalone server, and waits until all of them serve. `replay` makes
+    /// the directory ready, and returns a journal for each shard or for none. While it runs, the
+    /// shards already respond to requests that need no topic.
     ///
     /// # Errors
-    /// The reason; none is left running.
+    /// The reason for the failure. No shard is left running.
     pub fn start(
         shared: &Arc<Shared>,
-        starting: Starting,
+        setup: ShardsSetup,
         replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
     ) -> Result<Shards, StartError> {
-        let (controller, orders) = Mailbox::new();
-        let (opened, outcome) = mpsc::channel();
-        let (has_replayed, replayed) = oneshot::channel();
-        let control = |shards| Some(Control { orders, replayed, shards, opened });
-        Shards::spawn(shared, starting, controller, control, |shards| {
-            shards.hand_out(replay()?)?;
-            has_replayed.send(()).map_err(|()| ControllerError::ShardStopped)?;
-            Ok(outcome.recv().unwrap_or(Err(ControllerError::ShardStopped))?)
+        let (controller, commands) = Mailbox::new();
+        let (opened, opened_receiver) = mpsc::channel();
+        let (replayed_sender, replayed) = oneshot::channel();
+        let controller_start =
+            |shards| Some(ControllerStart { commands, replayed, shards, opened });
+        Shards::spawn(shared, setup, controller, controller_start, |shards| {
+            let journals = replay()?;
+            shards.distribute_journals(journals)?;
+            replayed_sender.send(()).map_err(|()| ControllerError::ShardStopped)?;
+            let outcome = opened_receiver.recv().map_err(|_| ControllerError::ShardStopped)?;
+            outcome.map_err(StartError::from)
         })
     }
 
-    /// Starts the shards of a cluster's member. After the replay, `attach` gets their mailboxes and
-    /// their commands for the controller, and returns when they have an image.
+    /// Starts the shards of a cluster's member. After the replay, `attach` gets the shards'
+    /// mailboxes and the inbox of their commands for the controller. It returns when the shards
+    /// have a metadata image.
     ///
     /// # Errors
     /// As [`Shards::start`].
     pub fn start_in_cluster(
         shared: &Arc<Shared>,
-        starting: Starting,
+        setup: ShardsSetup,
         replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
         attach: impl FnOnce(
             Vec<Mailbox<ShardCommand>>,
@@ -112,36 +121,36 @@ impl Shards {
         ) -> Result<(), StartError>,
     ) -> Result<Shards, StartError> {
         let (publisher, commands) = Mailbox::new();
-        Shards::spawn(
-            shared,
-            starting,
-            publisher,
-            |_| None,
-            |shards| {
-                shards.hand_out(replay()?)?;
-                attach(shards.mailboxes.clone(), commands)
-            },
-        )
+        let no_controller = |_| None;
+        Shards::spawn(shared, setup, publisher, no_controller, |shards| {
+            let journals = replay()?;
+            shards.distribute_journals(journals)?;
+            attach(shards.mailboxes.clone(), commands)
+        })
     }
 
-    /// Starts the threads, and stops them again unless `begin` succeeds.
+    /// Starts the threads and calls `finish_start`. If either fails, the threads are stopped again.
+    /// `controller_start` gets the shards' mailboxes, and returns the inputs of the controller if
+    /// shard 0 is to run it.
     fn spawn(
         shared: &Arc<Shared>,
-        starting: Starting,
+        setup: ShardsSetup,
         controller: Mailbox<ControllerCommand>,
-        control: impl FnOnce(Vec<Mailbox<ShardCommand>>) -> Option<Control>,
-        begin: impl FnOnce(&Shards) -> Result<(), StartError>,
+        controller_start: impl FnOnce(Vec<Mailbox<ShardCommand>>) -> Option<ControllerStart>,
+        finish_start: impl FnOnce(&Shards) -> Result<(), StartError>,
     ) -> Result<Shards, StartError> {
         let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
             (0..shared.shards).map(|_| Mailbox::new()).unzip();
-        let mut control = control(mailboxes.clone());
+        let mut controller_start = controller_start(mailboxes.clone());
         let claims = cores::claim(shared.shards);
         let mut shards = Shards { mailboxes, claims, controller, threads: Vec::new() };
-        let Starting { chosen, arrivals, faults } = starting;
+        let ShardsSetup { chosen, arrivals, faults } = setup;
         let engine = engine_options(shared, chosen, faults);
-        let deserted = Arc::new(Barrier::new(shared.shards));
-        let ends = inboxes.into_iter().zip(arrivals).zip(Channel::between(shared.shards));
-        let spawned = ends.enumerate().try_for_each(|(shard, ((inbox, arrivals), channel))| {
+        let all_disconnected = Arc::new(Barrier::new(shared.shards));
+
+        // For each shard: its commands, its new connections and its channel to the other shards.
+        let inputs = inboxes.into_iter().zip(arrivals).zip(Channel::between(shared.shards));
+        let spawned = inputs.enumerate().try_for_each(|(shard, ((inbox, arrivals), channel))| {
             let start = ShardStart {
                 shard,
                 shared: shared.clone(),
@@ -150,8 +159,8 @@ impl Shards {
                 inbox,
                 controller: shards.controller.clone(),
                 cluster_shards: shared.cluster.is_some().then(|| shards.mailboxes.clone()),
-                control: control.take(),
-                deserted: deserted.clone(),
+                controller_start: controller_start.take(),
+                all_disconnected: all_disconnected.clone(),
             };
             let core = shards.claims.get(shard).map(|claim| claim.core);
             let options =
@@ -160,59 +169,64 @@ impl Shards {
                 let channel = Rc::new(channel);
                 channel.clone().drive(run(start, channel))
             });
-            shards
-                .threads
-                .push(thread.map_err(|it| StartError::Shard { shard, reason: it.to_string() })?);
+            let thread =
+                thread.map_err(|error| StartError::Shard { shard, reason: error.to_string() })?;
+            shards.threads.push(thread);
             Ok(())
         });
-        match spawned.and_then(|()| begin(&shards)) {
-            Ok(()) => Ok(shards),
-            // Where a shard has ended, its own reason says most.
-            Err(error) => Err(shards.stop().into_iter().find_map(Result::err).unwrap_or(error)),
-        }
+
+        let Err(error) = spawned.and_then(|()| finish_start(&shards)) else { return Ok(shards) };
+        // If a shard has ended, its own error says the most.
+        let shard_error = shards.stop().into_iter().find_map(Result::err);
+        Err(shard_error.unwrap_or(error))
     }
 
-    fn hand_out(&self, journals: Vec<JournalFile>) -> Result<(), StartError> {
+    /// Gives each shard its journal, and waits until the shards have confirmed that.
+    fn distribute_journals(&self, journals: Vec<JournalFile>) -> Result<(), StartError> {
         let (response, responses) = mpsc::channel();
         for (mailbox, file) in self.mailboxes.iter().zip(journals) {
-            let order = ShardCommand::Journal { file, response: response.clone() };
-            mailbox.send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
+            let command = ShardCommand::Journal { file, response: response.clone() };
+            mailbox.send_blocking(command).map_err(|_| ControllerError::ShardStopped)?;
         }
         drop(response);
-        Ok(responses.into_iter().collect::<Result<(), _>>()?)
+        for outcome in responses {
+            outcome?;
+        }
+        Ok(())
     }
 
-    /// Waits until the controller has ended the change that it is at. A partition that it had a
-    /// closing shard make would count as failed.
+    /// Waits until the controller has finished its current change. Otherwise the controller might
+    /// have a closing shard create a partition, which would count as failed.
     pub fn drain_controller(&self) {
-        let (response, answered) = mpsc::channel();
+        let (response, receiver) = mpsc::channel();
         let _ = self.controller.send_blocking(ControllerCommand::Drain { response });
-        let _ = answered.recv();
+        let _ = receiver.recv();
     }
 
-    /// Orders all to stop, then waits for each.
+    /// Tells all shards to stop, and then waits for each.
     pub fn stop(self) -> Vec<Result<Closed, StartError>> {
         for mailbox in &self.mailboxes {
-            // One that has stopped already says so by its result.
+            // If a shard has stopped already, its thread's result says so.
             let _ = mailbox.send_blocking(ShardCommand::Stop);
         }
-        let ends = self.threads.into_iter().enumerate().map(|(shard, thread)| {
-            let reason = match thread.join() {
-                Ok(Ok(Ok(closed))) => return Ok(closed),
-                Ok(Ok(Err(EngineError::Ring(error)))) => {
-                    format!("{error}; --engine plain-file does without a ring")
-                }
-                Ok(Ok(Err(error))) => error.to_string(),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "the thread panicked".to_owned(),
-            };
-            Err(StartError::Shard { shard, reason })
-        });
-        ends.collect()
+        self.threads.into_iter().enumerate().map(|(shard, thread)| join(shard, thread)).collect()
     }
 }
 
-/// A shard from its start to its end, on its thread.
+/// Waits for a shard's thread, and turns each kind of failure into a [`StartError::Shard`].
+fn join(shard: usize, thread: ShardThread) -> Result<Closed, StartError> {
+    let failure = |reason: String| StartError::Shard { shard, reason };
+    let runtime_result = thread.join().map_err(|_| failure("the thread panicked".to_owned()))?;
+    let engine_result = runtime_result.map_err(|error| failure(error.to_string()))?;
+    engine_result.map_err(|error| match error {
+        EngineError::Ring(error) => {
+            failure(format!("{error}; --engine plain-file does without a ring"))
+        }
+        error => failure(error.to_string()),
+    })
+}
+
+/// Runs a shard from its start to its end, on the shard's thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
     engine.core().background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
@@ -230,6 +244,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         on_task: share_groups::on_effect,
     };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
+
     if let Some(shards) = start.cluster_shards {
         truncations::record(&broker, shards);
         runtime::spawn(fetcher::run(broker.clone()));
@@ -247,29 +262,36 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(tiering::run(broker.clone()));
     runtime::spawn(peers::serve_calls(broker.clone()));
     runtime::spawn(peers::watch(broker.clone()));
-    if let Some(control) = start.control {
-        runtime::spawn(control.run(broker.clone()));
+    if let Some(controller) = start.controller_start {
+        runtime::spawn(controller.run(broker.clone()));
     }
+
     let serving = net::serve(&engine, start.arrivals, broker.clone(), options);
     stop.notified().await;
-    Ok(shard_stop::run(&broker, serving, &start.deserted).await)
+    Ok(shard_stop::run(&broker, serving, &start.all_disconnected).await)
 }
 
-impl Control {
+impl ControllerStart {
     async fn run(self, broker: Rc<BrokerShard>) {
-        // A failure of either channel is a start given up; the order to stop follows.
+        // If either channel fails, the start was given up, and the command to stop follows.
         let Ok(()) = self.replayed.await else { return };
-        match Controller::start(broker, self.shards, self.orders).await {
+        match Controller::start(broker, self.shards, self.commands).await {
             Ok(controller) => {
                 let _ = self.opened.send(Ok(()));
                 controller.run().await;
             }
-            Err(error) => drop(self.opened.send(Err(error))),
+            Err(error) => {
+                let _ = self.opened.send(Err(error));
+            }
         }
     }
 }
 
-fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) -> EngineOptions {
+fn engine_options(
+    shared: &Shared,
+    chosen: ChosenEngine,
+    faults: Option<FaultHook>,
+) -> EngineOptions {
     let config = &shared.config;
     let defaults = EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind);
     let index_portion = config.memory.portion(MemoryUse::SealedIndexes).unwrap_or(u64::MAX);
@@ -317,7 +339,7 @@ fn network_memory(memory: &MemoryBudget) -> Option<NetworkMemory> {
     })
 }
 
-/// Completions that the storage ring holds for each entry that it takes.
+/// The number of completion entries that the storage ring has for each submission entry.
 const CQ_ENTRIES_PER_ENTRY: u32 = 4;
 
 fn network_options(config: &ServerConfig) -> NetworkOptions {

@@ -1,4 +1,4 @@
-//! The write cache of a server: how large it is, and whether it can be used in the directory.
+//! Decides how large a server's write cache is, and whether it can be used in the data directory.
 
 use crate::config::{ServerConfig, WRITE_CACHE_BYTES_DEFAULT};
 use crate::disk::plain::path_of;
@@ -6,13 +6,14 @@ use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalFile, WriteBehind};
 use crate::units::{ByteCount, u64_of};
 
-/// The reserve grows by at most this much for records that only the journals have.
+/// The disk reserve grows by at most this much for records that are only in the journals.
 const UNWRITTEN_BYTES_MAX: u64 = 128 << 20;
 
-/// A second is left for the write, so that a file is at most 10 s behind its log.
+/// The longest time for which records stay unwritten. It leaves a second for the write, so that a
+/// file is at most 10 s behind its log.
 const UNWRITTEN_MS_MAX: u64 = 9_000;
 
-/// Why segments are written through the page cache, before each acknowledgement.
+/// The reason for which segments are written through the page cache before each acknowledgement.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteThrough {
     #[error("uringlog.write.cache.bytes.max is 0")]
@@ -23,13 +24,14 @@ pub(super) enum WriteThrough {
     Directory(#[from] NoDirectWrites),
 }
 
-/// One shard's share of the cache; `None` if it is turned off.
+/// One shard's share of the cache, or `None` if the cache is turned off.
 pub(super) fn of_shard(config: &ServerConfig, shards: usize) -> Option<WriteBehind> {
     let bytes = config.write_cache_bytes_max.unwrap_or(ByteCount(WRITE_CACHE_BYTES_DEFAULT));
     let mut share = WriteBehind::new(ByteCount(bytes.0 / u64_of(shards)));
     share.is_direct_on_plain_files = config.writes_plain_files_directly;
-    // An interval that the operator has set keeps the files as close behind as the library does.
-    if config.sync.is_some_and(|it| it.interval_ms < it.journaled_interval_ms) {
+    // If the operator has set a sync interval, the files stay as close behind their logs as they do
+    // in the library.
+    if config.sync.is_some_and(|sync| sync.interval_ms < sync.journaled_interval_ms) {
         share.unwritten_ms_max = UNWRITTEN_MS_MAX;
     }
     (0 < bytes.0).then_some(share)
@@ -38,7 +40,7 @@ pub(super) fn of_shard(config: &ServerConfig, shards: usize) -> Option<WriteBehi
 /// The disk space that the records in all shards' caches may need after a crash.
 ///
 /// # Errors
-/// Why the shards use no cache with these journals.
+/// The reason for which the shards use no cache with these journals.
 pub(super) fn unwritten_bytes_max(
     config: &ServerConfig,
     journals: &[JournalFile],
@@ -47,6 +49,7 @@ pub(super) fn unwritten_bytes_max(
     let share = of_shard(config, journals.len()).ok_or(WriteThrough::Disabled)?;
     check_direct_writes(&path_of(&journal.place))?;
     // Logs are synced in turn, so their files lack at most about half of what a journal holds.
-    let of_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
-    Ok(ByteCount(UNWRITTEN_BYTES_MAX.min(of_shard.saturating_mul(u64_of(journals.len())))))
+    let bytes_per_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
+    let total_bytes = bytes_per_shard.saturating_mul(u64_of(journals.len()));
+    Ok(ByteCount(total_bytes.min(UNWRITTEN_BYTES_MAX)))
 }

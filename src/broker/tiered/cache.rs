@@ -332,8 +332,8 @@ mod tests {
         let mut waiting = Vec::from_iter(0..100);
         let mut downloads = Vec::new();
         for _ in 0..1000 {
-            waiting.retain(|&it| {
-                cache.get(Reader::default(), (key(it), MIB), || it, now) != Ok(Some(it))
+            waiting.retain(|&number| {
+                cache.get(Reader::default(), (key(number), MIB), || number, now) != Ok(Some(number))
             });
             while let Some(number) = cache.next_download(now) {
                 cache.finish(key(number), Ok(number), now);
@@ -355,10 +355,10 @@ mod tests {
             let mut now = Instant::now();
             let mut waiting = Vec::from_iter(0..100);
             for _ in 0..50_000 {
-                waiting.retain(|&it| {
-                    let tables = (it..it + tables).map(|it| (id(it), None));
-                    let mut keys = tables.chain([(id(it), Some(Position(0)))]);
-                    keys.any(|key| cache.get(id(it), (key, MIB), || key, now) == Ok(None))
+                waiting.retain(|&number| {
+                    let tables = (number..number + tables).map(|number| (id(number), None));
+                    let mut keys = tables.chain([(id(number), Some(Position(0)))]);
+                    keys.any(|key| cache.get(id(number), (key, MIB), || key, now) == Ok(None))
                 });
                 while let Some(key) = cache.next_download(now) {
                     cache.finish(key, Ok(()), now);
@@ -374,8 +374,11 @@ mod tests {
     fn a_block_above_the_limit_loads_alone() {
         let mut cache = Numbers::new(4 * MIB);
         let now = Instant::now();
-        (0..2).for_each(|it| {
-            assert_eq!(cache.get(Reader::default(), (key(it), 9 * MIB), || it, now), Ok(None))
+        (0..2).for_each(|number| {
+            assert_eq!(
+                cache.get(Reader::default(), (key(number), 9 * MIB), || number, now),
+                Ok(None)
+            )
         });
         assert_eq!([cache.next_download(now), cache.next_download(now)], [Some(0), None]);
         cache.finish(key(0), Ok(0), now);
@@ -409,6 +412,9 @@ mod tests {
     fn read_ahead_leaves_room_for_waiting_readers() {
         let mut cache = Numbers::new(6 * MIB);
         let now = Instant::now();
-        assert_eq!((0..6).filter(|it| cache.begin_ahead(&[(key(*it), MIB)], now)).count(), 4);
+        assert_eq!(
+            (0..6).filter(|number| cache.begin_ahead(&[(key(*number), MIB)], now)).count(),
+            4
+        );
     }
 }

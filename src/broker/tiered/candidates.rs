@@ -125,7 +125,7 @@ mod tests {
         }
         assert_eq!(candidates.incomplete.len(), 1);
         assert_eq!(candidates.listing().len(), 3 * (2 * EARLIER_MAX + DETAILED_MAX));
-        let bases = Vec::from_iter(candidates.into_names().iter().map(|it| it.base.0));
+        let bases = Vec::from_iter(candidates.into_names().iter().map(|name| name.base.0));
         assert_eq!(bases, [0, 1, 2, 3, 996, 997, 998, 999, 1000, 1002, 1003]);
     }
 }

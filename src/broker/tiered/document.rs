@@ -70,7 +70,10 @@ mod tests {
         for bit in 0..8 * text.len() {
             let mut bytes = text.clone().into_bytes();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode::<Value>(&bytes).ok().is_none_or(|it| it == content), "bit {bit}");
+            assert!(
+                decode::<Value>(&bytes).ok().is_none_or(|decoded| decoded == content),
+                "bit {bit}"
+            );
         }
     }
 }

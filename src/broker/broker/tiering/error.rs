@@ -2,6 +2,7 @@
 //! remedy, and follows the effect on the status page.
 
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::remote::ownership::OwnershipError;
 use crate::bucket::{BucketError, Location};
 use crate::format::names::{SegmentFile, TopicName};
 use crate::format::remote::SEGMENTS_MAX;
@@ -14,7 +15,7 @@ use crate::units::{BrokerId, Offset};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TieringError {
     #[error("{0}")]
-    NotOwner(String),
+    NotOwner(OwnershipError),
     #[error(transparent)]
     Store(#[from] BucketError),
     #[error(transparent)]

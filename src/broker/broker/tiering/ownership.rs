@@ -39,20 +39,20 @@ pub(super) async fn watch(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
 }
 
 /// Fails with the reason why the server may only read.
-pub(super) async fn check(broker: &BrokerShard, tier: &Arc<Tier>) -> Result<(), String> {
+pub(super) async fn check(broker: &BrokerShard, tier: &Arc<Tier>) -> Result<(), OwnershipError> {
     let shared = broker.shared.clone();
     tier.request(move |tier| check_blocking(&shared, tier)).await
 }
 
-fn check_blocking(shared: &Shared, tier: &Tier) -> Result<(), String> {
+fn check_blocking(shared: &Shared, tier: &Tier) -> Result<(), OwnershipError> {
     let mut ownership = lock(shared);
     if let Some(outcome) = ownership.recent(period(tier)) {
-        return outcome.map_err(|error| error.to_string());
+        return outcome;
     }
-    let outcome = ownership.check(claimant(shared, tier)).map_err(|error| error.to_string());
+    let outcome = ownership.check(claimant(shared, tier));
     match &outcome {
         Ok(()) => tier.status.clear(Work::Ownership, None),
-        Err(message) => tier.status.fail(Work::Ownership, None, message),
+        Err(error) => tier.status.fail(Work::Ownership, None, &error.to_string()),
     }
     outcome
 }

@@ -2,6 +2,7 @@
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::remote::FileError;
+use crate::broker::files::remote::ownership::OwnershipError;
 use crate::bucket::BucketError;
 use crate::tiered::objects::ObjectError;
 use crate::tiered::pins::PinError;
@@ -11,7 +12,7 @@ use crate::tiered::pins::PinError;
 pub(super) enum DeletionError {
     /// The message of the check of the ownership.
     #[error("{0}")]
-    NotOwner(String),
+    NotOwner(OwnershipError),
     #[error(transparent)]
     Store(#[from] BucketError),
     #[error(transparent)]

@@ -58,9 +58,16 @@ impl Stopped {
         let root = DataDirectory::open_locked(path, lock, identity.node_id, None, now())?;
         let is_member = member::is_member(path);
         let folder = metadata_folder(path);
-        let image = match (!is_member).then(|| image::read_standalone(&folder)) {
-            Some(read) if read.is_ok() || root.was_clean => read,
-            Some(_) | None => image::read(&folder).map(|it| it.image),
+        // After an unclean stop the metadata log may have a torn end, which only the lenient
+        // reader accepts.
+        let read_leniently = || image::read(&folder).map(|metadata| metadata.image);
+        let image = if is_member {
+            read_leniently()
+        } else {
+            match image::read_standalone(&folder) {
+                Err(_) if !root.was_clean => read_leniently(),
+                read => read,
+            }
         };
         let image = image.map_err(ConvertError::from)?;
         Ok(Stopped {
@@ -81,9 +88,10 @@ impl Stopped {
     /// Fails unless the prefix is this cluster's. Another store may have a bucket of the same name,
     /// and the absence of objects there is no loss.
     pub fn check_prefix(&self, bucket: &Bucket) -> Result<(), RemoteError> {
-        let found = Owner::read(bucket)?.and_then(Result::ok).map(|it| it.cluster_id);
-        let last = remote::last_cluster_id(self.root.path());
-        if found.is_some_and(|it| it == self.cluster_id || Some(it) == last) {
+        let owner = Owner::read(bucket)?.and_then(Result::ok);
+        let previous_cluster_id = remote::last_cluster_id(self.root.path());
+        let is_ours = |id: String| id == self.cluster_id || Some(id) == previous_cluster_id;
+        if owner.is_some_and(|owner| is_ours(owner.cluster_id)) {
             return Ok(());
         }
         Err(RemoteError::Refused(format!(
@@ -98,24 +106,25 @@ impl Stopped {
     /// The folders of these topics, or of all if none is named.
     pub fn folders(&self, topics: &[TopicName]) -> Result<Vec<Folder>, RemoteError> {
         let root = self.root.path();
-        if let Some(topic) = topics.iter().find(|it| self.image.topic(it.as_str()).is_none()) {
+        if let Some(topic) = topics.iter().find(|name| self.image.topic(name.as_str()).is_none()) {
             return Err(RemoteError::Refused(format!(
                 "{} has no topic {topic}; `uringlog explain` on it lists its partitions",
                 root.display()
             )));
         }
-        let folder = |name: String| {
-            let it = PartitionDirectory::parse(&name).ok()?;
-            let is_chosen = topics.is_empty() || topics.contains(&it.topic);
-            (is_chosen && it.state == DirectoryState::Live).then(|| Folder {
-                key: (it.topic, it.partition),
-                path: root.join(&name),
-                name,
-            })
-        };
-        Ok(subdirectories(root)?.into_iter().filter_map(folder).collect())
+        let mut folders = Vec::new();
+        for name in subdirectories(root)? {
+            let Ok(parsed) = PartitionDirectory::parse(&name) else { continue };
+            let is_chosen = topics.is_empty() || topics.contains(&parsed.topic);
+            if is_chosen && parsed.state == DirectoryState::Live {
+                let key = (parsed.topic, parsed.partition);
+                folders.push(Folder { key, path: root.join(&name), name });
+            }
+        }
+        Ok(folders)
     }
 
+    /// The folder's entries in the checkpoint files at the root.
     pub fn lines(&self, folder: &Folder) -> Lines {
         self.checkpoints.lines(&folder.key)
     }
@@ -123,7 +132,7 @@ impl Stopped {
     /// The checkpointed log start, as far as the folder's copy or its leader epochs confirm it.
     pub fn log_start(&self, folder: &Folder, topic: TopicId) -> Result<Offset, RemoteError> {
         let lines = self.lines(folder);
-        // A folder that has lost its segments may have lost both witnesses with them.
+        // A folder that has lost its segments may also have lost the files that confirm it.
         if first_base(&folder.path).map_err(failed(&folder.path))?.is_none() {
             let copy = offset_copy(&folder.path).filter(|copy| copy.topic == topic);
             return Ok(lines.log_start.max(copy.map(|copy| copy.log_start)).unwrap_or_default());
@@ -140,8 +149,8 @@ impl Stopped {
         topic: TopicId,
         log_start: Offset,
     ) -> Result<(), RemoteError> {
-        let old = offset_copy(&folder.path).filter(|it| it.topic == topic);
-        let first_dirty = old.map(|it| it.first_dirty).unwrap_or_default();
+        let old = offset_copy(&folder.path).filter(|copy| copy.topic == topic);
+        let first_dirty = old.map(|copy| copy.first_dirty).unwrap_or_default();
         // A start would otherwise take downloaded segments for a restore, and ignore the offsets.
         let first_segment = Offset(0);
         let clean_bytes = ByteCount(u64::MAX);
@@ -155,14 +164,17 @@ impl Stopped {
         Ok(())
     }
 
+    /// Invalidates the durable points of these partitions before their segments change.
+    ///
     /// A durable point has a checksum of the sealed segments. A replica with other segments than
     /// its point would count as damaged.
     pub fn void_points(&self, partitions: &[&RemotePartition]) -> Result<(), RemoteError> {
         let points = RecoveryCheckpoints::load(self.root.path());
-        let name =
-            |it: &&RemotePartition| PartitionName { topic: it.topic_id, partition: it.partition };
-        for name in partitions.iter().map(name).filter(|it| points.has(*it)) {
-            points.void(name).map_err(|error| RemoteError::Refused(error.to_string()))?;
+        for remote in partitions {
+            let name = PartitionName { topic: remote.topic_id, partition: remote.partition };
+            if points.has(name) {
+                points.void(name).map_err(|error| RemoteError::Refused(error.to_string()))?;
+            }
         }
         Ok(())
     }
@@ -181,7 +193,10 @@ impl Folder {
 
     /// The leader epochs, if their file is intact.
     pub fn epochs(&self) -> Option<LeaderEpochs> {
-        let text = read_whole(&self.path.join(EPOCHS_NAME)).ok().filter(|it| !it.is_empty())?;
+        let text = read_whole(&self.path.join(EPOCHS_NAME)).ok()?;
+        if text.is_empty() {
+            return None;
+        }
         LeaderEpochs::from_text(&text).ok()
     }
 }
@@ -190,7 +205,7 @@ pub(super) fn metadata_folder(root: &Path) -> PathBuf {
     root.join(format!("{CLUSTER_METADATA}-0"))
 }
 
-/// The file need not exist.
+/// Removes a file, which need not exist.
 pub(super) fn remove(path: &Path) -> Result<(), RemoteError> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

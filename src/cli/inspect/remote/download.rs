@@ -83,13 +83,17 @@ struct Partition {
 /// [`RemoteError`]. A second run keeps the segments that this one has completed.
 pub fn download(options: &DownloadOptions<'_>) -> Result<Downloaded, RemoteError> {
     let stopped = Stopped::open(&options.directory)?;
-    let folders = stopped.folders(&options.topics)?.into_iter();
-    let partitions = folders.filter_map(|it| Partition::read(&stopped, it).transpose());
-    let partitions = partitions.collect::<Result<Vec<_>, _>>()?;
+    let mut partitions = Vec::new();
+    for folder in stopped.folders(&options.topics)? {
+        partitions.extend(Partition::read(&stopped, folder)?);
+    }
     check_recovered(&stopped)?;
-    let lacking = Vec::from_iter(partitions.iter().filter(|it| it.lacking().next().is_some()));
+    let is_incomplete = |partition: &&Partition| partition.lacking().next().is_some();
+    let lacking: Vec<_> = partitions.iter().filter(is_incomplete).collect();
     check_space(&lacking)?;
-    let sizes = lacking.iter().flat_map(|it| it.lacking()).map(|it| it.segment.size.0);
+
+    let spans = lacking.iter().flat_map(|partition| partition.lacking());
+    let sizes = spans.map(|span| span.segment.size.0);
     let mut done = Downloaded {
         partitions: lacking.len(),
         segments: sizes.clone().count(),
@@ -97,13 +101,16 @@ pub fn download(options: &DownloadOptions<'_>) -> Result<Downloaded, RemoteError
         is_member: stopped.is_member,
         ..Downloaded::default()
     };
-    let bar = match options.shows_progress {
-        true => progress::bar("download", done.bytes),
-        false => ProgressBar::hidden(),
+    let bar = if options.shows_progress {
+        progress::bar("download", done.bytes)
+    } else {
+        ProgressBar::hidden()
     };
+
     if stopped.is_member {
-        stopped
-            .void_points(&Vec::from_iter(lacking.iter().map(|it| &it.stored.catalog.partition)))?;
+        let changing: Vec<_> =
+            lacking.iter().map(|partition| &partition.stored.catalog.partition).collect();
+        stopped.void_points(&changing)?;
     }
     for partition in &partitions {
         done.warnings.extend(partition.download(&stopped, options, &bar)?);
@@ -114,23 +121,31 @@ pub fn download(options: &DownloadOptions<'_>) -> Result<Downloaded, RemoteError
 }
 
 impl Partition {
+    /// Returns `None` for a folder that has no records in the bucket.
     fn read(stopped: &Stopped, folder: Folder) -> Result<Option<Partition>, RemoteError> {
         let refused = |why: String| RemoteError::Refused(format!("{}: {why}", folder.name));
-        let read = catalog::read(&folder.path).map_err(|it| refused(it.to_string()))?;
+        let read = catalog::read(&folder.path).map_err(|error| refused(error.to_string()))?;
         let Some(mut stored) = read else {
             let Some(topic) = stopped.image.topic(folder.key.0.as_str()) else { return Ok(None) };
             let lines = stopped.lines(&folder);
             let unlisted = tiered::remote_records(&folder.path, &topic.overrides, lines)?;
-            return unlisted.map_or(Ok(None), |it| Err(refused(it.to_string())));
+            return match unlisted {
+                Some(evidence) => Err(refused(evidence.to_string())),
+                None => Ok(None),
+            };
         };
         let start = stopped.log_start(&folder, stored.catalog.partition.topic_id)?;
         stored.catalog.advance_log_start(start);
         let spans = Vec::from_iter(stored.evicted());
-        let mut bases = spans.iter().map(|it| it.segment.base).chain([stored.local_base]);
+        let mut bases = spans.iter().map(|span| span.segment.base).chain([stored.local_base]);
         // A log without a catalog cannot begin with a gap.
         stored.catalog.advance_log_start(bases.next().expect("the local base is there"));
-        let gap = spans.iter().zip(bases).filter(|(span, next)| span.end < *next).last();
-        if let (Some((_, end)), true, (topic, number)) = (gap, stopped.is_member, &folder.key) {
+        // `bases` has advanced by one, so each span meets the base of the segment after it.
+        let last_gap = spans.iter().zip(bases).filter(|(span, next)| span.end < *next).last();
+        if stopped.is_member
+            && let Some((_, end)) = last_gap
+        {
+            let (topic, number) = &folder.key;
             return Err(refused(format!(
                 "records before offset {end} are lost, and a replica's segments can have no gap; \
                  start the broker, copy what you need of the earlier records, and delete them with \
@@ -141,11 +156,12 @@ impl Partition {
         Ok(Some(Partition { folder, stored, spans, replacements }))
     }
 
+    /// All spans that have to be downloaded.
     fn lacking(&self) -> impl Iterator<Item = &Span> + Clone {
         self.spans.iter().chain(self.replacements.iter().flatten())
     }
 
-    /// Returns the warnings.
+    /// Downloads the partition, and returns the warnings.
     fn download(
         &self,
         stopped: &Stopped,
@@ -154,17 +170,19 @@ impl Partition {
     ) -> Result<Vec<String>, RemoteError> {
         let folder = &self.folder;
         let catalog = &self.stored.catalog;
-        let mut warnings = match self.spans.is_empty() {
-            true => Vec::new(),
-            false => self.stage(&self.spans, stopped, options, bar)?,
-        };
+        let mut warnings = Vec::new();
+        if !self.spans.is_empty() {
+            warnings = self.stage(&self.spans, stopped, options, bar)?;
+        }
         for spans in &self.replacements {
             warnings.extend(self.replace(spans, stopped, options, bar)?);
         }
         stopped.set_log_start(folder, catalog.partition.topic_id, catalog.log_start)?;
         self.extend_epochs()?;
         // The local log grows backwards, so it has no gap at any time.
-        self.spans.iter().rev().try_for_each(|it| staging::publish(&folder.path, *it))?;
+        for &span in self.spans.iter().rev() {
+            staging::publish(&folder.path, span)?;
+        }
         // The other replicas of a member still use the objects, so its catalog stays true.
         if !stopped.is_member {
             folder.remove_catalog()?;
@@ -184,23 +202,28 @@ impl Partition {
         let base = spans[0].segment.base;
         let damage = format!("{name}: the local segment {base} was damaged or missing");
         let stage = || self.stage(spans, stopped, options, bar);
-        // One wrong answer of the store is no reason to do without the copy.
+        // A single corrupted response must not count as damage, so the download is repeated once.
         let staged = match stage() {
             Err(RemoteError::Damaged(_)) => stage(),
             staged => staged,
         };
-        if let (Err(RemoteError::Damaged(_)), Some(bucket)) = (&staged, options.bucket) {
+        if matches!(staged, Err(RemoteError::Damaged(_)))
+            && let Some(bucket) = options.bucket
+        {
             stopped.check_prefix(bucket)?;
             let remedy = "`uringlog repair` keeps the intact records";
             return Ok(vec![format!("{damage}, and so is its copy in the bucket; {remedy}")]);
         }
         let mut warnings = staged?;
         // In this order a kill leaves no overlap, but only a gap that the next run fills.
-        spans.iter().try_for_each(|it| staging::publish(path, *it))?;
+        for &span in spans {
+            staging::publish(path, span)?;
+        }
         warnings.push(format!("{damage}, so its copy in the bucket has replaced it"));
         Ok(warnings)
     }
 
+    /// Writes the files of these spans under temporary names, and returns the warnings.
     /// Fails with [`RemoteError::Damaged`] if a `.log` object is missing or damaged.
     fn stage(
         &self,
@@ -215,14 +238,19 @@ impl Partition {
         let fetch = |span: &Span| staging::fetch_log(objects, folder, &span.segment, bar);
         parallel::try_map(spans.iter(), READS_MAX, fetch)?;
         let topic = stopped.image.topic_by_id(partition.topic_id);
-        let overrides = topic.map(|it| it.overrides.clone()).unwrap_or_default();
+        let overrides = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
         let config = TopicConfigs::new(options.config).resolve(&overrides);
         let mut warnings = Vec::new();
         let mut previous = None::<SideFiles>;
         for span in spans {
-            let before = previous.filter(|it| it.end == span.segment.base).map(|it| it.snapshot);
-            let snapshot = SegmentFile::new(span.segment.base, FileKind::Snapshot).to_string();
-            let before = before.or_else(|| read_whole(&folder.join(snapshot)).ok());
+            // A rebuild needs the producers at the span's start.
+            let before = match previous {
+                Some(files) if files.end == span.segment.base => Some(files.snapshot),
+                _ => {
+                    let name = SegmentFile::new(span.segment.base, FileKind::Snapshot).to_string();
+                    read_whole(&folder.join(name)).ok()
+                }
+            };
             let uploaded = SideFiles::download(objects, &span.segment)?;
             if uploaded.is_none() {
                 let key = partition.key(&span.segment, ObjectKind::Indexes);
@@ -242,7 +270,7 @@ impl Partition {
         let Some(mut local) = self.folder.epochs() else { return Ok(()) };
         local.truncate_from_start(*local_base);
         let mut all = LeaderEpochs::default();
-        let remote = catalog.epochs.iter().filter(|it| it.start < *local_base);
+        let remote = catalog.epochs.iter().filter(|entry| entry.start < *local_base);
         for entry in remote.chain(local.entries()) {
             all.assign(entry.epoch, entry.start);
         }
@@ -251,6 +279,8 @@ impl Partition {
     }
 }
 
+/// Refuses a directory whose last stop was not orderly.
+///
 /// Journals name positions in segments, and a standalone server's metadata log must have no torn
 /// end. `recover` claims no clean stop for a member.
 pub(super) fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
@@ -266,7 +296,7 @@ pub(super) fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
     )))
 }
 
-/// Folders may be links to other file systems.
+/// Checks the free space of each device, since folders may be links to other file systems.
 fn check_space(partitions: &[&Partition]) -> Result<(), RemoteError> {
     let mut by_device = BTreeMap::new();
     for partition in partitions {
@@ -274,15 +304,17 @@ fn check_space(partitions: &[&Partition]) -> Result<(), RemoteError> {
         let device = path.metadata().map_err(failed(path))?.dev();
         let (_, needed) = by_device.entry(device).or_insert((path, FREE_BYTES_MIN));
         for Span { segment, .. } in partition.lacking() {
-            let staged = staging::log_path(path, segment).metadata().map_or(0, |it| it.len());
+            let staged =
+                staging::log_path(path, segment).metadata().map_or(0, |metadata| metadata.len());
             *needed += segment.size.0.saturating_sub(staged);
             *needed += segment.indexes_size() + SLACK_BYTES_PER_SEGMENT;
         }
     }
     for (path, needed) in by_device.into_values() {
-        let found = rustix::fs::statvfs(path).map_err(|it| failed(path)(it.into()))?;
-        let free = found.f_bavail.saturating_mul(found.f_frsize);
-        if 0 < found.f_blocks && free < needed {
+        let space = rustix::fs::statvfs(path).map_err(|errno| failed(path)(errno.into()))?;
+        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let reports_its_size = 0 < space.f_blocks;
+        if reports_its_size && free < needed {
             return Err(RemoteError::Refused(format!(
                 "the download needs {}, and the disk of {} has {} free; move the directory to a \
                  larger disk, or choose topics with --topic",
@@ -295,7 +327,8 @@ fn check_space(partitions: &[&Partition]) -> Result<(), RemoteError> {
     Ok(())
 }
 
-/// Only the controllers can change the configs of a cluster's topics.
+/// Switches tiering off for the downloaded topics. A cluster's broker only gets advice, because
+/// only the controllers can change the configs of its topics.
 fn end_tiering(
     stopped: &Stopped,
     options: &DownloadOptions<'_>,

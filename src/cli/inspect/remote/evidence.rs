@@ -17,7 +17,7 @@ use crate::log::epochs::LeaderEpochs;
 use crate::tiered::objects::Objects;
 use crate::units::Offset;
 
-/// How well a segment fits the log, from worst to best.
+/// The degree to which a segment fits the log, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Fit {
     /// It has other epochs or batches than the log.
@@ -65,22 +65,28 @@ impl Evidence {
             let found = log.batch(0, log.length()).ok()??;
             side_files::header(&mut log, found).ok()
         };
-        let all = BTreeSet::from_iter(names(listing));
-        let by_id: HashMap<[u8; 16], _> = all.iter().map(|it| (it.id.to_bytes(), it)).collect();
+        let by_last_offset =
+            |producer: ProducerEntry| Some((producer.batch?.last_offset, producer));
+
+        let objects: BTreeSet<_> = names(listing).collect();
+        let by_id: HashMap<[u8; 16], _> =
+            objects.iter().map(|object| (object.id.to_bytes(), object)).collect();
         // Even a damaged catalog has most of its ids, and no id occurs by chance.
-        let old = catalog::read_bytes(&folder.path.join(CATALOG_NAME)).unwrap_or_default();
-        let once_listed = old.windows(16).filter_map(|it| by_id.get(it));
-        let lacks_manifest = |it: &&ObjectName| {
-            let manifest = ObjectName { kind: ObjectKind::Manifest, ..**it };
-            it.kind == ObjectKind::Log && !all.contains(&manifest)
+        let old_catalog = catalog::read_bytes(&folder.path.join(CATALOG_NAME)).unwrap_or_default();
+        let once_listed = old_catalog.windows(16).filter_map(|bytes| by_id.get(bytes));
+
+        let lacks_manifest = |object: &&ObjectName| {
+            let manifest = ObjectName { kind: ObjectKind::Manifest, ..**object };
+            object.kind == ObjectKind::Log && !objects.contains(&manifest)
         };
+        let without_manifest = objects.iter().filter(lacks_manifest);
         Ok(Evidence {
             local_base,
             first_batch: first_batch(),
             epochs: folder.epochs().unwrap_or_default(),
-            producers: producers.filter_map(|it| Some((it.batch?.last_offset, it))).collect(),
-            once_listed: once_listed.map(|it| (it.base, **it)).collect(),
-            without_manifest: all.iter().filter(lacks_manifest).map(|it| (it.base, *it)).collect(),
+            producers: producers.filter_map(by_last_offset).collect(),
+            once_listed: once_listed.map(|object| (object.base, **object)).collect(),
+            without_manifest: without_manifest.map(|object| (object.base, *object)).collect(),
             preferred: preferred.to_vec(),
             is_member,
         })
@@ -88,7 +94,7 @@ impl Evidence {
 
     /// The offset at which the leader epochs begin.
     pub fn noted_start(&self) -> Offset {
-        self.epochs.entries().first().map(|it| it.start).unwrap_or_default()
+        self.epochs.entries().first().map(|entry| entry.start).unwrap_or_default()
     }
 
     /// Judges a segment's offsets before `end`. `next` is the log's remote segment at `end`.
@@ -106,32 +112,43 @@ impl Evidence {
         if !self.has_epochs_of(manifest, end.min(segment.end)) {
             return Ok(Fit::Refuted);
         }
-        let listed = self.once_listed.get(&segment.base).map(|it| it.id.log == segment.id.log);
+        let listed = self.once_listed.get(&segment.base);
+        let was_listed = listed.is_some_and(|object| object.id.log == segment.id.log);
+        let was_another_listed = listed.is_some() && !was_listed;
         if self.is_member {
-            return Ok(if listed == Some(true) { Fit::Confirmed } else { Fit::Possible });
+            return Ok(if was_listed { Fit::Confirmed } else { Fit::Possible });
         }
-        if end < segment.end && listed != Some(true) {
-            let own = match next {
+
+        // A segment that reaches beyond `end` has a batch there, which the log must have too.
+        if end < segment.end && !was_listed {
+            let batch_of_log = match next {
                 Some(next) => objects.batch_from(next, end)?,
-                None => self.first_batch.filter(|_| self.local_base == Some(end)),
+                None if self.local_base == Some(end) => self.first_batch,
+                None => None,
             };
-            if let Some((own, other)) = own.zip(objects.batch_from(segment, end)?) {
-                return Ok(if own == other { Fit::Confirmed } else { Fit::Refuted });
+            let batch_of_segment = objects.batch_from(segment, end)?;
+            if batch_of_log.is_some() && batch_of_segment.is_some() {
+                let is_same = batch_of_log == batch_of_segment;
+                return Ok(if is_same { Fit::Confirmed } else { Fit::Refuted });
             }
         }
+
+        let fit = self.fit_of_producers(objects, segment)?;
         let rival = self.without_manifest.get(&segment.base);
-        Ok(match (self.fit_of_producers(objects, segment)?, listed) {
-            _ if rival.is_some_and(|it| self.preferred.contains(&it.id)) => Fit::Refuted,
-            (Fit::Possible, Some(true)) => Fit::Confirmed,
-            (_, Some(false)) => Fit::Refuted,
-            (fit, _) => fit,
-        })
+        let is_rival_preferred = rival.is_some_and(|rival| self.preferred.contains(&rival.id));
+        if is_rival_preferred || was_another_listed {
+            return Ok(Fit::Refuted);
+        }
+        Ok(if fit == Fit::Possible && was_listed { Fit::Confirmed } else { fit })
     }
 
     /// Returns a `.log` with other records from the same offset on, which has no manifest.
     pub fn rival_without_manifest(&self, segment: &RemoteSegment) -> Option<ObjectName> {
+        if self.is_member {
+            return None;
+        }
         let rival = self.without_manifest.get(&segment.base).copied();
-        rival.filter(|it| !self.is_member && it.id.log != segment.id.log)
+        rival.filter(|rival| rival.id.log != segment.id.log)
     }
 
     /// Compares the epochs wherever one of the two lists changes and both know the offset.
@@ -141,12 +158,15 @@ impl Evidence {
             theirs.assign(entry.epoch, entry.start);
         }
         let own = self.epochs.entries();
-        let own = &own[own.partition_point(|it| it.start < manifest.segment.base)..];
-        let mut changes = [own, theirs.entries()]
-            .into_iter()
-            .flat_map(|entries| entries.iter().map(|it| it.start).take_while(|it| *it < end));
-        changes
-            .all(|at| self.epochs.epoch_of(at).zip(theirs.epoch_of(at)).is_none_or(|(a, b)| a == b))
+        let first_within = own.partition_point(|entry| entry.start < manifest.segment.base);
+        let agrees_at = |offset| match (self.epochs.epoch_of(offset), theirs.epoch_of(offset)) {
+            (Some(own_epoch), Some(their_epoch)) => own_epoch == their_epoch,
+            _ => true,
+        };
+        [&own[first_within..], theirs.entries()].into_iter().all(|entries| {
+            let starts = entries.iter().map(|entry| entry.start);
+            starts.take_while(|&start| start < end).all(agrees_at)
+        })
     }
 
     /// A producer whose last batch lies in the segment has that batch in the segment's snapshot.
@@ -155,21 +175,24 @@ impl Evidence {
         objects: Objects<'_>,
         segment: &RemoteSegment,
     ) -> Result<Fit, RemoteError> {
-        let mut own = self.producers.range(segment.base..segment.end).map(|it| it.1).peekable();
+        let in_segment = self.producers.range(segment.base..segment.end);
+        let mut own = in_segment.map(|(_, producer)| producer).peekable();
         if own.peek().is_none() || self.local_base < Some(segment.end) {
             return Ok(Fit::Possible);
         }
         let Some(theirs) = snapshot(objects, segment)? else { return Ok(Fit::Possible) };
         // A later marker changes the timestamp of a transactional producer.
-        let facts = |it: &ProducerEntry, has_markers: bool| {
-            let time = (!has_markers).then_some(it.timestamp);
-            it.batch.map(|it| (it.last_offset, it.last_sequence, time))
+        let facts = |producer: &ProducerEntry, has_markers: bool| {
+            let time = (!has_markers).then_some(producer.timestamp);
+            producer.batch.map(|batch| (batch.last_offset, batch.last_sequence, time))
         };
-        let theirs = BTreeMap::from_iter(theirs.iter().map(|it| (it.producer_id, it)));
-        let fits = own.map(|it| match (theirs.get(&it.producer_id), 0 <= it.coordinator_epoch) {
-            (Some(other), marked) if facts(other, marked) == facts(it, marked) => Fit::Possible,
-            (Some(_), _) => Fit::Refuted,
-            (None, _) => Fit::Doubtful,
+        let theirs: BTreeMap<_, _> =
+            theirs.iter().map(|producer| (producer.producer_id, producer)).collect();
+        let fits = own.map(|producer| {
+            let Some(other) = theirs.get(&producer.producer_id) else { return Fit::Doubtful };
+            let has_markers = 0 <= producer.coordinator_epoch;
+            let agrees = facts(other, has_markers) == facts(producer, has_markers);
+            if agrees { Fit::Possible } else { Fit::Refuted }
         });
         Ok(fits.min().unwrap_or(Fit::Possible))
     }
@@ -177,7 +200,7 @@ impl Evidence {
 
 /// The names of the segments' objects in a partition's listing.
 pub(super) fn names(listing: &[Object]) -> impl Iterator<Item = ObjectName> {
-    listing.iter().filter_map(|it| ObjectName::parse(it.key.rsplit('/').next()?))
+    listing.iter().filter_map(|object| ObjectName::parse(object.key.rsplit('/').next()?))
 }
 
 /// The producers at a segment's end; `None` if their snapshot is damaged.
@@ -186,7 +209,10 @@ pub(super) fn snapshot(
     segment: &RemoteSegment,
 ) -> Result<Option<Vec<ProducerEntry>>, RemoteError> {
     let key = objects.partition.key(segment, ObjectKind::Indexes);
-    let range = Some(segment.range_of(IndexPart::Snapshot)).filter(|it| !it.is_empty());
-    let bytes = range.map(|it| objects.bucket.get_range(&key, it)).transpose()?.flatten();
-    Ok(bytes.and_then(|it| producer_snapshot::decode(&it).ok()))
+    let range = segment.range_of(IndexPart::Snapshot);
+    if range.is_empty() {
+        return Ok(None);
+    }
+    let Some(bytes) = objects.bucket.get_range(&key, range)? else { return Ok(None) };
+    Ok(producer_snapshot::decode(&bytes).ok())
 }

@@ -20,23 +20,27 @@ pub(super) fn replacements(
     let local = LogFiles::list(&folder.path).map_err(failed(&folder.path))?.segments;
     let mut all = Vec::new();
     for (number, (base, path)) in local.iter().enumerate() {
-        let next = local.get(number + 1).map(|it| it.0);
+        let next = local.get(number + 1).map(|(next_base, _)| *next_base);
         let end = next.unwrap_or(catalog.end);
-        let spans =
-            Vec::from_iter(catalog.spans_from(*base).take_while(|it| it.segment.base < end));
+        let spans: Vec<_> =
+            catalog.spans_from(*base).take_while(|span| span.segment.base < end).collect();
         let Some((first, last)) = spans.first().zip(spans.last()) else { continue };
         if end <= catalog.log_start || catalog.end < end {
             continue;
         }
-        let is_copy = (first.segment.base, first.segment.end) == (*base, first.end);
+        let clipped = |span: &Span| Span { end: span.end.min(end), ..*span };
+
+        // The first object was uploaded from this file if it begins here and is used whole.
+        let is_copy = first.segment.base == *base && first.segment.end == first.end;
         if is_copy && staging::has_bytes_of(path, &first.segment).unwrap_or(false) {
             // Any further span belongs to a segment whose file is gone.
-            all.extend(spans[1..].iter().map(|it| vec![Span { end: it.end.min(end), ..*it }]));
+            all.extend(spans[1..].iter().map(|span| vec![clipped(span)]));
             continue;
         }
         // The last segment may go on with records that the bucket lacks.
         let length = path.metadata().map_err(failed(path))?.len();
-        let is_active = next.is_none() && !(is_copy && length <= first.segment.size.0);
+        let is_within_first = is_copy && length <= first.segment.size.0;
+        let is_active = next.is_none() && !is_within_first;
         let must_be_equal = is_copy && first.end == end;
         if is_active || (!must_be_equal && has_all(path, *base..end).unwrap_or(false)) {
             continue;
@@ -48,11 +52,12 @@ pub(super) fn replacements(
                 path.display()
             )));
         }
-        let spans = spans.iter().map(|it| Span { end: it.end.min(end), ..*it });
+        let spans = spans.iter().map(clipped);
         // Segments that do not overlap are replaced one by one, so a bad object costs no other.
-        match is_copy && length <= first.segment.size.0 {
-            true => all.extend(spans.map(|it| vec![it])),
-            false => all.push(spans.collect()),
+        if is_within_first {
+            all.extend(spans.map(|span| vec![span]));
+        } else {
+            all.push(spans.collect());
         }
     }
     Ok(all)
@@ -68,11 +73,15 @@ fn has_all(path: &Path, offsets: Range<Offset>) -> Result<bool, LogFileError> {
         let header = side_files::header(&mut log, found)?;
         // A batch of the old formats names only its last offset.
         let follows = found.magic < 2 || u64::try_from(found.offset).ok().map(Offset) == next;
-        if !follows || stored::check_crc(&header, log.bytes(at, found.size)?).is_err() {
+        if !follows {
+            return Ok(false);
+        }
+        let batch = log.bytes(at, found.size)?;
+        if stored::check_crc(&header, batch).is_err() {
             return Ok(false);
         }
         at = found.end();
-        next = header.last_offset().map(|it| it + 1);
+        next = header.last_offset().map(|last| last + 1);
     }
     Ok(Some(offsets.end) <= next)
 }

@@ -24,18 +24,24 @@ pub(super) struct Report<'a> {
 
 /// The offsets of the log that are neither in a listed segment nor on the disk.
 pub(super) fn gaps(stored: &StoredCatalog) -> Vec<Range<Offset>> {
-    let starts = [stored.catalog.log_start].into_iter().chain(stored.evicted().map(|it| it.end));
-    let ends = stored.evicted().map(|it| it.segment.base).chain([stored.local_base]);
-    starts.zip(ends).map(|(start, end)| start..end).filter(|it| !it.is_empty()).collect()
+    let mut gaps = Vec::new();
+    let mut covered_end = stored.catalog.log_start;
+    for span in stored.evicted() {
+        gaps.push(covered_end..span.segment.base);
+        covered_end = span.end;
+    }
+    gaps.push(covered_end..stored.local_base);
+    gaps.retain(|gap| !gap.is_empty());
+    gaps
 }
 
 impl<'a> Report<'a> {
     pub fn load(folder: &'a Folder, is_member: bool) -> Result<Report<'a>, RemoteError> {
         let text = read_lines(folder, REMOTE_FILE_NAME)?;
         let lines = String::from_utf8_lossy(&text);
-        let losses = lines.lines().filter_map(Entry::parse).map(|it| it.loss);
-        let missing = losses.filter(|it| it.kind == LossKind::Missing && it.from < it.to);
-        let gaps = missing.filter_map(|it| it.to.zip(it.from)).collect();
+        let losses = lines.lines().filter_map(Entry::parse).map(|entry| entry.loss);
+        let missing = losses.filter(|loss| loss.kind == LossKind::Missing && loss.from < loss.to);
+        let gaps = missing.filter_map(|loss| loss.to.zip(loss.from)).collect();
         Ok(Report { folder, is_member, gaps })
     }
 
@@ -54,7 +60,7 @@ impl<'a> Report<'a> {
             }
             parts.push(start..end);
         }
-        parts.retain(|it| !it.is_empty());
+        parts.retain(|part| !part.is_empty());
         parts
     }
 
@@ -75,13 +81,14 @@ impl<'a> Report<'a> {
             let loss = Loss { from: Some(start), to: Some(end), ..Loss::default() };
             added.extend(Entry { loss, time: now(), epoch: None }.print().bytes());
             lines.push(format!("the offsets {start} to before {end} are lost, as {name} records"));
-            let before = start.0.checked_sub(1).map(Offset);
-            let before = before.and_then(|it| stored.catalog.spans_from(it).next());
-            let Some((objects, span)) = objects.zip(before.filter(|it| it.end == start)) else {
-                continue;
-            };
+            // The transactions that are open where the gap begins may have ended inside it.
+            let Some(objects) = objects else { continue };
+            let Some(last_kept) = start.0.checked_sub(1).map(Offset) else { continue };
+            let span = stored.catalog.spans_from(last_kept).next();
+            let Some(span) = span.filter(|span| span.end == start) else { continue };
             let producers = evidence::snapshot(objects, &span.segment)?.unwrap_or_default();
-            if let Some(first) = producers.iter().filter_map(|it| it.transaction).min() {
+            if let Some(first) = producers.iter().filter_map(|producer| producer.transaction).min()
+            {
                 lines.push(format!(
                     "transactions from offset {first} on may have lost their markers, so consumers \
                      with read_committed may get aborted records; `uringlog topic trim {topic} \
@@ -107,7 +114,7 @@ pub(super) fn read_lines(folder: &Folder, name: &str) -> Result<Vec<u8>, RemoteE
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(failed(&path))?,
     };
-    if text.last().is_some_and(|it| *it != b'\n') {
+    if text.last().is_some_and(|byte| *byte != b'\n') {
         text.push(b'\n');
     }
     Ok(text)

@@ -168,9 +168,9 @@ fn drop_lost(stored: &mut StoredCatalog, lost: &[LostLog]) {
 /// Drops the segments with these sorted bases. The local segments are uploaded anew, so that none
 /// is evicted into a gap.
 fn drop_segments(stored: &mut StoredCatalog, bases: &[Offset]) {
-    let kept = stored.evicted().filter(|it| bases.binary_search(&it.segment.base).is_err());
+    let kept = stored.evicted().filter(|span| bases.binary_search(&span.segment.base).is_err());
     // The end that a dropped segment has overlapped may have truncated records.
-    let segments = kept.map(|it| RemoteSegment { end: it.end, ..it.segment }).collect();
+    let segments = kept.map(|span| RemoteSegment { end: span.end, ..span.segment }).collect();
     stored.catalog.segments = segments;
     stored.catalog.truncate(stored.local_base);
 }
@@ -201,7 +201,7 @@ mod tests {
         let mut stored = StoredCatalog { catalog, local_base: Offset(15) };
         drop_segments(&mut stored, &Vec::from_iter(bases.iter().copied().map(Offset)));
         assert_eq!(stored.catalog.end, Offset(15));
-        losses::gaps(&stored).iter().map(|it| (it.start.0, it.end.0)).collect()
+        losses::gaps(&stored).iter().map(|gap| (gap.start.0, gap.end.0)).collect()
     }
 
     #[test]

@@ -63,16 +63,16 @@ pub(super) fn append(root: &Path, records: &[MetadataRecord]) -> Result<(), Remo
 /// The next offset of the log, and its newest epoch.
 fn log_end(folder: &Path) -> Result<SnapshotId, RemoteError> {
     let files = LogFiles::list(folder).map_err(failed(folder))?;
-    let mut found = files.snapshots.last().map(|it| it.0).unwrap_or_default();
+    let mut found = files.snapshots.last().map(|snapshot| snapshot.0).unwrap_or_default();
     let epochs = read_whole(&folder.join(EPOCHS_NAME)).unwrap_or_default();
-    if let Some(latest) = LeaderEpochs::from_text(&epochs).ok().and_then(|it| it.latest()) {
+    if let Some(latest) = LeaderEpochs::from_text(&epochs).ok().and_then(|parsed| parsed.latest()) {
         found.epoch = found.epoch.max(latest.epoch);
     }
     let Some((base, path)) = files.segments.last() else { return Ok(found) };
     found.end = found.end.max(*base);
     let mut reader = SegmentReader::new(LogFile::open(path)?, ByteCount(u64::MAX));
     while let Some(batch) = reader.next_batch()? {
-        found.end = found.end.max(batch.header().last_offset().map_or(*base, |it| it + 1));
+        found.end = found.end.max(batch.header().last_offset().map_or(*base, |last| last + 1));
         found.epoch = found.epoch.max(batch.header().leader_epoch);
     }
     Ok(found)

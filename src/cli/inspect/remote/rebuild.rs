@@ -11,7 +11,7 @@ use super::losses::Report;
 use super::{READS_MAX, RemoteError};
 use crate::broker::files::catalog::StoredCatalog;
 use crate::bucket::Object;
-use crate::format::remote::{Catalog, Manifest, ObjectKind, RemoteSegment};
+use crate::format::remote::{Catalog, Manifest, ObjectKind, ObjectName, RemoteSegment};
 use crate::internals::parallel;
 use crate::log::epochs::LeaderEpochs;
 use crate::query::time::utc;
@@ -42,7 +42,7 @@ pub(super) fn link(
 ) -> Result<Vec<Manifest>, RemoteError> {
     let mut end = evidence.local_base.unwrap_or(Offset::MAX);
     let mut chain = Vec::<Manifest>::new();
-    left.retain(|it| start < it.segment.end);
+    left.retain(|manifest| start < manifest.segment.end);
     left.dyn_sort_by(|a, b| a.segment.end.cmp(&b.segment.end));
     let mut candidates = Vec::new();
     let mut is_after_gap = false;
@@ -52,13 +52,16 @@ pub(super) fn link(
             continue;
         }
         // After a gap nothing says where the log's segment ended, so overlapping ones compete.
-        let beyond = match left.last().filter(|_| is_after_gap) {
-            Some(latest) => latest.segment.base,
-            None => Offset(end.0 - 1),
+        let beyond = match left.last() {
+            Some(latest) if is_after_gap => latest.segment.base,
+            _ => Offset(end.0 - 1),
         };
-        candidates.extend(left.drain(left.partition_point(|it| it.segment.end <= beyond)..));
-        candidates.retain(|it| it.segment.base < end);
-        let next = chain.last().map(|it| &it.segment).filter(|it| it.base == end);
+        let first_candidate = left.partition_point(|manifest| manifest.segment.end <= beyond);
+        candidates.extend(left.drain(first_candidate..));
+        candidates.retain(|manifest| manifest.segment.base < end);
+
+        let next = chain.last().map(|manifest| &manifest.segment);
+        let next = next.filter(|segment| segment.base == end);
         let chosen = choose(objects, evidence, &candidates, end, next)?.cloned();
         is_after_gap = chosen.is_none();
         if let Some(mut manifest) = chosen {
@@ -67,7 +70,7 @@ pub(super) fn link(
             chain.push(manifest);
         } else {
             candidates.clear();
-            end = left.last().map_or(start, |it| it.segment.end);
+            end = left.last().map_or(start, |manifest| manifest.segment.end);
         }
     }
     chain.reverse();
@@ -83,7 +86,7 @@ pub(super) fn catalog(
     let mut epochs = LeaderEpochs::default();
     for Manifest { segment, epochs: within, .. } in chain {
         catalog.push(*segment);
-        for entry in within.iter().filter(|it| it.start < segment.end) {
+        for entry in within.iter().filter(|entry| entry.start < segment.end) {
             epochs.assign(entry.epoch, entry.start);
         }
     }
@@ -92,7 +95,7 @@ pub(super) fn catalog(
     catalog.epochs = epochs.entries().to_vec();
     // Retention cuts the leader epochs before the checkpoint follows. Offsets before those epochs
     // have expired, and their absence is no loss.
-    let first = chain.first().map_or(local_base, |it| it.segment.base);
+    let first = chain.first().map_or(local_base, |manifest| manifest.segment.base);
     catalog.advance_log_start(evidence.noted_start().min(first));
     StoredCatalog { catalog, local_base }
 }
@@ -103,9 +106,10 @@ pub(super) fn manifests(
     listing: &[Object],
     end: Offset,
 ) -> Result<Vec<Manifest>, RemoteError> {
-    let names = evidence::names(listing).filter(|it| it.kind == ObjectKind::Manifest);
-    let names = Vec::from_iter(names.filter(|it| it.base < end));
+    let is_wanted = |name: &ObjectName| name.kind == ObjectKind::Manifest && name.base < end;
+    let names: Vec<_> = evidence::names(listing).filter(is_wanted).collect();
     let read = parallel::try_map(names.into_iter(), READS_MAX, |name| {
+        // A single corrupted response must not count as damage, so a failed read is repeated.
         match objects.manifest(name).or_else(|_| objects.manifest(name)) {
             Ok(manifest) => Ok(Some(manifest)),
             Err(ObjectError::Damaged(..)) => Ok(None),
@@ -127,14 +131,17 @@ fn choose<'a>(
     for candidate in candidates {
         fits.push((evidence.fit(objects, candidate, end, next)?, candidate));
     }
-    let best = fits.iter().map(|it| it.0).max().filter(|it| Fit::Refuted < *it);
-    let equals = fits.iter().filter(|it| Some(it.0) == best).map(|it| it.1);
+    fits.retain(|&(fit, _)| Fit::Refuted < fit);
+    let best = fits.iter().map(|&(fit, _)| fit).max();
+    fits.retain(|&(fit, _)| Some(fit) == best);
+    let equals = fits.iter().map(|&(_, manifest)| manifest);
+
     // A repair leaves an incomplete segment beside the newer one that replaces it.
     let rank = |manifest: &&Manifest| (manifest.segment.base, Reverse(manifest.uploaded));
     let Some(chosen) = equals.clone().min_by_key(rank) else { return Ok(None) };
-    let key = |it: &Manifest| {
-        let key = objects.partition.key(&it.segment, ObjectKind::Log);
-        format!("{key} (uploaded {} UTC)", utc(it.uploaded.0))
+    let key = |manifest: &Manifest| {
+        let key = objects.partition.key(&manifest.segment, ObjectKind::Log);
+        format!("{key} (uploaded {} UTC)", utc(manifest.uploaded.0))
     };
     let mut rival = None;
     for other in equals {
@@ -143,7 +150,7 @@ fn choose<'a>(
         }
     }
     if rival.is_none() && best < Some(Fit::Confirmed) {
-        rival = evidence.rival_without_manifest(&chosen.segment).map(|it| it.to_string());
+        rival = evidence.rival_without_manifest(&chosen.segment).map(|object| object.to_string());
     }
     match rival {
         None => Ok(Some(chosen)),
@@ -156,7 +163,8 @@ fn choose<'a>(
     }
 }
 
-/// Replicas roll at different offsets, so different segments may still have one history.
+/// Whether two segments have the same records before `end`. Replicas roll at different offsets, so
+/// different segments may still have one history.
 fn have_same_records(
     objects: Objects<'_>,
     one: &RemoteSegment,
@@ -167,5 +175,7 @@ fn have_same_records(
         return Ok(one.id.log == other.id.log);
     }
     let last = |segment| objects.batch_from(segment, Offset(end.0 - 1));
-    Ok(last(one)?.zip(last(other)?).is_some_and(|(one, other)| one == other))
+    let last_of_one = last(one)?;
+    let last_of_other = last(other)?;
+    Ok(last_of_one.is_some() && last_of_one == last_of_other)
 }

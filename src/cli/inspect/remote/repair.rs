@@ -295,7 +295,8 @@ impl Repair<'_> {
             return if had_one { Err(RemoteError::NoBucket) } else { Ok(Vec::new()) };
         };
         let listing = bucket.list(&partition.prefix())?;
-        match remote::location(root).filter(|it| listing.is_empty() && it != bucket.location()) {
+        match remote::location(root).filter(|used| listing.is_empty() && used != bucket.location())
+        {
             Some(used) => Err(RemoteError::Refused(format!(
                 "{} has no object of this partition, and the directory last used {used}; correct \
                  --remote, or leave it out",
@@ -345,7 +346,8 @@ impl Repair<'_> {
         let mut changes = Vec::new();
         if path.exists() {
             let mut names = (1_u64..).map(|number| format!("{OLD_CATALOG_PREFIX}{number}"));
-            let name = names.find(|it| !folder.path.join(it).exists()).expect("numbers don't end");
+            let name =
+                names.find(|name| !folder.path.join(name).exists()).expect("numbers don't end");
             folder.write(&name, &catalog::read_bytes(&path).map_err(failed(&path))?)?;
             changes.push(format!("the old catalog is kept as {name}"));
         }

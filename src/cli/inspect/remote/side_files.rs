@@ -47,7 +47,7 @@ impl SideFiles {
         Ok(table.map(|table| SideFiles {
             log_bytes: segment.size.0,
             // A repair may have lowered the end in the catalog.
-            end: table.blocks.last().map_or(segment.end, |it| it.end.max(segment.end)),
+            end: table.blocks.last().map_or(segment.end, |block| block.end.max(segment.end)),
             offsets: part(IndexPart::Offsets),
             times: part(IndexPart::Times),
             snapshot: part(IndexPart::Snapshot),
@@ -68,8 +68,8 @@ impl SideFiles {
             Some(whole) => {
                 // These entries also know the transactions that began before the log start.
                 let entries = aborted::whole_entries(&whole.transactions);
-                let within = entries.filter(|it| it.last_offset < span.end.to_wire());
-                let transactions = within.flat_map(|it| it.encode()).collect();
+                let within = entries.filter(|entry| entry.last_offset < span.end.to_wire());
+                let transactions = within.flat_map(|entry| entry.encode()).collect();
                 Ok(SideFiles { transactions, ..rebuild(log, span, before, config)? })
             }
             None => rebuild(log, span, before, config),

@@ -20,7 +20,7 @@ pub(super) fn replace_missing(
 ) -> Result<(), BucketError> {
     let is_missing = |span: &Span| {
         let key = objects.partition.key(&span.segment, ObjectKind::Log);
-        listing.binary_search_by(|it| it.key.cmp(&key)).is_err()
+        listing.binary_search_by(|object| object.key.cmp(&key)).is_err()
     };
     let Some(first) = stored.evicted().find(is_missing) else { return Ok(()) };
     let catalog = &mut stored.catalog;
@@ -32,17 +32,22 @@ pub(super) fn replace_missing(
     }
     let offsets = first.segment.base.max(start)..end;
     let mut candidates = Candidates::new(offsets.clone(), usize::MAX);
-    listing.iter().for_each(|it| candidates.add(it.clone()));
-    let others = cover(&objects.sound_manifests(&candidates.into_names())?, &epochs, offsets);
-    for span in Vec::from_iter(catalog.spans_from(start)) {
-        let found = covering(&others, span.segment.base.max(start)..span.end);
-        match found.filter(|_| is_missing(&span)) {
-            Some(found) => {
-                found
-                    .iter()
-                    .for_each(|it| catalog.push(RemoteSegment { end: it.end, ..it.segment }));
+    for object in listing {
+        candidates.add(object.clone());
+    }
+    let manifests = objects.sound_manifests(&candidates.into_names())?;
+    let others = cover(&manifests, &epochs, offsets);
+
+    // Pushing a segment replaces the catalog's entries from its base on.
+    let spans: Vec<_> = catalog.spans_from(start).collect();
+    for span in spans {
+        match covering(&others, span.segment.base.max(start)..span.end) {
+            Some(substitutes) if is_missing(&span) => {
+                for substitute in substitutes {
+                    catalog.push(RemoteSegment { end: substitute.end, ..substitute.segment });
+                }
             }
-            None => catalog.push(span.segment),
+            _ => catalog.push(span.segment),
         }
     }
     catalog.end = end;
@@ -51,7 +56,8 @@ pub(super) fn replace_missing(
 
 /// The part of a cover that has all of `offsets`, if it has no gap there.
 fn covering(spans: &[Span], offsets: Range<Offset>) -> Option<&[Span]> {
-    let first = spans.partition_point(|it| it.end <= offsets.start);
-    let part = spans.get(first..=spans.partition_point(|it| it.end < offsets.end))?;
+    let first = spans.partition_point(|span| span.end <= offsets.start);
+    let last = spans.partition_point(|span| span.end < offsets.end);
+    let part = spans.get(first..=last)?;
     first_gap(part, offsets.start).is_none().then_some(part)
 }

@@ -207,7 +207,6 @@ impl Ledger {
     }
 
     /// Forgets the virtual times that have passed, at most once a second.
-
     fn sweep(&mut self, now: Instant) {
         if self.swept.is_none_or(|at| at + BURST < now) {
             self.swept = Some(now);

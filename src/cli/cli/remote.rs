@@ -99,7 +99,7 @@ fn claim_prefix(target: &Target, bucket: &Bucket) -> Result<String, String> {
     {
         return Err(refusal);
     }
-    claim(&target.dir, bucket)
+    claim(&target.dir, bucket).map_err(|error| error.to_string())
 }
 
 /// Explains why a claim has to name its prefix, if the directory comes from copied backups.

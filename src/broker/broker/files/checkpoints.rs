@@ -1,4 +1,8 @@
-//! What the checkpoint files of a data directory say about its partitions.
+//! The content of a data directory's checkpoint files.
+//!
+//! Each file has at most one *line* for each partition, with one offset. A partition's folder keeps
+//! a *copy* of its log start and first dirty offset, which *confirms* those two lines; see
+//! [`offset_copies`](super::offset_copies).
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -11,43 +15,46 @@ use crate::units::{Offset, PartitionId, TopicId};
 /// A partition, by name.
 pub type PartitionKey = (TopicName, PartitionId);
 
-/// What the checkpoint files said at the start. A file that can't be read counts as empty: recovery
-/// then reads more than it would have to.
+/// The content of the checkpoint files at the server's start. A file that can't be read counts as
+/// empty, which only makes recovery read more than necessary.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Checkpoints {
     pub(super) recovery_points: HashMap<PartitionKey, Offset>,
     pub(super) log_starts: HashMap<PartitionKey, Offset>,
     pub(super) first_dirty: HashMap<PartitionKey, Offset>,
-    /// `None` unless they were asked for: a standalone log shows all that it has.
+    /// `None` unless that file was read. A standalone log shows all its records, and needs none.
     pub(super) high_watermarks: Option<HashMap<PartitionKey, Offset>>,
+    /// Whether the folders had copies of `log_starts` when that file was written.
     pub(super) are_starts_confirmed: bool,
+    /// Whether the folders had copies of `first_dirty` when that file was written.
     pub(super) is_dirty_confirmed: bool,
-    /// The folders to which those two don't apply.
+    /// The names of the folders that had no copies, whatever the two flags above say.
     pub(super) lacking_copies: HashSet<String>,
 }
 
-/// The two lines of a partition that may remove records.
+/// One partition's lines. A wrong log start or first dirty offset may remove records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Lines {
     /// See [`Checkpoints::log_start`].
     pub log_start: Option<Offset>,
     /// See [`Checkpoints::first_dirty`].
     pub first_dirty: Option<Offset>,
-    /// See [`Checkpoints::recovery_point`]. It removes nothing, but shows a folder that is older.
+    /// See [`Checkpoints::recovery_point`]. This line removes nothing, but it reveals a folder that
+    /// is older than the checkpoint files.
     pub recovery_point: Option<Offset>,
-    /// Whether the folder had a copy of the log start when its file was written.
+    /// Whether the folder had a copy of the log start when that line was written.
     pub is_start_confirmed: bool,
-    /// Whether the folder had a copy of the first dirty offset when its file was written.
+    /// Whether the folder had a copy of the first dirty offset when that line was written.
     pub is_dirty_confirmed: bool,
 }
 
 impl Lines {
-    /// Whether the partition has neither.
+    /// Whether the partition has neither a log start nor a first dirty offset.
     pub fn is_empty(&self) -> bool {
         self.log_start.is_none() && self.first_dirty.is_none()
     }
 
-    /// Whether the folder may lack the copy of one.
+    /// Whether the folder may lack the copy of the log start or of the first dirty offset.
     pub fn has_unconfirmed(&self) -> bool {
         (self.log_start.is_some() && !self.is_start_confirmed)
             || (self.first_dirty.is_some() && !self.is_dirty_confirmed)
@@ -55,7 +62,7 @@ impl Lines {
 }
 
 impl Checkpoints {
-    /// The topics that they name, each many times.
+    /// The topics that the files name. A topic appears once for each of its lines.
     pub fn topics(&self) -> impl Iterator<Item = &TopicName> {
         let files = [&self.recovery_points, &self.log_starts, &self.first_dirty];
         files.into_iter().flat_map(HashMap::keys).map(|(topic, _)| topic)
@@ -66,24 +73,25 @@ impl Checkpoints {
         self.recovery_points.iter().filter(|(_, point)| Offset(0) < **point).map(|(key, _)| key)
     }
 
-    /// First offset of the partition that may not be durable.
+    /// The partition's first offset that may not be durable.
     pub fn recovery_point(&self, key: &PartitionKey) -> Option<Offset> {
         self.recovery_points.get(key).copied()
     }
 
-    /// First offset of the partition that is still readable, if it lies behind its first segment's.
+    /// The partition's first readable offset, if that lies after the base of its first segment.
     pub fn log_start(&self, key: &PartitionKey) -> Option<Offset> {
         self.log_starts.get(key).copied()
     }
 
-    /// First offset of the partition that the cleaner has not gone over, if it has cleaned any.
+    /// The partition's first offset that the cleaner has not processed, if it has processed any.
     pub fn first_dirty(&self, key: &PartitionKey) -> Option<Offset> {
         self.first_dirty.get(key).copied()
     }
 
-    /// Its log start and first dirty offset, before its folder has confirmed them.
+    /// The partition's lines, which have yet to be compared with its folder.
     pub fn lines(&self, key: &PartitionKey) -> Lines {
-        let has_copy = !self.lacking_copies.contains(&format!("{}-{}", key.0, key.1));
+        let (topic, partition) = key;
+        let has_copy = !self.lacking_copies.contains(&format!("{topic}-{partition}"));
         Lines {
             log_start: self.log_start(key),
             first_dirty: self.first_dirty(key),
@@ -93,46 +101,62 @@ impl Checkpoints {
         }
     }
 
-    /// Forgets the partition's offsets beyond `end`; whether there were any.
+    /// Lowers or removes the partition's offsets beyond `end`. Returns whether there were any.
     pub(super) fn cut(&mut self, key: &PartitionKey, end: Offset) -> bool {
-        // This line stays: it tells a folder that is not mounted from one that never was.
-        let point = self.recovery_points.get_mut(key).filter(|it| end < **it);
-        let mut is_cut = point.map(|it| *it = Offset(0)).is_some();
-        let lines = self.high_watermarks.as_mut();
-        let line = lines.and_then(|it| it.get_mut(key)).filter(|it| end < **it);
-        is_cut |= line.map(|it| *it = end).is_some();
-        for file in [&mut self.log_starts, &mut self.first_dirty] {
-            is_cut |= Some(&end) < file.get(key) && file.remove(key).is_some();
+        let mut is_cut = false;
+
+        // The recovery point keeps its line, which tells a folder that is not mounted from one that
+        // has never existed.
+        if let Some(recovery_point) = self.recovery_points.get_mut(key)
+            && end < *recovery_point
+        {
+            *recovery_point = Offset(0);
+            is_cut = true;
+        }
+
+        if let Some(high_watermarks) = &mut self.high_watermarks
+            && let Some(high_watermark) = high_watermarks.get_mut(key)
+            && end < *high_watermark
+        {
+            *high_watermark = end;
+            is_cut = true;
+        }
+
+        for offsets in [&mut self.log_starts, &mut self.first_dirty] {
+            if offsets.get(key).is_some_and(|&offset| end < offset) {
+                offsets.remove(key);
+                is_cut = true;
+            }
         }
         is_cut
     }
 }
 
-/// What a partition contributes to the checkpoint files.
+/// One partition's offsets for the next checkpoint files.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct PartitionReport {
-    /// Which partition.
+    /// The partition.
     pub key: PartitionKey,
-    /// First offset not known durable.
+    /// The first offset that is not known to be durable.
     pub recovery_point: Offset,
-    /// Log start, when it must be remembered: it lies behind the first segment's base.
+    /// The log start, if it must be remembered because it lies after the first segment's base.
     pub log_start: Option<Offset>,
-    /// First offset that the cleaner has not gone over, if it has cleaned any.
+    /// The first offset that the cleaner has not processed, if it has processed any.
     pub first_dirty: Option<Offset>,
-    /// First offset that consumers may not read.
+    /// The first offset that consumers may not read.
     pub high_watermark: Offset,
-    /// What its folder is to have first.
+    /// The copy that the partition's folder gets before the checkpoint files are written.
     pub folder: Folder,
 }
 
-/// What a partition's folder is to say of its offsets.
+/// The source of the copy that a partition's folder gets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Folder {
-    /// As its log has them.
+    /// The log is open, and has supplied the copy.
     Open(OffsetCopy),
-    /// What follows from these lines and from what it has.
+    /// The log is not open. The copy is derived from these lines and from the folder's files.
     Unopened(TopicId, Lines),
-    /// Nothing: the folder belongs to a tiered topic and is not open, so it is not written to.
+    /// The log is not open and belongs to a tiered topic, so nothing is written to its folder.
     Tiered(Lines),
 }
 

@@ -1,4 +1,4 @@
-//! The folder of a deleted topic's partition, where it has not got its `-delete` name.
+//! Discards a folder of a deleted topic that has not been renamed to `-delete` yet.
 
 use std::io;
 use std::path::Path;
@@ -9,11 +9,11 @@ use crate::format::partition_metadata;
 use crate::internals::fs;
 use crate::units::TopicId;
 
-/// Gives the partition's folder that name, if it is this topic's. The longer name may need a block,
-/// so on a full disk the folder is removed at once. Blocks.
+/// Gives the partition's folder its `-delete` name, if the folder belongs to this topic. The longer
+/// name may need a new block, so on a full disk the folder is removed at once. Blocks.
 ///
 /// # Errors
-/// As the system says.
+/// The folder can't be renamed or removed.
 pub fn discard(root: &Path, key: &PartitionKey, topic: TopicId) -> io::Result<()> {
     let folder = folder_in(root, key);
     if !is_of_topic(&folder, topic) {
@@ -21,13 +21,14 @@ pub fn discard(root: &Path, key: &PartitionKey, topic: TopicId) -> io::Result<()
     }
     match fs::rename(&folder, root.join(deleted_name(key))) {
         Err(error) if errors::of_io(&error) == Some(DiskError::NoSpace) => remove(&folder),
-        renamed => renamed,
+        result => result,
     }
 }
 
-/// The topic's id goes last: a new topic of the same name would adopt records without one.
+/// Removes a partition's folder. The file with the topic id goes last, because a new topic of the
+/// same name would adopt records that have no id.
 fn remove(folder: &Path) -> io::Result<()> {
-    // Of a link only the link is removed, as after the usual delay.
+    // If the folder is a symbolic link, only the link is removed, as after the usual delay.
     if !fs::is_symlink(folder) {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;

@@ -1,11 +1,13 @@
-//! The root of the data directory: who owns it, how it was left, what lies in it.
+//! The root of the data directory: its owner, how the last run ended, and the folders in it.
 //!
-//! Everything at the root is written here, by the control thread: `meta.properties`, the clean
-//! marker, the checkpoint files. A file is replaced as a whole (temporary file, sync, rename, sync
-//! of the directory), so that a crash leaves the old one or the new one. Nothing is ever deleted
-//! but our reserve, and partition directories that were renamed to `-delete`, after their delay.
+//! The control thread writes the files at the root through this module: `meta.properties`, the
+//! *clean marker* that a clean shutdown leaves, and the checkpoint files. A file is replaced as a
+//! whole (temporary file, sync, rename, sync of the directory), so that a crash leaves either the
+//! old or the new one. Apart from the marker, only two things are ever deleted: the reserve for a
+//! full disk, and partition folders that were renamed to `-delete`, after their delay.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -36,21 +38,25 @@ use crate::logger;
 use crate::sorting::DynSort;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
 
+/// The folders at the root that are expected although they belong to no partition.
+const EXPECTED_FOLDERS: [&str; 3] =
+    [root_files::LOST_AND_FOUND, KAFKA_GUARD_NAME, root_files::REMOTE_GUARD];
+
 /// Why the directory can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process uses it.
+    /// Another process uses the directory.
     #[error(transparent)]
     Lock(LockError),
-    /// A file or directory in it can't be read or written.
+    /// A file or folder in the directory can't be read or written.
     #[error("{}: {error}{}", .path.display(), remedy(.error))]
     File {
-        /// Which one.
+        /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// `meta.properties` makes no sense.
+    /// `meta.properties` is invalid.
     #[error(
         "{}:{line}: {error}; restore the file from a backup. Removing it makes a new cluster id \
          and keeps the data, but clients and tools then see another cluster", .path.display()
@@ -58,9 +64,9 @@ pub enum DirectoryError {
     MetaProperties {
         /// The file.
         path: PathBuf,
-        /// Line, counted from 1; the last one when something is missing.
+        /// The line's number, counted from 1. If a key is missing, this is the last line.
         line: usize,
-        /// What is wrong with it.
+        /// The fault.
         error: MetaPropertiesError,
     },
     /// The directory belongs to another broker.
@@ -69,16 +75,17 @@ pub enum DirectoryError {
          it with --set node.id={found} or use another directory", .path.display()
     )]
     Foreign {
-        /// `meta.properties`.
+        /// The path of `meta.properties`.
         path: PathBuf,
-        /// Line, counted from 1.
+        /// The number of the line with `node.id`, counted from 1.
         line: usize,
-        /// Whose it is.
+        /// The node id in the file.
         found: BrokerId,
-        /// Who asks.
+        /// The node id of this broker.
         own: BrokerId,
     },
-    /// A standalone server would take the cluster's partitions for its own.
+    /// The directory belongs to a member of a cluster. A standalone server would take the cluster's
+    /// partitions for its own.
     #[error(
         "{}: the directory belongs to a broker of a cluster; start it with --join. To serve it \
          standalone, run `uringlog cluster leave` on it",
@@ -105,20 +112,20 @@ impl From<LockError> for DirectoryError {
 }
 
 impl DirectoryError {
-    /// What the disk said, if the error is the disk's.
+    /// The disk's error, if a file operation has failed.
     pub fn disk_error(&self) -> Option<DiskError> {
         let DirectoryError::File { error, .. } = self else { return None };
         errors::of_io(error)
     }
 
-    /// Whether what it names isn't there.
+    /// Whether the error says that a file or folder does not exist.
     pub fn is_not_found(&self) -> bool {
-        let absent = io::ErrorKind::NotFound;
-        matches!(self, DirectoryError::File { error, .. } if error.kind() == absent)
+        let DirectoryError::File { error, .. } = self else { return false };
+        error.kind() == io::ErrorKind::NotFound
     }
 }
 
-/// What a system error means for whoever starts the broker.
+/// The advice for the operator that is appended to a system error's message. It may be empty.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -137,44 +144,53 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// A directory of a partition in use.
+/// The facts about the folder of a partition in use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartitionFolder {
-    /// What its `partition.metadata` says; `None` when it can't be read.
+    /// The topic id in the folder's `partition.metadata`, or `None` if that file can't be read.
     pub topic_id: Option<TopicId>,
-    /// Whether it has more than a kill in the middle of its creation leaves.
+    /// Whether the folder holds more than a kill in the middle of its creation would leave.
     pub has_records: bool,
 }
 
-/// All directories of partitions in use.
+/// The folders of all partitions in use.
 pub type FoundPartitions = BTreeMap<PartitionKey, PartitionFolder>;
 
-/// The data directory, held by this process until it is dropped.
+/// The data directory. This process holds its lock until the value is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
-    /// Held from reading the state that goes into the checkpoint files until they are written.
+    /// A writer of the checkpoint files holds this lock from collecting the offsets until the files
+    /// are written.
     pub(crate) checkpointing: Mutex<()>,
-    /// What the partitions' folders say of their lines in those files.
+    /// The copies that the partitions' folders keep of their lines in the checkpoint files.
     pub(crate) copies: OffsetCopies,
     written: WrittenReports,
     /// Mismatches in files at the root, kept until a log takes them over for monitoring.
     mismatches: Mutex<Vec<Mismatch>>,
     path: PathBuf,
-    /// Who owns the directory.
+    /// The content of `meta.properties`, which names the directory's owner.
     pub identity: MetaProperties,
-    /// Whether the last run ended in order, so that nothing needs recovery.
+    /// Whether the last run ended with a clean shutdown, so that nothing needs recovery.
     pub was_clean: bool,
-    /// Kafka's controller takes a stop for a crash when this isn't the last registration's epoch.
+    /// The broker epoch in the clean marker. Kafka's controller takes a stop for a crash unless
+    /// this is the epoch of the last registration.
     broker_epoch: i64,
     _lock: DirectoryLock,
 }
 
+/// The content of one checkpoint file.
+struct CheckpointFile {
+    lines: HashMap<PartitionKey, Offset>,
+    /// Whether the partitions' folders had copies of the lines.
+    is_confirmed: bool,
+}
+
 impl DataDirectory {
-    /// Takes the directory for a standalone server, making it when it isn't there. A new one gets
-    /// `cluster_id`.
+    /// Locks and opens the directory for a standalone server. A missing directory is created, and a
+    /// new one gets `cluster_id`.
     ///
     /// # Errors
-    /// Which file, why, and what to do.
+    /// The directory can't be used. The message names the file, the cause and the remedy.
     pub fn open(
         path: &Path,
         node: BrokerId,
@@ -198,17 +214,22 @@ impl DataDirectory {
         cluster_id: Option<&str>,
         now: Timestamp,
     ) -> Result<Self, DirectoryError> {
-        let mended = Known::load(path).mend_identity(node)?;
-        let identity = identity(path, node, cluster_id, now)?;
-        if let Some(wanted) = cluster_id.filter(|it| *it != identity.cluster_id) {
-            let own = &identity.cluster_id;
-            logger::warn!("the data directory keeps its cluster id {own:?}, not {wanted:?}");
+        let identity_mismatch = Known::load(path).mend_identity(node)?;
+        let identity = read_or_create_identity(path, node, cluster_id, now)?;
+        let stored_id = &identity.cluster_id;
+        if let Some(given_id) = cluster_id
+            && given_id != stored_id
+        {
+            logger::warn!(
+                "the data directory keeps its cluster id {stored_id:?}, not {given_id:?}"
+            );
         }
         crate::disk::reserve::release_if_short(path);
+
         let marker = path.join(clean_shutdown::FILE_NAME);
         let was_clean = fs::exists(&marker);
-        let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
-        let broker_epoch = epoch.unwrap_or(clean_shutdown::EPOCH_NONE);
+        let broker_epoch = broker_epoch_in(&marker);
+
         let path = path.to_owned();
         let directory = DataDirectory {
             checkpointing: Default::default(),
@@ -221,14 +242,16 @@ impl DataDirectory {
             broker_epoch,
             _lock: lock,
         };
-        mended.into_iter().for_each(|it| directory.note_mismatch(it));
+        if let Some(mismatch) = identity_mismatch {
+            directory.note_mismatch(mismatch);
+        }
         Ok(directory)
     }
 
-    /// From here on until [`DataDirectory::mark_clean`] a stop counts as a crash.
+    /// Removes the clean marker. Until [`DataDirectory::mark_clean`], a stop counts as a crash.
     ///
     /// # Errors
-    /// When the marker can't be taken away.
+    /// The marker can't be removed.
     pub fn begin(&self) -> Result<(), DirectoryError> {
         let marker = self.path.join(clean_shutdown::FILE_NAME);
         match fs::remove_file(&marker) {
@@ -245,7 +268,7 @@ impl DataDirectory {
         lock
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -253,7 +276,7 @@ impl DataDirectory {
     /// The directory's own id, which partition records carry.
     ///
     /// # Panics
-    /// Never: a directory that has none gets one when it is opened.
+    /// Never, because a directory without an id gets one when it is opened.
     pub fn id(&self) -> DirectoryId {
         self.identity.directory_id.expect("it was made when the directory was opened")
     }
@@ -265,27 +288,27 @@ impl DataDirectory {
             let finding = "is damaged, so the checkpoints count unchecked this time".to_owned();
             self.note_mismatch(Mismatch { file: CHECKSUMS_NAME.to_owned(), finding });
         }
-        let (recovery_points, _) = self.read_checkpoint(&known, RECOVERY_POINTS);
-        let (log_starts, are_starts_confirmed) = self.read_checkpoint(&known, LOG_STARTS);
-        let (first_dirty, is_dirty_confirmed) = self.read_checkpoint(&known, FIRST_DIRTY);
+        let recovery_points = self.read_checkpoint(&known, RECOVERY_POINTS);
+        let log_starts = self.read_checkpoint(&known, LOG_STARTS);
+        let first_dirty = self.read_checkpoint(&known, FIRST_DIRTY);
         Checkpoints {
-            recovery_points,
-            log_starts,
-            first_dirty,
+            recovery_points: recovery_points.lines,
+            log_starts: log_starts.lines,
+            first_dirty: first_dirty.lines,
             high_watermarks: None,
-            are_starts_confirmed,
-            is_dirty_confirmed,
+            are_starts_confirmed: log_starts.is_confirmed,
+            is_dirty_confirmed: first_dirty.is_confirmed,
             lacking_copies: known.lacking().map(str::to_owned).collect(),
         }
     }
 
-    /// Reads `replication-offset-checkpoint`. If that fails, replicas show nothing until their
-    /// leaders have answered.
+    /// Reads `replication-offset-checkpoint`. If that fails, replicas show no records until their
+    /// leaders have responded.
     pub fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
-        self.read_checkpoint(&Known::load(&self.path), HIGH_WATERMARKS).0
+        self.read_checkpoint(&Known::load(&self.path), HIGH_WATERMARKS).lines
     }
 
-    /// The damaged files at the root that no log has been told of.
+    /// Takes the reports of damaged files at the root that no log has taken over yet.
     pub(crate) fn take_mismatches(&self) -> Vec<Mismatch> {
         std::mem::take(&mut self.mismatches.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -298,64 +321,65 @@ impl DataDirectory {
         }
     }
 
-    /// Lists the partitions in use. What isn't the directory of a partition is named once and left
-    /// alone.
+    /// Lists the partitions in use. Any unexpected folder is named in a warning and left alone.
     ///
     /// # Errors
-    /// When the directory can't be listed.
+    /// The directory can't be listed.
     pub fn partition_names(&self) -> Result<BTreeSet<PartitionKey>, DirectoryError> {
-        let mut found = BTreeSet::new();
-        let mut strangers = Vec::new();
+        let mut partitions = BTreeSet::new();
+        let mut warnings = Vec::new();
         for name in subdirectories(&self.path)? {
             let path = self.path.join(&name);
             match PartitionDirectory::parse(&name) {
                 Ok(directory) if directory.state == DirectoryState::Live => {
-                    found.insert((directory.topic, directory.partition));
+                    partitions.insert((directory.topic, directory.partition));
                 }
                 Ok(directory) if is_deleted(&directory) => {}
-                Ok(_) => strangers.push(format!("{path:?} is a copy or a stray partition")),
-                Err(_) if name == root_files::LOST_AND_FOUND || name == KAFKA_GUARD_NAME => {}
-                Err(_) if name == root_files::REMOTE_GUARD => {}
+                Ok(_) => warnings.push(format!("{path:?} is a copy or a stray partition")),
+                Err(_) if EXPECTED_FOLDERS.contains(&name.as_str()) => {}
                 Err(error) => {
-                    strangers
-                        .push(format!("{path:?} is not the directory of a partition ({error})"));
+                    let warning = format!("{path:?} is not the directory of a partition ({error})");
+                    warnings.push(warning);
                 }
             }
         }
-        warn_left_alone(&strangers);
-        Ok(found)
+        warn_left_alone(&warnings);
+        Ok(partitions)
     }
 
-    /// The directory of the metadata log, if there is one.
+    /// The folder of the metadata log, if there is one.
     ///
     /// # Errors
-    /// When it can't be looked into.
+    /// The folder can't be listed.
     pub fn metadata_log(&self) -> Result<Option<PartitionFolder>, DirectoryError> {
         match look_into(&self.path.join(format!("{CLUSTER_METADATA}-0"))) {
+            Ok(folder) => Ok(Some(folder)),
             Err(error) if error.is_not_found() => Ok(None),
-            found => found.map(Some),
+            Err(error) => Err(error),
         }
     }
 
     /// Writes the four checkpoint files for all partitions of the broker.
     ///
     /// # Errors
-    /// The file that could not be replaced; the old one is still there.
+    /// A file can't be replaced. Its old version is still there.
     pub fn write_checkpoints(&self, reports: &[PartitionReport]) -> Result<(), DirectoryError> {
         self.written.forget();
-        let lacking = self.copies.write_all(reports);
+        let lacking_copies = self.copies.write_all(reports);
+
         let file = |name, text| Replacement { name, text, is_confirmed: true };
         let files = [
-            // First: a recovery point follows the log start without a sync, and beside an older
-            // start it would vouch for records that never reached the device.
-            file(LOG_STARTS, print(reports, |report| report.log_start)),
-            file(RECOVERY_POINTS, print(reports, |report| Some(report.recovery_point))),
-            file(FIRST_DIRTY, print(reports, |report| report.first_dirty)),
+            // The log starts come first. A recovery point rises to the log start without a sync, so
+            // beside an older log start it would vouch for records that never reached the device.
+            file(LOG_STARTS, print_reports(reports, |report| report.log_start)),
+            file(RECOVERY_POINTS, print_reports(reports, |report| Some(report.recovery_point))),
+            file(FIRST_DIRTY, print_reports(reports, |report| report.first_dirty)),
         ];
-        Known::load(&self.path).announce_lacking(&files, &lacking)?;
+        Known::load(&self.path).announce_lacking(&files, &lacking_copies)?;
         self.replace_checkpoints(&files)?;
-        let text = print(reports, |report| Some(report.high_watermark));
-        replace(&self.path.join(HIGH_WATERMARKS), text.as_bytes())?;
+
+        let high_watermarks = print_reports(reports, |report| Some(report.high_watermark));
+        replace(&self.path.join(HIGH_WATERMARKS), high_watermarks.as_bytes())?;
         self.written.remember(reports);
         Ok(())
     }
@@ -365,59 +389,80 @@ impl DataDirectory {
         self.written.matches(reports) && !self.copies.has_failed_write()
     }
 
-    /// Takes out of the checkpoint files what lies beyond these ends.
+    /// Lowers or removes the offsets in the checkpoint files that lie beyond these log ends.
     pub(super) fn cut_checkpoints(
         &self,
         ends: &HashMap<PartitionKey, Offset>,
         has_high_watermarks: bool,
     ) -> Result<(), DirectoryError> {
-        let mut all = self.checkpoints();
-        all.high_watermarks = has_high_watermarks.then(|| self.high_watermarks());
-        if ends.iter().filter(|(key, end)| all.cut(key, **end)).count() == 0 {
+        let mut checkpoints = self.checkpoints();
+        if has_high_watermarks {
+            checkpoints.high_watermarks = Some(self.high_watermarks());
+        }
+        let mut has_changed = false;
+        for (key, &end) in ends {
+            has_changed |= checkpoints.cut(key, end);
+        }
+        if !has_changed {
             return Ok(());
         }
-        self.rewrite_checkpoints(all)
+        self.rewrite_checkpoints(checkpoints)
     }
 
-    /// Changes the line of a partition whose folder has a copy of this log start.
+    /// Changes a partition's line in the file of log starts. The partition's folder must have a
+    /// copy of this log start already.
     pub fn set_log_start(&self, key: &PartitionKey, start: Offset) -> Result<(), DirectoryError> {
-        let mut all = self.checkpoints();
-        all.log_starts.insert(key.clone(), start);
-        self.rewrite_checkpoints(all)
+        let mut checkpoints = self.checkpoints();
+        checkpoints.log_starts.insert(key.clone(), start);
+        self.rewrite_checkpoints(checkpoints)
     }
 
-    fn rewrite_checkpoints(&self, all: Checkpoints) -> Result<(), DirectoryError> {
+    fn rewrite_checkpoints(&self, checkpoints: Checkpoints) -> Result<(), DirectoryError> {
         self.written.forget();
-        if let Some(lines) = all.high_watermarks {
+        if let Some(lines) = checkpoints.high_watermarks {
             replace(&self.path.join(HIGH_WATERMARKS), print_lines(lines).as_bytes())?;
         }
-        // The log starts come last: their file's time vouches for the others.
+
+        // The log starts come last, because a later start trusts the other files by the
+        // modification time of that one.
         let files = [
-            (RECOVERY_POINTS, all.recovery_points, false),
-            (FIRST_DIRTY, all.first_dirty, all.is_dirty_confirmed),
-            (LOG_STARTS, all.log_starts, all.are_starts_confirmed),
+            Replacement {
+                name: RECOVERY_POINTS,
+                text: print_lines(checkpoints.recovery_points),
+                is_confirmed: false,
+            },
+            Replacement {
+                name: FIRST_DIRTY,
+                text: print_lines(checkpoints.first_dirty),
+                is_confirmed: checkpoints.is_dirty_confirmed,
+            },
+            Replacement {
+                name: LOG_STARTS,
+                text: print_lines(checkpoints.log_starts),
+                is_confirmed: checkpoints.are_starts_confirmed,
+            },
         ];
-        let files = files.map(|(name, lines, is_confirmed)| Replacement {
-            name,
-            text: print_lines(lines),
-            is_confirmed,
-        });
         Known::load(&self.path).announce(&files)?;
         self.replace_checkpoints(&files)
     }
 
     fn replace_checkpoints(&self, files: &[Replacement]) -> Result<(), DirectoryError> {
-        files.iter().try_for_each(|it| replace(&self.path.join(it.name), it.text.as_bytes()))
+        for file in files {
+            replace(&self.path.join(file.name), file.text.as_bytes())?;
+        }
+        Ok(())
     }
 
+    /// The modification time of the file of log starts.
     pub(super) fn log_starts_written(&self) -> Option<SystemTime> {
-        fs::metadata(self.path.join(LOG_STARTS)).and_then(|it| it.modified()).ok()
+        let metadata = fs::metadata(self.path.join(LOG_STARTS)).ok()?;
+        metadata.modified().ok()
     }
 
-    /// Says that everything was closed in order: the next start recovers nothing.
+    /// Writes the clean marker, so that the next start recovers nothing.
     ///
     /// # Errors
-    /// When the marker can't be written.
+    /// The marker can't be written.
     pub fn mark_clean(&self) -> Result<(), DirectoryError> {
         self.mark_clean_at(self.broker_epoch)
     }
@@ -425,16 +470,16 @@ impl DataDirectory {
     /// Writes the clean marker with the broker epoch of a member's registration.
     ///
     /// # Errors
-    /// When the marker can't be written.
+    /// The marker can't be written.
     pub fn mark_clean_at(&self, broker_epoch: i64) -> Result<(), DirectoryError> {
         let marker = self.path.join(clean_shutdown::FILE_NAME);
         replace(&marker, clean_shutdown::print(broker_epoch).as_bytes())
     }
 
-    /// Names of the directories of deleted partitions that await their removal.
+    /// The names of the folders of deleted partitions that await their removal.
     ///
     /// # Errors
-    /// When the directory can't be listed.
+    /// The directory can't be listed.
     pub fn deleted_partitions(&self) -> Result<Vec<String>, DirectoryError> {
         let mut names = subdirectories(&self.path)?;
         names.retain(|name| {
@@ -443,13 +488,13 @@ impl DataDirectory {
         Ok(names)
     }
 
-    /// Removes the directory of a deleted partition.
+    /// Removes the folder of a deleted partition.
     ///
     /// # Errors
-    /// When a file of it can't be removed.
+    /// A file in the folder can't be removed.
     ///
     /// # Panics
-    /// When the name isn't one that [`DataDirectory::deleted_partitions`] returns.
+    /// If the name isn't one that [`DataDirectory::deleted_partitions`] returns.
     pub fn remove_deleted(&self, name: &str) -> Result<(), DirectoryError> {
         let directory = PartitionDirectory::parse(name).expect("a name that was listed");
         assert!(is_deleted(&directory));
@@ -460,51 +505,70 @@ impl DataDirectory {
         fs::remove_dir_all(&path).map_err(|error| DirectoryError::File { path, error })
     }
 
-    /// Its lines, and whether the folders had copies of them.
-    fn read_checkpoint(
-        &self,
-        known: &Known<'_>,
-        name: &str,
-    ) -> (HashMap<PartitionKey, Offset>, bool) {
+    /// Reads one checkpoint file. A file that is missing or unusable counts as empty.
+    fn read_checkpoint(&self, known: &Known<'_>, name: &str) -> CheckpointFile {
         let path = self.path.join(name);
-        let mut is_confirmed = false;
-        let entries = match fs::read(&path) {
-            Ok(mut bytes) => {
-                let verdict = known.check(name, &mut bytes);
-                if verdict.is_damaged {
-                    let finding = "does not match its checksum, and is rebuilt".to_owned();
-                    self.note_mismatch(Mismatch { file: name.to_owned(), finding });
-                }
-                is_confirmed = verdict.is_confirmed;
-                checkpoint::parse_offsets(&bytes).map_err(|error| error.to_string())
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error.to_string()),
-        };
-        let entries = entries.unwrap_or_else(|error| {
+        let warn_unusable = |error: &dyn Display| {
             logger::warn!("{}: {error}; it is taken as empty", path.display());
+        };
+        let mut bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                if error.kind() != io::ErrorKind::NotFound {
+                    warn_unusable(&error);
+                }
+                return CheckpointFile { lines: HashMap::new(), is_confirmed: false };
+            }
+        };
+
+        let provenance = known.check(name, &mut bytes);
+        if provenance.is_damaged {
+            let finding = "does not match its checksum, and is rebuilt".to_owned();
+            self.note_mismatch(Mismatch { file: name.to_owned(), finding });
+        }
+
+        let entries = checkpoint::parse_offsets(&bytes).unwrap_or_else(|error| {
+            warn_unusable(&error);
             Vec::new()
         });
-        let lines = entries.into_iter().map(|it| ((it.topic, it.partition), it.offset));
-        (lines.collect(), is_confirmed)
+        let lines = entries.into_iter().map(|entry| ((entry.topic, entry.partition), entry.offset));
+        CheckpointFile { lines: lines.collect(), is_confirmed: provenance.is_confirmed }
     }
 }
 
+/// The broker epoch in a clean marker, or `EPOCH_NONE` if the marker is missing or unreadable.
+pub(super) fn broker_epoch_in(marker: &Path) -> i64 {
+    let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
+    epoch.unwrap_or(clean_shutdown::EPOCH_NONE)
+}
+
+/// The text of a checkpoint file with these lines, sorted by partition.
 fn print_lines(lines: HashMap<PartitionKey, Offset>) -> String {
-    let entry = |((topic, partition), offset)| PartitionOffset { topic, partition, offset };
-    checkpoint::print_offsets(&Vec::from_iter(BTreeMap::from_iter(lines).into_iter().map(entry)))
+    let sorted_lines: BTreeMap<PartitionKey, Offset> = lines.into_iter().collect();
+    let mut entries = Vec::new();
+    for ((topic, partition), offset) in sorted_lines {
+        entries.push(PartitionOffset { topic, partition, offset });
+    }
+    checkpoint::print_offsets(&entries)
 }
 
-fn print(reports: &[PartitionReport], offset: fn(&PartitionReport) -> Option<Offset>) -> String {
-    let entry = |report: &PartitionReport| {
-        let (topic, partition) = report.key.clone();
-        offset(report).map(|offset| PartitionOffset { topic, partition, offset })
-    };
-    checkpoint::print_offsets(&Vec::from_iter(reports.iter().filter_map(entry)))
+/// The text of a checkpoint file with a line for each report in which `offset_of` finds an offset.
+fn print_reports(
+    reports: &[PartitionReport],
+    offset_of: fn(&PartitionReport) -> Option<Offset>,
+) -> String {
+    let mut entries = Vec::new();
+    for report in reports {
+        if let Some(offset) = offset_of(report) {
+            let (topic, partition) = report.key.clone();
+            entries.push(PartitionOffset { topic, partition, offset });
+        }
+    }
+    checkpoint::print_offsets(&entries)
 }
 
-/// Reads `meta.properties`, or makes it in a directory that has none.
-fn identity(
+/// Reads `meta.properties`. A missing file is created, and a missing `directory.id` is added.
+fn read_or_create_identity(
     directory: &Path,
     node: BrokerId,
     cluster_id: Option<&str>,
@@ -512,23 +576,26 @@ fn identity(
 ) -> Result<MetaProperties, DirectoryError> {
     let path = directory.join(properties::FILE_NAME);
     let Some((identity, bytes)) = read_identity(directory)? else {
-        let random = new_identity(node);
-        let cluster_id = cluster_id.map_or(random.cluster_id, str::to_owned);
-        return write_identity(&path, MetaProperties { cluster_id, ..random }, now);
+        let mut identity = random_identity(node);
+        if let Some(cluster_id) = cluster_id {
+            identity.cluster_id = cluster_id.to_owned();
+        }
+        return write_identity(&path, identity, now);
     };
+
     if identity.node_id != node {
         let line = line_of(&bytes, "node.id");
-        let found = identity.node_id;
-        return Err(DirectoryError::Foreign { path, line, found, own: node });
+        return Err(DirectoryError::Foreign { path, line, found: identity.node_id, own: node });
     }
     if identity.directory_id.is_some() {
         return Ok(identity);
     }
-    let directory_id = new_identity(node).directory_id;
+    let directory_id = random_identity(node).directory_id;
     write_identity(&path, MetaProperties { directory_id, ..identity }, now)
 }
 
-/// What `meta.properties` says, and its bytes; `None` if there is no such file.
+/// Reads `meta.properties`, and returns both its content and its bytes. Returns `None` if there is
+/// no such file.
 pub fn read_identity(
     directory: &Path,
 ) -> Result<Option<(MetaProperties, Vec<u8>)>, DirectoryError> {
@@ -542,28 +609,31 @@ pub fn read_identity(
         return Err(DirectoryError::UnfinishedRestore(directory.to_owned()));
     }
     let error = match properties::parse(&bytes) {
-        Ok(it) if it.directory_id.is_none() && has_garbled_directory_id(&bytes) => {
+        Ok(identity) if identity.directory_id.is_none() && has_garbled_directory_id(&bytes) => {
             MetaPropertiesError::Missing("directory.id")
         }
         Ok(identity) => return Ok(Some((identity, bytes))),
         Err(error) => error,
     };
-    Err(DirectoryError::MetaProperties { line: line_of(&bytes, key_of(&error)), path, error })
+    let line = line_of(&bytes, key_of(&error));
+    Err(DirectoryError::MetaProperties { path, line, error })
 }
 
-/// Whether a file that sets no `directory.id` did so before one of its bytes changed. A new id
-/// would take the place of the one that the journals have.
+/// Whether a file without `directory.id` had that key before one of its bytes changed. Such a file
+/// must not get a new id, because the journals carry the old one.
 fn has_garbled_directory_id(bytes: &[u8]) -> bool {
     const KEY: &[u8] = b"directory.id=";
-    let is_commented_out =
-        |line: &[u8]| line.strip_prefix(b"#").is_some_and(|it| it.trim_ascii().starts_with(KEY));
-    let mut lines = bytes.split(|byte| *byte == b'\n');
-    !lines.any(is_commented_out)
-        && bytes.windows(KEY.len()).any(|it| flipped_bit::is_within_a_byte(it, KEY))
+    let is_commented_out = |line: &[u8]| {
+        line.strip_prefix(b"#").is_some_and(|comment| comment.trim_ascii().starts_with(KEY))
+    };
+    if bytes.split(|byte| *byte == b'\n').any(is_commented_out) {
+        return false;
+    }
+    bytes.windows(KEY.len()).any(|window| flipped_bit::is_within_a_byte(window, KEY))
 }
 
-/// Random ids; none of Kafka's reserved ones, which random UUIDs can't be.
-fn new_identity(node_id: BrokerId) -> MetaProperties {
+/// Makes a random cluster id and directory id. A random UUID is never one that Kafka reserves.
+fn random_identity(node_id: BrokerId) -> MetaProperties {
     MetaProperties {
         cluster_id: id::encode(TopicId::random().0),
         node_id,
@@ -580,7 +650,7 @@ pub(super) fn write_identity(
     Ok(identity)
 }
 
-/// The key that an error of `meta.properties` is about; empty when it is about none of the lines.
+/// The key of `meta.properties` that an error is about. It is empty if no single key is at fault.
 fn key_of(error: &MetaPropertiesError) -> &'static str {
     match error {
         MetaPropertiesError::Version(_) => "version",
@@ -592,42 +662,46 @@ fn key_of(error: &MetaPropertiesError) -> &'static str {
     }
 }
 
-/// Number of the last line that sets `key`, which is the one that counts; of the last line when
-/// there is none.
+/// The number, counted from 1, of the last line that sets `key`, which is the line that counts. If
+/// no line sets the key, this is the number of the last line that is not blank.
 fn line_of(bytes: &[u8], key: &str) -> usize {
-    let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').collect();
-    let sets = |line: &[u8]| !key.is_empty() && line.trim_ascii().starts_with(key.as_bytes());
-    let last = lines.iter().rposition(|line| !line.trim_ascii().is_empty()).unwrap_or(0);
-    lines.iter().rposition(|line| sets(line)).unwrap_or(last) + 1
+    let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+    let last_with_key =
+        lines.iter().rposition(|line| !key.is_empty() && line.starts_with(key.as_bytes()));
+    let last_with_text = lines.iter().rposition(|line| !line.is_empty());
+    last_with_key.or(last_with_text).unwrap_or(0) + 1
 }
 
-/// The directory of a partition, by its files; what is wrong with them comes up when it is opened.
+/// Describes a partition's folder by its files. Faults in those files are found only when the
+/// partition is opened.
 ///
 /// # Errors
-/// When it can't be listed, because it isn't there for example.
+/// The folder can't be listed, for example because it doesn't exist.
 pub fn look_into(directory: &Path) -> Result<PartitionFolder, DirectoryError> {
     let failed = |error| DirectoryError::File { path: directory.to_owned(), error };
-    // For the system's own words, which a listing doesn't keep.
+    // This call is made only for the system's error, which `list_directory` does not preserve.
     fs::read_dir(directory).map_err(|error| failed(broken_link(directory).unwrap_or(error)))?;
-    let listed = list_directory(directory).map_err(|error| failed(io::Error::other(error)))?;
-    Ok(PartitionFolder { topic_id: topic_id_in(directory), has_records: has_records(&listed) })
+    let entries = list_directory(directory).map_err(|error| failed(io::Error::other(error)))?;
+    Ok(PartitionFolder { topic_id: topic_id_in(directory), has_records: has_records(&entries) })
 }
 
-/// What its `partition.metadata` says, if that can be read.
+/// The topic id in a folder's `partition.metadata`, if that file can be read.
 pub fn topic_id_in(directory: &Path) -> Option<TopicId> {
-    partition_metadata::parse(&partition_metadata_in(directory)?).ok()
+    let bytes = partition_metadata_in(directory)?;
+    partition_metadata::parse(&bytes).ok()
 }
 
-/// Whether that file names this topic, or would without one wrong byte.
+/// Whether a folder's `partition.metadata` names this topic. One wrong byte is tolerated.
 pub fn is_of_topic(directory: &Path, topic: TopicId) -> bool {
-    partition_metadata_in(directory).is_some_and(|bytes| {
-        partition_metadata::is_nearly(&bytes, topic)
-            || partition_metadata::parse(&bytes) == Ok(topic)
-    })
+    let Some(bytes) = partition_metadata_in(directory) else { return false };
+    partition_metadata::is_nearly(&bytes, topic) || partition_metadata::parse(&bytes) == Ok(topic)
 }
 
 fn partition_metadata_in(directory: &Path) -> Option<Vec<u8>> {
-    let path = Some(directory.join(partition_metadata::FILE_NAME)).filter(|it| fs::is_file(it))?;
+    let path = directory.join(partition_metadata::FILE_NAME);
+    if !fs::is_file(&path) {
+        return None;
+    }
     fs::read(path).ok()
 }
 
@@ -640,40 +714,44 @@ pub fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
     root.join(format!("{topic}-{partition}"))
 }
 
-/// The name that the directory of a deleted partition gets.
+/// The name that the folder of a deleted partition gets.
 pub fn deleted_name(key: &PartitionKey) -> String {
     name_aside(key, DirectoryState::Deleted)
 }
 
-/// A name for a partition's directory that no other has.
+/// A unique name under which a partition's folder is put aside. `state` chooses the name's suffix.
 pub fn name_aside(key: &PartitionKey, state: fn(Unique) -> DirectoryState) -> String {
     let (topic, partition) = key.clone();
-    let state = state(Unique(u128::from_be_bytes(TopicId::random().0)));
-    PartitionDirectory { topic, partition, state }.to_string()
+    let unique = Unique(u128::from_be_bytes(TopicId::random().0));
+    PartitionDirectory { topic, partition, state: state(unique) }.to_string()
 }
 
-/// Names the first of them in the log, and counts the rest.
-pub fn warn_left_alone(strangers: &[String]) {
-    const NAMED_MAX: usize = 20;
-    for stranger in strangers.iter().take(NAMED_MAX) {
-        logger::warn!("{stranger}; it is left alone");
+/// Logs the first few warnings about folders that are left alone, and the number of the others.
+pub fn warn_left_alone(warnings: &[String]) {
+    const LOGGED_MAX: usize = 20;
+    for warning in warnings.iter().take(LOGGED_MAX) {
+        logger::warn!("{warning}; it is left alone");
     }
-    if let more @ 1.. = strangers.len().saturating_sub(NAMED_MAX) {
-        logger::warn!("{more} more like these are left alone");
+    let omitted = warnings.len().saturating_sub(LOGGED_MAX);
+    if 0 < omitted {
+        logger::warn!("{omitted} more like these are left alone");
     }
 }
 
-/// Names of the directories in a directory, and of the links that may lead to one, sorted.
-/// A name that isn't UTF-8 is none of ours.
+/// The sorted names of the folders in a directory, and of the links that may lead to a folder.
+/// Names that aren't UTF-8 are left out, because this server makes none.
 pub fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
     let failed = |error| DirectoryError::File { path: path.to_owned(), error };
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?;
-        let kind = entry.file_type().map_err(failed)?;
-        if (kind.is_dir() || (kind.is_symlink() && !fs::is_file(path.join(entry.file_name()))))
-            && let Ok(name) = entry.file_name().into_string()
-        {
+        let file_type = entry.file_type().map_err(failed)?;
+        let may_be_folder = if file_type.is_symlink() {
+            !fs::is_file(path.join(entry.file_name()))
+        } else {
+            file_type.is_dir()
+        };
+        if may_be_folder && let Ok(name) = entry.file_name().into_string() {
             names.push(name);
         }
     }
@@ -681,12 +759,13 @@ pub fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
     Ok(names)
 }
 
-/// Replaces a file as a whole: after a crash there is the old one or the new one.
+/// Replaces a file as a whole, so that a crash leaves either the old or the new one.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
-    // The usual name is the marker that tells whether somebody else has written the log starts.
+    // The `.tmp` name of the log starts is taken. It is the marker that tells whether another
+    // program has written them; see the module `checksums`.
     let suffix = if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" };
-    let replaced = fs::replace(path, suffix, bytes);
-    replaced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
+    fs::replace(path, suffix, bytes)
+        .map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }
 
 /// Makes the names in a directory durable.
@@ -730,7 +809,7 @@ mod tests {
         };
         let first = [report(Offset(5))];
         let second = [report(Offset(6))];
-        let current = || [&first, &second].map(|it| directory.has_checkpoints_of(it));
+        let current = || [&first, &second].map(|reports| directory.has_checkpoints_of(reports));
         assert_eq!(current(), [false, false]);
         directory.write_checkpoints(&first).expect("written");
         assert_eq!(current(), [true, false]);

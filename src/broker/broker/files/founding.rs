@@ -1,27 +1,29 @@
 //! `cluster-founding.checkpoint`: the metadata of a standalone server, on its way to the
 //! controllers of a new cluster.
 //!
-//! It is a KRaft snapshot. One config of the founding broker names the cluster, and is not passed
-//! on. The file stays in the data directory until the node has registered: controllers that were
-//! started without it would have every partition put aside as a stray.
+//! The file is a KRaft snapshot. Its last record is a config of the founding broker that holds the
+//! cluster id, and is not passed on. The file stays in the data directory until the node has
+//! registered, because controllers that were started without it would have every partition put
+//! aside as a stray.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::Image;
-use crate::format::kraft::{ConfigResource, MetadataRecord};
-use crate::format::kraft_snapshot::Snapshot;
+use crate::format::kraft::{ConfigResource, KraftError, MetadataRecord};
+use crate::format::kraft_snapshot::{Snapshot, SnapshotError};
 use crate::format::root_files;
 use crate::internals::fs;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
 
-/// Its name in the data directory.
+/// The file's name in the data directory.
 pub const FILE_NAME: &str = root_files::CLUSTER_FOUNDING;
 
+/// The name of the config that holds the cluster id.
 const CLUSTER_ID: &str = "uringlog.cluster.id";
 
-/// What the file says.
+/// The file's content.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Founding {
     /// The new cluster's id.
@@ -32,30 +34,56 @@ pub struct Founding {
     pub records: Vec<MetadataRecord>,
 }
 
+/// Why a file is not one that `uringlog cluster found` has written.
+#[derive(Debug, thiserror::Error)]
+enum InvalidFile {
+    #[error("it is no regular file")]
+    NotRegular,
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Record(#[from] KraftError),
+    #[error("it names no broker")]
+    NoBroker,
+    #[error("it is another snapshot")]
+    OtherSnapshot,
+}
+
+impl From<InvalidFile> for io::Error {
+    fn from(cause: InvalidFile) -> io::Error {
+        let text = format!("it is not what `uringlog cluster found` has written ({cause})");
+        io::Error::new(ErrorKind::InvalidData, text)
+    }
+}
+
 impl Founding {
-    /// The file in a data directory, if it has one.
+    /// Reads the file in a data directory, if the directory has one.
     ///
     /// # Errors
-    /// As [`Founding::read`].
+    /// As for [`Founding::read`].
     pub fn of_directory(root: &Path) -> Result<Option<Founding>, DirectoryError> {
         let path = root.join(FILE_NAME);
-        fs::exists(&path).then(|| Founding::read(&path)).transpose()
+        if !fs::exists(&path) {
+            return Ok(None);
+        }
+        Founding::read(&path).map(Some)
     }
 
     /// Reads the file, wherever it was copied to.
     ///
     /// # Errors
-    /// It can't be read, is damaged, or is another file.
+    /// The file can't be read, is damaged, or is another kind of file.
     pub fn read(path: &Path) -> Result<Founding, DirectoryError> {
-        let invalid = |why| {
-            let text = format!("it is not what `uringlog cluster found` has written ({why})");
-            io::Error::new(ErrorKind::InvalidData, text)
-        };
-        let read = fs::metadata(path).and_then(|it| match it.is_file() {
-            true => Founding::decode(&fs::read(path)?).map_err(invalid),
-            false => Err(invalid("it is no regular file".to_owned())),
-        });
-        read.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
+        Founding::read_file(path)
+            .map_err(|error| DirectoryError::File { path: path.to_owned(), error })
+    }
+
+    fn read_file(path: &Path) -> io::Result<Founding> {
+        if !fs::metadata(path)?.is_file() {
+            return Err(InvalidFile::NotRegular.into());
+        }
+        let bytes = fs::read(path)?;
+        Ok(Founding::decode(&bytes)?)
     }
 
     /// The file's bytes.
@@ -70,7 +98,8 @@ impl Founding {
     }
 
     /// Names the first thing that a cluster lacks if it did not begin with these records. Every
-    /// founding reserves more producer ids, which shows controllers that have an earlier one.
+    /// founding reserves more producer ids, so the ids reveal controllers that began with the file
+    /// of an earlier founding.
     pub fn lacking_in(&self, image: &Image) -> Option<String> {
         self.records.iter().find_map(|record| match record {
             MetadataRecord::Topic { name, topic_id } if image.topic_by_id(*topic_id).is_none() => {
@@ -83,21 +112,29 @@ impl Founding {
         })
     }
 
-    fn decode(bytes: &[u8]) -> Result<Founding, String> {
-        let snapshot = Snapshot::decode(bytes).map_err(|error| error.to_string())?;
-        let records = snapshot.values.iter().map(|value| MetadataRecord::decode(value));
-        let mut records = records.collect::<Result<Vec<_>, _>>().map_err(|it| it.to_string())?;
-        let is_written = |it: &MetadataRecord| !matches!(it, MetadataRecord::Cluster(_));
-        match records.pop() {
-            Some(MetadataRecord::Config {
-                resource: ConfigResource::Broker(node),
-                name,
-                value: Some(cluster_id),
-            }) if name == CLUSTER_ID && records.iter().all(is_written) => {
-                let node = BrokerId(node.parse().map_err(|_| "it names no broker")?);
-                Ok(Founding { cluster_id, node, records })
-            }
-            _ => Err("it is another snapshot".to_owned()),
+    fn decode(bytes: &[u8]) -> Result<Founding, InvalidFile> {
+        let snapshot = Snapshot::decode(bytes)?;
+        let mut records = Vec::new();
+        for value in &snapshot.values {
+            records.push(MetadataRecord::decode(value)?);
         }
+
+        let last_record = records.pop();
+        let Some(MetadataRecord::Config {
+            resource: ConfigResource::Broker(node),
+            name,
+            value: Some(cluster_id),
+        }) = last_record
+        else {
+            return Err(InvalidFile::OtherSnapshot);
+        };
+        let has_cluster_records =
+            records.iter().any(|record| matches!(record, MetadataRecord::Cluster(_)));
+        if name != CLUSTER_ID || has_cluster_records {
+            return Err(InvalidFile::OtherSnapshot);
+        }
+
+        let node = BrokerId(node.parse().map_err(|_| InvalidFile::NoBroker)?);
+        Ok(Founding { cluster_id, node, records })
     }
 }

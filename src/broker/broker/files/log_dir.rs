@@ -1,4 +1,4 @@
-//! All that the broker holds of one data directory.
+//! The broker's state for one data directory.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -13,7 +13,7 @@ use crate::units::ByteCount;
 
 /// A data directory in use.
 pub struct LogDir {
-    /// The files at its root.
+    /// The files at the directory's root.
     pub root: DataDirectory,
     /// The space that is held for a full disk.
     pub reserve: Arc<Reserve>,
@@ -24,42 +24,42 @@ pub struct LogDir {
 }
 
 impl LogDir {
-    /// The directory before its journals are replayed.
+    /// Takes a directory whose journals have yet to be replayed.
     pub fn new(root: DataDirectory, reserve_bytes: ByteCount) -> LogDir {
         let reserve = Reserve::new(root.path(), reserve_bytes);
         LogDir {
             root,
             reserve,
-            has_remote_guard: false.into(),
+            has_remote_guard: AtomicBool::new(false),
             remote: RemoteFiles::default(),
             startup_state: OnceLock::new(),
         }
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         self.root.path()
     }
 
-    /// The id that registrations and partition records know it by.
+    /// The directory's id, which broker registrations and partition records carry.
     pub fn id(&self) -> DirectoryId {
         self.root.id()
     }
 
-    /// The place of the [`RemoteFiles`].
+    /// The handle through which the [`RemoteFiles`] are read and written.
     pub(crate) fn remote_root(&self) -> Root<'_> {
         Root { path: self.path(), reserve: Some(&self.reserve) }
     }
 
-    /// Keeps what the start has found, once the journals are replayed.
+    /// Stores the state that the start has found after replaying the journals.
     pub(crate) fn note_startup_state(&self, state: StartupState) {
         self.startup_state.get_or_init(|| state);
     }
 
-    /// What the last run has left.
+    /// The state in which the last run has left the directory.
     ///
     /// # Panics
-    /// While the journals are being replayed: there is no image yet, and no partition.
+    /// If the journals are still being replayed. No image and no partition exists at that time.
     pub fn startup_state(&self) -> &StartupState {
         self.startup_state.get().expect("the first image comes when it is known")
     }

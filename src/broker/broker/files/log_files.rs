@@ -37,17 +37,23 @@ impl LogFiles {
         let mut files = LogFiles::default();
         for entry in fs::read_dir(folder)? {
             let Ok(name) = entry?.file_name().into_string() else { continue };
-            files.snapshots.extend(SnapshotId::parse(&name).map(|id| (id, folder.join(&name))));
-            files.segments.extend(base_of(&name).map(|base| (base, folder.join(&name))));
+            if let Some(id) = SnapshotId::parse(&name) {
+                files.snapshots.push((id, folder.join(&name)));
+            }
+            if let Some(base) = base_of(&name) {
+                files.segments.push((base, folder.join(&name)));
+            }
         }
         files.snapshots.dyn_sort();
         files.segments.dyn_sort();
         Ok(files)
     }
 
-    /// The segment that has `offset`, and the later ones; `None` if none begins that early.
+    /// The segment that has `offset`, and all later ones. Returns `None` if no segment begins at or
+    /// before `offset`.
     pub fn segments_from(&self, offset: Offset) -> Option<&[(Offset, PathBuf)]> {
-        Some(&self.segments[self.segments.iter().rposition(|(base, _)| *base <= offset)?..])
+        let first = self.segments.iter().rposition(|(base, _)| *base <= offset)?;
+        Some(&self.segments[first..])
     }
 }
 
@@ -57,29 +63,33 @@ impl SegmentReader {
         SegmentReader { log, at: 0, batch_bytes_max, is_torn: false }
     }
 
-    /// The next batch; `None` at the end of the written bytes, and at a torn batch.
+    /// Reads the next batch. Returns `None` at the end of the written bytes, and at a torn batch.
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, LogFileError> {
         let log = &mut self.log;
         let at = self.at;
         if is_unwritten(log, at)? {
             return Ok(None);
         }
-        let found = log.batch(at, log.length())?.filter(|it| it.size <= self.batch_bytes_max.0);
-        self.is_torn = found.is_none();
-        let Some(found) = found else { return Ok(None) };
-        let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?))
-            .map_err(|why| LogFileError::corrupt(log.path(), format!("position {at}: {why}")))?;
-        self.at = found.end();
+        let extent = log.batch(at, log.length())?;
+        let extent = extent.filter(|extent| extent.size <= self.batch_bytes_max.0);
+        self.is_torn = extent.is_none();
+        let Some(extent) = extent else { return Ok(None) };
+
+        let bytes = BytesMut::from(log.bytes(at, extent.size)?);
+        let batch = RecordBatch::decode(bytes).map_err(|error| {
+            LogFileError::corrupt(log.path(), format!("position {at}: {error}"))
+        })?;
+        self.at = extent.end();
         Ok(Some(batch))
     }
 
-    /// The position of the torn batch at which reading has ended, if it has.
+    /// The position of the torn batch, if reading has ended at one.
     pub fn torn_at(&self) -> Option<u64> {
         self.is_torn.then_some(self.at)
     }
 }
 
-/// Whether the file ends here, or goes on with the zeros of a preallocation.
+/// Whether the file ends at position `at`, or continues there with the zeros of a preallocation.
 pub fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
     const SAMPLE_BYTES: u64 = 64;
     let count = SAMPLE_BYTES.min(log.length() - at);

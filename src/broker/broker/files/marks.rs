@@ -1,5 +1,8 @@
-//! `cluster-marks.json`: the findings of a cluster's member that must outlast its run, because a
-//! supervisor starts it again within seconds. Kafka and earlier releases ignore the file.
+//! `cluster-marks.json`: the *marks* of a cluster's member. These are findings that must outlast
+//! the member's run, because a supervisor starts it again within seconds. Kafka and earlier
+//! releases ignore the file.
+//!
+//! An *old copy* is a data directory that was restored to a state before the node's last run.
 //!
 //! ```text
 //! {"version":1,"crc":...,"marks":{"controller_log":"same","old_copy":["orders-0"],"runs":[...]}}
@@ -22,10 +25,10 @@ use crate::format::root_files;
 use crate::internals::fs;
 use crate::internals::text;
 
-/// Name of the file.
+/// The file's name in the data directory.
 pub const FILE_NAME: &str = root_files::CLUSTER_MARKS;
 
-/// All incarnation ids of one run begin with so many equal bytes, which are the run's id.
+/// The length of a run's id. All incarnation ids of one run begin with that id.
 pub const RUN_ID_BYTES: usize = 8;
 
 const VERSION: u64 = 1;
@@ -42,20 +45,20 @@ pub struct Marks {
     pub runs: Vec<String>,
 }
 
-/// How the controllers' metadata log relates to the one that the directory has followed.
+/// The relation between the controllers' metadata log and the log that the directory has followed.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[serde(rename_all = "snake_case")]
 pub enum ControllerLog {
-    /// Nothing speaks against it.
+    /// Nothing shows that the logs differ.
     #[default]
     Same,
-    /// It is a new log, or has lost committed records.
+    /// The controllers' log is a new one, or has lost committed records.
     Other,
     /// The operator has accepted another log, and the node has not joined it yet.
     Accepted,
 }
 
-/// Why the file says nothing although it exists.
+/// Why the file can't be used although it exists.
 #[derive(Debug, thiserror::Error)]
 #[error("{FILE_NAME} cannot be read: {0}")]
 pub struct Unreadable(String);
@@ -66,13 +69,14 @@ pub struct MarkFile {
     root: PathBuf,
     marks: Mutex<Marks>,
     is_changed: AtomicBool,
-    /// Held during a write, so that the shards never wait for the disk to read `marks`.
+    /// A writer holds this lock instead of `marks`, so that readers never wait for the disk.
     writing: Mutex<()>,
 }
 
-/// The id of the run that has an incarnation id.
+/// The id of the run that an incarnation id belongs to, in hexadecimal.
 pub fn run_id(incarnation: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(incarnation))[..2 * RUN_ID_BYTES].to_owned()
+    let digits = format!("{:032x}", u128::from_be_bytes(incarnation));
+    digits[..2 * RUN_ID_BYTES].to_owned()
 }
 
 /// The name by which [`Marks::old_copy`] lists a partition.
@@ -97,13 +101,16 @@ impl Marks {
     /// The file's text.
     pub fn encode(&self) -> String {
         let marks = json!(self);
-        format!("{:#}\n", json!({"version": VERSION, "crc": checksum(&marks), "marks": marks}))
+        let file = json!({"version": VERSION, "crc": checksum(&marks), "marks": marks});
+        format!("{file:#}\n")
     }
 
     fn decode(bytes: &[u8]) -> Option<Marks> {
         let file: Value = serde_json::from_str(text::of(bytes)?).ok()?;
-        let is_sound = file["version"] == VERSION && file["crc"] == checksum(&file["marks"]);
-        Marks::deserialize(&file["marks"]).ok().filter(|_| is_sound)
+        if file["version"] != VERSION || file["crc"] != checksum(&file["marks"]) {
+            return None;
+        }
+        Marks::deserialize(&file["marks"]).ok()
     }
 }
 
@@ -122,50 +129,57 @@ impl MarkFile {
 
     /// Clears a partition's mark in memory.
     pub fn clear(&self, key: &PartitionKey) {
-        if self.marks().old_copy.remove(&name_of(key)) {
+        let was_marked = self.marks().old_copy.remove(&name_of(key));
+        if was_marked {
             self.is_changed.store(true, Ordering::Release);
         }
     }
 
     /// Changes the finding about the controllers' log in memory.
-    pub fn note_controller_log(&self, found: ControllerLog) {
-        if std::mem::replace(&mut self.marks().controller_log, found) != found {
+    pub fn note_controller_log(&self, finding: ControllerLog) {
+        let previous = std::mem::replace(&mut self.marks().controller_log, finding);
+        if previous != finding {
             self.is_changed.store(true, Ordering::Release);
         }
     }
 
-    /// Whether the file lacks a change.
+    /// Whether the marks have changed since the file was last written.
     pub fn is_changed(&self) -> bool {
         self.is_changed.load(Ordering::Acquire)
     }
 
-    /// Replaces the file durably if it lacks a change. Blocks.
+    /// Replaces the file durably if the marks have changed. Blocks.
     ///
     /// # Errors
-    /// The file can't be written, and still lacks the change.
+    /// The file can't be written. The marks still count as changed then.
     pub fn save(&self) -> Result<(), DirectoryError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.is_changed.swap(false, Ordering::AcqRel) {
+        let was_changed = self.is_changed.swap(false, Ordering::AcqRel);
+        if !was_changed {
             return Ok(());
         }
         let marks = self.marks().clone();
-        let written = replace(&self.root.join(FILE_NAME), marks.encode().as_bytes());
-        written.inspect_err(|_| self.is_changed.store(true, Ordering::Release))
+        let result = replace(&self.root.join(FILE_NAME), marks.encode().as_bytes());
+        if result.is_err() {
+            self.is_changed.store(true, Ordering::Release);
+        }
+        result
     }
 
     /// Saves the run's id before the node registers with it. A node has to start on a full disk
-    /// too, so a file without findings is removed if it can't be replaced.
+    /// too, so the file is removed if it can't be replaced and no partition is marked.
     ///
     /// # Errors
-    /// The file can't be written, and lacks a finding or can't be removed.
+    /// The file can't be written, and either lacks a partition's mark or can't be removed.
     pub fn save_run(&self) -> Result<(), DirectoryError> {
         let Err(error) = self.save() else { return Ok(()) };
-        let path = self.root.join(FILE_NAME);
-        let is_gone = || fs::remove_file(&path).is_ok() || !fs::exists(&path);
         let old_copy = self.marks().old_copy.clone();
-        let is_safe = match old_copy.is_empty() {
-            true => is_gone(),
-            false => Marks::read(&self.root).is_ok_and(|it| old_copy.is_subset(&it.old_copy)),
+        let is_safe = if old_copy.is_empty() {
+            let path = self.root.join(FILE_NAME);
+            let is_removed = fs::remove_file(&path).is_ok();
+            is_removed || !fs::exists(&path)
+        } else {
+            Marks::read(&self.root).is_ok_and(|stored| old_copy.is_subset(&stored.old_copy))
         };
         if is_safe { Ok(()) } else { Err(error) }
     }
@@ -199,7 +213,7 @@ mod tests {
         for bit in 0..8 * SAMPLE.len() {
             let mut bytes = SAMPLE.as_bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(Marks::decode(&bytes).is_none_or(|it| it == sample()), "bit {bit}");
+            assert!(Marks::decode(&bytes).is_none_or(|marks| marks == sample()), "bit {bit}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The files at the root of the data directory, how many may be open, and how much be cached.
+//! The files at the root of the data directory, and the limits on open files and on the page cache.
 
 pub(crate) mod cache;
 

@@ -1,10 +1,12 @@
 //! `uringlog-offsets`: each partition's own copy of its log start and its first dirty offset.
 //!
-//! Both offsets remove records, and the checkpoint files have them by name only. The copy has a
-//! checksum and the topic id, and travels with the folder into a backup and back. It is durable
-//! before the checkpoints are written. So where we wrote those last, a line that the folder doesn't
-//! confirm is about other files. Where Kafka or an earlier release wrote them, the lines count
-//! unless the folder speaks against them, and are copied into the folders.
+//! A wrong value of either offset removes records, and the *lines* of the checkpoint files identify
+//! a partition only by name. The *copy* has a checksum and the topic id, and travels with the
+//! folder into a backup and back. It is durable before the checkpoint files are written.
+//!
+//! So if this server wrote the checkpoint files last, a line that the folder doesn't confirm
+//! describes other segments than the folder has. If Kafka or an earlier release wrote them, a line
+//! counts unless the folder contradicts it, and is then copied into the folder.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ffi::OsString;
@@ -26,54 +28,75 @@ use crate::log::Mismatch;
 use crate::logger;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
-/// Copies that are written at a time. Each takes two syncs, and one request may move many starts.
+/// The most copies that are written at a time. Each takes two syncs, and one request may move many
+/// log starts.
 const WRITERS_MAX: usize = 8;
 
-/// Folders share so many locks. An opening waits for the write of a copy with the same lock.
+/// The number of locks that all folders share. The opening of a partition waits while a copy with
+/// the same lock is being written.
 const FOLDER_LOCKS: usize = 64;
 
-type Written = HashMap<PartitionKey, Option<OffsetCopy>>;
+/// The state of a folder's copy, as far as this run knows it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum CopyState {
+    Durable(OffsetCopy),
+    WriteFailed,
+}
 
-/// The copies of a data directory. Everything here blocks.
+type CopyStates = HashMap<PartitionKey, CopyState>;
+
+/// The copies of a data directory. All methods block.
 #[derive(Debug)]
 pub struct OffsetCopies {
     root: PathBuf,
-    /// Whether the last run ended in order.
+    /// Whether the last run ended with a clean shutdown.
     was_clean: bool,
-    /// What folders are known to have; `None` after a failed write. An open partition that is not
-    /// in here has no copy. Never held across a sync.
-    written: Mutex<Written>,
-    /// One is held while a folder's copy is compared and written. It is taken before `written`.
+    /// An open partition without an entry has no copy. This lock is never held across a sync.
+    states: Mutex<CopyStates>,
+    /// A folder's lock is held while its copy is compared and written. It is taken before `states`.
     folder_locks: [Mutex<()>; FOLDER_LOCKS],
 }
 
 /// The offsets that a partition is opened with.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Confirmed {
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start: Option<Offset>,
-    /// First offset that the cleaner has not gone over.
+    /// The first offset that the cleaner has not processed.
     pub first_dirty: Option<Offset>,
-    /// What disagreed.
+    /// The files that were damaged or disagreed with the folder.
     pub mismatches: Vec<Mismatch>,
+}
+
+/// The result of comparing a partition's lines with its folder.
+struct Comparison {
+    confirmed: Confirmed,
+    /// The copy that the folder should have.
+    copy: OffsetCopy,
+    /// Whether the folder has a different copy now.
+    needs_write: bool,
 }
 
 /// The segments in a folder.
 struct Segments {
-    /// Also of those that a compaction is about to put in place.
+    /// The base offsets, including those of `.swap` files that a compaction is about to rename.
     bases: BTreeSet<Offset>,
+    /// The lengths of the `.log` files, by base offset.
     lengths: BTreeMap<Offset, ByteCount>,
 }
 
 impl OffsetCopies {
     pub(super) fn new(root: &Path, was_clean: bool) -> OffsetCopies {
         let folder_locks = std::array::from_fn(|_| Mutex::default());
-        OffsetCopies { root: root.to_owned(), was_clean, written: Mutex::default(), folder_locks }
+        OffsetCopies { root: root.to_owned(), was_clean, states: Mutex::default(), folder_locks }
     }
 
-    /// Compares the lines of a partition that is about to be opened with its folder, and brings the
-    /// copy up to date if there is one. A first copy comes with the next checkpoints, many at a
-    /// time: after Kafka or an upgrade each partition would wait here for the syncs of all others.
+    /// Compares the lines of a partition that is about to be opened with its folder, and updates
+    /// the copy if the folder has one.
+    ///
+    /// A folder gets its first copy later, with the next checkpoint files and in parallel with
+    /// other folders. Otherwise, after Kafka or an upgrade, each partition would wait here for the
+    /// syncs of all others.
     ///
     /// # Errors
     /// The folder or the copy can't be read.
@@ -84,83 +107,110 @@ impl OffsetCopies {
         lines: Lines,
     ) -> Result<Confirmed, DirectoryError> {
         let folder = self.folder(key);
-        let has_copy = read(&folder)?.is_some();
-        if lines.is_empty() && !has_copy {
-            return Ok(Confirmed::default());
+        let has_copy = read_copy(&folder)?.is_some();
+        if !has_copy {
+            if lines.is_empty() {
+                return Ok(Confirmed::default());
+            }
+            // No lock is needed. If the writer of the checkpoint files comes in between, it derives
+            // the same offsets from the same lines.
+            return confirmed(&folder, topic, lines, self.was_clean);
         }
-        // The checkpoints' writer, if it comes in between, makes the same copy of the same lines.
-        let _alone = has_copy.then(|| self.lock_folder(key));
-        let (confirmed, copy, has_changed) = compare(&folder, topic, lines, self.was_clean)?;
-        if has_copy && has_changed {
-            self.store(key, copy);
-        } else if has_copy {
-            self.written().insert(key.clone(), Some(copy));
+
+        let _folder_lock = self.lock_folder(key);
+        let comparison = compare(&folder, topic, lines, self.was_clean)?;
+        if comparison.needs_write {
+            self.store(key, comparison.copy);
+        } else {
+            self.states().insert(key.clone(), CopyState::Durable(comparison.copy));
         }
-        Ok(confirmed)
+        Ok(comparison.confirmed)
     }
 
-    /// A folder begins anew, or is taken over: no earlier offset is about its records.
+    /// Removes the copy of a folder that begins anew or is taken over, because no earlier offset
+    /// applies to its records.
     pub fn forget(&self, key: &PartitionKey, topic: TopicId) {
-        let _alone = self.lock_folder(key);
+        let _folder_lock = self.lock_folder(key);
         self.store(key, OffsetCopy::none(topic));
     }
 
-    /// Makes the copies durable that have changed. Returns the partitions that lack theirs.
+    /// Makes the changed copies durable. Returns the partitions that lack their copies afterwards.
     pub(super) fn write_all(&self, reports: &[PartitionReport]) -> Vec<PartitionKey> {
-        let mut written = self.written();
-        let keys: HashSet<&PartitionKey> = reports.iter().map(|it| &it.key).collect();
-        // A partition that is being opened may be in no report yet.
-        written.retain(|key, _| keys.contains(key) || fs::exists(self.folder(key).join(COPY_NAME)));
-        let due = Vec::from_iter(reports.iter().filter(|it| is_due(&written, it)));
-        drop(written);
+        let mut states = self.states();
+        let reported: HashSet<&PartitionKey> = reports.iter().map(|report| &report.key).collect();
+        // A partition that is being opened may be in no report yet, so its file counts too.
+        let has_copy = |key: &PartitionKey| fs::exists(self.folder(key).join(COPY_NAME));
+        states.retain(|key, _| reported.contains(key) || has_copy(key));
+        let due: Vec<_> = reports.iter().filter(|report| is_due(&states, report)).collect();
+        drop(states);
+
         let lacking = parallel::map(due.into_iter(), WRITERS_MAX, |report| {
-            (!self.update(report)).then(|| report.key.clone())
+            let is_up_to_date = self.update(report);
+            if is_up_to_date { None } else { Some(report.key.clone()) }
         });
         lacking.into_iter().flatten().collect()
     }
 
     /// Whether the last write of some copy has failed.
     pub fn has_failed_write(&self) -> bool {
-        self.written().values().any(Option::is_none)
+        self.states().values().any(|state| *state == CopyState::WriteFailed)
     }
 
-    /// Whether the folder has its copy afterwards.
+    /// Writes the copy that a report calls for. Returns whether the folder has it afterwards.
     fn update(&self, report: &PartitionReport) -> bool {
         let key = &report.key;
-        let _alone = self.lock_folder(key);
+        let _folder_lock = self.lock_folder(key);
         // The partition may have been opened meanwhile.
-        if !is_due(&self.written(), report) {
+        if !is_due(&self.states(), report) {
             return true;
         }
         let copy = match report.folder {
             Folder::Open(copy) => Some(copy),
-            Folder::Unopened(topic, lines) => self.copy_of(key, topic, lines),
+            Folder::Unopened(topic, lines) => self.copy_of_unopened(key, topic, lines),
             Folder::Tiered(_) => None,
         };
-        copy.is_some_and(|it| self.store(key, it))
+        let Some(copy) = copy else { return false };
+        self.store(key, copy)
     }
 
-    /// What the folder of a partition that is not open should have, if it can be told.
-    fn copy_of(&self, key: &PartitionKey, topic: TopicId, lines: Lines) -> Option<OffsetCopy> {
-        let folder = Some(self.folder(key)).filter(|it| is_of_topic(it, topic))?;
-        compare(&folder, topic, lines, self.was_clean).ok().map(|(_, copy, _)| copy)
-    }
-
-    /// Writes a copy, keeps the result, and logs the first of a row of failures. The caller has
-    /// locked the folder.
-    fn store(&self, key: &PartitionKey, copy: OffsetCopy) -> bool {
-        let result = write(&self.folder(key), copy);
-        let before = self.written().insert(key.clone(), result.is_ok().then_some(copy));
-        if let Err(error) = &result
-            && before != Some(None)
-        {
-            logger::warn!("{error}; until it can be written the checkpoints count without it");
+    /// The copy that an unopened partition should have. Returns `None` if its folder is unreadable
+    /// or does not belong to the topic.
+    fn copy_of_unopened(
+        &self,
+        key: &PartitionKey,
+        topic: TopicId,
+        lines: Lines,
+    ) -> Option<OffsetCopy> {
+        let folder = self.folder(key);
+        if !is_of_topic(&folder, topic) {
+            return None;
         }
-        result.is_ok()
+        let comparison = compare(&folder, topic, lines, self.was_clean).ok()?;
+        Some(comparison.copy)
+    }
+
+    /// Writes a copy, and returns whether that has succeeded. Only the first of consecutive
+    /// failures is logged. The caller has locked the folder.
+    fn store(&self, key: &PartitionKey, copy: OffsetCopy) -> bool {
+        match write_copy(&self.folder(key), copy) {
+            Ok(()) => {
+                self.states().insert(key.clone(), CopyState::Durable(copy));
+                true
+            }
+            Err(error) => {
+                let previous = self.states().insert(key.clone(), CopyState::WriteFailed);
+                if previous != Some(CopyState::WriteFailed) {
+                    logger::warn!(
+                        "{error}; until it can be written the checkpoints count without it"
+                    );
+                }
+                false
+            }
+        }
     }
 
     fn lock_folder(&self, key: &PartitionKey) -> MutexGuard<'_, ()> {
-        let hash = self.written().hasher().hash_one(key);
+        let hash = self.states().hasher().hash_one(key);
         let lock = &self.folder_locks[usize_of(hash % u64_of(FOLDER_LOCKS))];
         lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -169,40 +219,39 @@ impl OffsetCopies {
         self.root.join(format!("{topic}-{partition}"))
     }
 
-    fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn states(&self) -> MutexGuard<'_, CopyStates> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The lines of a checkpoint file, by the copies in all folders.
-pub(super) fn lines(root: &Path, offset: fn(&OffsetCopy) -> Offset) -> Vec<PartitionOffset> {
-    let line = |name: OsString| {
-        let named = PartitionDirectory::parse(name.to_str()?).ok()?;
-        let copy = OffsetCopy::parse(&read(&root.join(name)).ok()??)?;
-        let PartitionDirectory { topic, partition, state } = named;
-        let offset = Some(offset(&copy)).filter(|it| Offset(0) < *it)?;
-        (state == DirectoryState::Live).then_some(PartitionOffset { topic, partition, offset })
+/// Rebuilds the lines of a checkpoint file from the copies in all folders. `offset_of` picks the
+/// offset that the file holds.
+pub(super) fn lines(root: &Path, offset_of: fn(&OffsetCopy) -> Offset) -> Vec<PartitionOffset> {
+    let line_of = |name: OsString| {
+        let directory = PartitionDirectory::parse(name.to_str()?).ok()?;
+        let Ok(Some(bytes)) = read_copy(&root.join(name)) else { return None };
+        let offset = offset_of(&OffsetCopy::parse(&bytes)?);
+        if offset == Offset(0) || directory.state != DirectoryState::Live {
+            return None;
+        }
+        Some(PartitionOffset { topic: directory.topic, partition: directory.partition, offset })
     };
-    fs::read_dir(root)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|it| line(it.file_name()))
-        .collect()
+    let Ok(entries) = fs::read_dir(root) else { return Vec::new() };
+    entries.flatten().filter_map(|entry| line_of(entry.file_name())).collect()
 }
 
-/// The offsets that a start would open a folder with. Changes nothing.
+/// The offsets that a starting server would open a folder with. Changes nothing.
 pub fn confirmed(
     folder: &Path,
     topic: TopicId,
     lines: Lines,
     was_clean: bool,
 ) -> Result<Confirmed, DirectoryError> {
-    Ok(compare(folder, topic, lines, was_clean)?.0)
+    Ok(compare(folder, topic, lines, was_clean)?.confirmed)
 }
 
-/// The copy for a folder that no checkpoint names yet. With `is_cleaned`, the cleaner counts as
-/// having gone over all sealed segments.
+/// The copy for a folder that no checkpoint file names yet. With `is_cleaned`, all sealed segments
+/// count as processed by the cleaner.
 pub fn first_copy(
     folder: &Path,
     topic: TopicId,
@@ -210,150 +259,207 @@ pub fn first_copy(
     is_cleaned: bool,
 ) -> Result<OffsetCopy, DirectoryError> {
     let segments = Segments::list(folder)?;
-    let log_start = Some(log_start).filter(|start| segments.first() < *start);
-    let first_dirty = segments.bases.last().copied().filter(|_| is_cleaned);
-    Ok(OffsetCopy::new(topic, log_start, first_dirty, segments.first(), segments.lengths()))
+    let first_base = segments.first_base();
+    let log_start = (first_base < log_start).then_some(log_start);
+    let first_dirty = if is_cleaned { segments.last_base() } else { None };
+    Ok(OffsetCopy::new(topic, log_start, first_dirty, first_base, segments.lengths()))
 }
 
-/// The base offset of the folder's first segment; 0 if it has none.
+/// The base offset of the folder's first segment, or 0 if it has none.
 pub(super) fn first_segment(folder: &Path) -> Result<Offset, DirectoryError> {
-    Ok(Segments::list(folder)?.first())
+    Ok(Segments::list(folder)?.first_base())
 }
 
 /// Whether the folder may have another copy than the report calls for.
-fn is_due(written: &Written, report: &PartitionReport) -> bool {
-    match (report.folder, written.get(&report.key)) {
+fn is_due(states: &CopyStates, report: &PartitionReport) -> bool {
+    match (report.folder, states.get(&report.key)) {
         (Folder::Open(copy), None) => !copy.is_none(),
-        (Folder::Open(copy), Some(known)) => Some(copy) != *known,
-        (Folder::Unopened(..), Some(Some(_))) => false,
+        (Folder::Open(copy), Some(state)) => *state != CopyState::Durable(copy),
+        (Folder::Unopened(..), Some(CopyState::Durable(_))) => false,
         (Folder::Unopened(_, lines) | Folder::Tiered(lines), _) => lines.has_unconfirmed(),
     }
 }
 
-/// The offsets that hold, their copy, and whether that has to be written.
+/// Compares a partition's lines with the copy and the segments in its folder. Changes nothing.
 fn compare(
     folder: &Path,
     topic: TopicId,
     lines: Lines,
     was_clean: bool,
-) -> Result<(Confirmed, OffsetCopy, bool), DirectoryError> {
+) -> Result<Comparison, DirectoryError> {
     let segments = Segments::list(folder)?;
-    let none = OffsetCopy::none(topic);
-    let found = read(folder)?.map_or(Some(none), |bytes| OffsetCopy::parse(&bytes));
-    let own = found.map(|it| if it.topic == topic { it } else { none });
-    let copied = own.filter(|it| segments.fit(it)).map(|it| it.log_start);
-    let unconfirmed = lines.log_start.filter(|it| !lines.is_start_confirmed && copied < Some(*it));
-    let refuted = unconfirmed.and_then(|start| {
-        let claim = Claim { start, recovery_point: lines.recovery_point, was_clean };
-        foreign_start::refute(folder, &segments.bases, claim)
-    });
-    let confirmed = decide(lines, refuted, own, &segments);
-    let Confirmed { log_start, first_dirty, .. } = confirmed;
-    let copy = OffsetCopy::new(topic, log_start, first_dirty, segments.first(), segments.lengths());
-    let says_the_same = |it: &OffsetCopy| {
-        (it.topic, it.log_start, it.first_dirty) == (topic, copy.log_start, copy.first_dirty)
-            && !segments.are_restored(it)
+
+    // Both of these copies are `None` if the file is damaged. A missing file, or one of another
+    // topic, counts as a copy without offsets.
+    let empty_copy = OffsetCopy::none(topic);
+    let stored_copy = match read_copy(folder)? {
+        Some(bytes) => OffsetCopy::parse(&bytes),
+        None => Some(empty_copy),
     };
-    let kept = found.filter(says_the_same);
-    Ok((confirmed, kept.unwrap_or(copy), kept.is_none()))
+    let topic_copy = stored_copy.map(|copy| if copy.topic == topic { copy } else { empty_copy });
+
+    let is_backed_by_copy = |start: Offset| {
+        topic_copy.is_some_and(|copy| segments.fit(&copy) && start <= copy.log_start)
+    };
+    let corrected_start = match lines.log_start {
+        Some(start) if !lines.is_start_confirmed && !is_backed_by_copy(start) => {
+            let claim = Claim { start, recovery_point: lines.recovery_point, was_clean };
+            foreign_start::refute(folder, &segments.bases, claim)
+        }
+        _ => None,
+    };
+    let confirmed = decide(lines, corrected_start, topic_copy, &segments);
+
+    let new_copy = OffsetCopy::new(
+        topic,
+        confirmed.log_start,
+        confirmed.first_dirty,
+        segments.first_base(),
+        segments.lengths(),
+    );
+    if let Some(stored_copy) = stored_copy
+        && stored_copy.topic == topic
+        && stored_copy.log_start == new_copy.log_start
+        && stored_copy.first_dirty == new_copy.first_dirty
+        && !segments.are_restored(&stored_copy)
+    {
+        return Ok(Comparison { confirmed, copy: stored_copy, needs_write: false });
+    }
+    Ok(Comparison { confirmed, copy: new_copy, needs_write: true })
 }
 
-/// `copy` is `None` when it is damaged: the lines are all there is then. `refuted` is the log start
-/// that the folder has in place of an unconfirmed line.
+/// Chooses the offsets that a partition is opened with.
+///
+/// `corrected_start` is the folder's own log start, if the folder has refuted an unconfirmed line.
+/// `copy` is `None` if the copy is damaged, which leaves only the lines to go by.
 fn decide(
     lines: Lines,
-    refuted: Option<Offset>,
+    corrected_start: Option<Offset>,
     copy: Option<OffsetCopy>,
     segments: &Segments,
 ) -> Confirmed {
     const RESTORED: &str = "which the folder does not confirm, as after a restore";
     let mut mismatches = Vec::new();
-    let mut tell =
-        |file: &str, finding| mismatches.push(Mismatch { file: file.to_owned(), finding });
-    let mut log_start = lines.log_start;
-    let mut first_dirty = lines.first_dirty;
-    if let Some(own) = refuted {
-        log_start = Some(own).filter(|it| segments.first() < *it);
-    }
+    let first_base = segments.first_base();
+
+    let mut log_start = match corrected_start {
+        Some(start) => (first_base < start).then_some(start),
+        None => lines.log_start,
+    };
     if let Some(copy) = copy {
-        let copied = Some(copy.log_start).filter(|it| segments.fit(&copy) && Offset(0) < *it);
-        log_start = if lines.is_start_confirmed { copied } else { copied.max(log_start) };
-        let start = log_start.unwrap_or_default().max(segments.first());
-        let clean = if segments.are_restored(&copy) { start } else { copy.first_dirty.max(start) };
-        if let Some(line) = first_dirty.filter(|it| lines.is_dirty_confirmed && clean < *it) {
-            tell(FIRST_DIRTY, format!("has {line}, {RESTORED}; cleaning goes on at {clean}"));
-            first_dirty = Some(clean);
-        }
+        let has_usable_start = segments.fit(&copy) && Offset(0) < copy.log_start;
+        let copied_start = has_usable_start.then_some(copy.log_start);
+        log_start =
+            if lines.is_start_confirmed { copied_start } else { copied_start.max(log_start) };
     } else {
-        tell(COPY_NAME, "is damaged, and is written anew from the checkpoints".to_owned());
+        let finding = "is damaged, and is written anew from the checkpoints".to_owned();
+        mismatches.push(Mismatch { file: COPY_NAME.to_owned(), finding });
     }
-    let start = log_start.unwrap_or_default().max(segments.first());
-    if let Some(line) = lines.log_start.filter(|it| start < *it) {
-        tell(LOG_STARTS, format!("has {line}, {RESTORED}; the log starts at {start}"));
+    let start = log_start.unwrap_or_default().max(first_base);
+
+    let mut first_dirty = lines.first_dirty;
+    if let Some(copy) = copy {
+        let clean_end =
+            if segments.are_restored(&copy) { start } else { copy.first_dirty.max(start) };
+        if let Some(line) = lines.first_dirty
+            && lines.is_dirty_confirmed
+            && clean_end < line
+        {
+            let finding = format!("has {line}, {RESTORED}; cleaning goes on at {clean_end}");
+            mismatches.push(Mismatch { file: FIRST_DIRTY.to_owned(), finding });
+            first_dirty = Some(clean_end);
+        }
     }
-    // The cleaner never enters the last segment.
-    let limit = segments.bases.last().copied().max(log_start);
-    Confirmed { log_start, first_dirty: first_dirty.filter(|it| Some(*it) <= limit), mismatches }
+
+    if let Some(line) = lines.log_start
+        && start < line
+    {
+        let finding = format!("has {line}, {RESTORED}; the log starts at {start}");
+        mismatches.push(Mismatch { file: LOG_STARTS.to_owned(), finding });
+    }
+
+    // The cleaner never enters the last segment, so a greater first dirty offset is wrong.
+    let first_dirty_max = segments.last_base().max(log_start);
+    if first_dirty_max < first_dirty {
+        first_dirty = None;
+    }
+    Confirmed { log_start, first_dirty, mismatches }
 }
 
 impl Segments {
     fn list(folder: &Path) -> Result<Segments, DirectoryError> {
-        let listed = list_directory(folder).map_err(|error| DirectoryError::File {
+        let entries = list_directory(folder).map_err(|error| DirectoryError::File {
             path: folder.to_owned(),
             error: io::Error::other(error),
         })?;
         let mut segments = Segments { bases: BTreeSet::new(), lengths: BTreeMap::new() };
-        for entry in listed {
-            if let Some(SegmentFile { base, kind: FileKind::Log, suffix }) =
-                SegmentFile::parse(&entry.name)
-            {
-                segments
-                    .bases
-                    .extend(matches!(suffix, Suffix::None | Suffix::Swap).then_some(base));
-                segments.lengths.extend((suffix == Suffix::None).then_some((base, entry.length)));
+        for entry in entries {
+            let Some(file) = SegmentFile::parse(&entry.name) else { continue };
+            if file.kind != FileKind::Log {
+                continue;
+            }
+            if matches!(file.suffix, Suffix::None | Suffix::Swap) {
+                segments.bases.insert(file.base);
+            }
+            if file.suffix == Suffix::None {
+                segments.lengths.insert(file.base, entry.length);
             }
         }
         Ok(segments)
     }
 
-    fn first(&self) -> Offset {
+    fn first_base(&self) -> Offset {
         self.bases.first().copied().unwrap_or_default()
+    }
+
+    fn last_base(&self) -> Option<Offset> {
+        self.bases.last().copied()
     }
 
     fn lengths(&self) -> impl Iterator<Item = (Offset, ByteCount)> + '_ {
         self.lengths.iter().map(|(base, length)| (*base, *length))
     }
 
-    /// Whether the copy's log start is about these segments: none lies before its first.
+    /// Whether the copy's log start applies to these segments, which it does unless one of them
+    /// lies before the copy's first segment.
     fn fit(&self, copy: &OffsetCopy) -> bool {
-        self.bases.first().is_none_or(|it| copy.first_segment <= *it)
+        self.bases.first().is_none_or(|&first_base| copy.first_segment <= first_base)
     }
 
-    /// Whether records that were gone are there again: a backup was copied over the folder.
+    /// Whether records that were gone are back, because a backup was copied over the folder.
     fn are_restored(&self, copy: &OffsetCopy) -> bool {
-        self.bases.first().is_some_and(|it| *it < copy.first_segment)
-            || copy.clean_bytes < copy.clean_bytes_of(self.lengths())
+        !self.fit(copy) || copy.clean_bytes < copy.clean_bytes_of(self.lengths())
     }
 }
 
-/// A copy that the device can't read counts as damaged. After another error, such as a restore with
-/// the wrong owner, it may be sound and say less than the lines.
-fn read(folder: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
+/// Reads the bytes of a folder's copy, if it has one.
+///
+/// A copy that the device can't read counts as damaged, and yields no bytes. Any other error, such
+/// as the wrong owner after a restore, is returned: the copy may then be intact, and have lower
+/// offsets than the lines.
+fn read_copy(folder: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
     let path = folder.join(COPY_NAME);
     match read_small(&path) {
+        Ok(bytes) => Ok(bytes),
         Err(error) if error.raw_os_error() == Some(libc::EIO) => Ok(Some(Vec::new())),
-        read => read.map_err(|error| DirectoryError::File { path, error }),
+        Err(error) => Err(DirectoryError::File { path, error }),
     }
 }
 
-/// Succeeds if it is durable, or its folder is gone with its topic.
-fn write(folder: &Path, copy: OffsetCopy) -> Result<(), DirectoryError> {
+/// Makes a copy durable. A copy without offsets has no file. It is no error if the folder has been
+/// deleted with its topic.
+fn write_copy(folder: &Path, copy: OffsetCopy) -> Result<(), DirectoryError> {
     let path = folder.join(COPY_NAME);
-    let written = match copy.is_none() {
-        true => fs::remove_file(&path)
-            .map_err(|error| DirectoryError::File { path, error })
-            .and_then(|()| sync_directory(folder)),
-        false => replace(&path, copy.print().as_bytes()),
+    let result = if copy.is_none() {
+        match fs::remove_file(&path) {
+            Ok(()) => sync_directory(folder),
+            Err(error) => Err(DirectoryError::File { path, error }),
+        }
+    } else {
+        replace(&path, copy.print().as_bytes())
     };
-    written.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+    match result {
+        Err(error) if error.is_not_found() => Ok(()),
+        result => result,
+    }
 }

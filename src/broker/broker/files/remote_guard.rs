@@ -1,5 +1,6 @@
-//! The folder that keeps Apache Kafka from starting while records are only in the bucket. Kafka
-//! refuses a folder that is no partition, and prints its name, which tells the remedy.
+//! The *guard*: a folder that keeps Apache Kafka from starting while some records are only in the
+//! bucket. Kafka refuses a folder that is no partition, and prints the folder's name, which states
+//! the remedy.
 
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
@@ -24,10 +25,13 @@ pub fn exists(root: &Path) -> bool {
 /// The directory cannot be written.
 pub fn create(root: &Path) -> Result<(), DirectoryError> {
     let path = root.join(REMOTE_GUARD);
-    let made = fs::create_dir_all(&path).and_then(|()| fs::metadata(root));
-    let owner = made.map_err(|error| DirectoryError::File { path: path.clone(), error })?;
-    // Only root can give the folder away, and the guard works with any owner.
-    let _ = fs::with_path(path, |it| lchown(it, Some(owner.uid()), Some(owner.gid())));
+    let failed = |error| DirectoryError::File { path: path.clone(), error };
+    fs::create_dir_all(&path).map_err(failed)?;
+
+    // The guard gets the owner of the data directory if possible. Only the superuser can give a
+    // folder away, and the guard works with any owner.
+    let owner = fs::metadata(root).map_err(failed)?;
+    let _ = fs::with_path(path, |path| lchown(path, Some(owner.uid()), Some(owner.gid())));
     sync_directory(root)
 }
 
@@ -37,14 +41,17 @@ pub fn create(root: &Path) -> Result<(), DirectoryError> {
 /// The directory cannot be listed or written.
 pub fn update(root: &Path) -> Result<(), DirectoryError> {
     let is_needed = subdirectories(root)?.iter().any(|name| {
-        PartitionDirectory::parse(name).is_ok_and(|it| it.state == DirectoryState::Live)
+        PartitionDirectory::parse(name).is_ok_and(|folder| folder.state == DirectoryState::Live)
             && may_have_evicted(&root.join(name))
     });
-    match (is_needed, exists(root)) {
-        (true, false) => create(root),
-        (false, true) if !lacks_a_catalog(root) => remove(root),
-        _ => Ok(()),
+    let has_guard = exists(root);
+    if is_needed && !has_guard {
+        return create(root);
     }
+    if !is_needed && has_guard && !lacks_a_catalog(root) {
+        return remove(root);
+    }
+    Ok(())
 }
 
 fn remove(root: &Path) -> Result<(), DirectoryError> {
@@ -53,23 +60,25 @@ fn remove(root: &Path) -> Result<(), DirectoryError> {
     sync_directory(root)
 }
 
+/// Whether some of the partition's records may be only in the bucket.
 fn may_have_evicted(folder: &Path) -> bool {
     match catalog::read(folder) {
-        Ok(stored) => stored.is_some_and(|it| it.evicted().next().is_some()),
+        Ok(Some(stored)) => stored.evicted().next().is_some(),
+        Ok(None) => false,
         Err(_) => true,
     }
 }
 
-/// Whether a log without a catalog starts before its first segment, by its checkpoint and, unless
-/// they are lost too, its leader epochs.
+/// Whether some log has lost its catalog. Such a log starts before its first local segment,
+/// according to its checkpoint and also to its leader epochs, unless those are lost too.
 fn lacks_a_catalog(root: &Path) -> bool {
     let bytes = fs::read(root.join(LOG_STARTS)).unwrap_or_default();
-    let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default();
-    lines.iter().any(|PartitionOffset { topic, partition, offset }| {
+    let log_starts = checkpoint::parse_offsets(&bytes).unwrap_or_default();
+    log_starts.iter().any(|PartitionOffset { topic, partition, offset: log_start }| {
         let folder = root.join(format!("{topic}-{partition}"));
-        let first = catalog::first_base(&folder).ok().flatten().unwrap_or_default();
-        *offset < first
-            && noted_start(&folder).is_none_or(|noted| noted < first)
+        let Ok(Some(local_base)) = catalog::first_base(&folder) else { return false };
+        *log_start < local_base
+            && noted_start(&folder).is_none_or(|epochs_start| epochs_start < local_base)
             && !fs::exists(folder.join(CATALOG_NAME))
     })
 }

@@ -10,10 +10,11 @@
 //! `settings` also has the list `unaccepted`, unless that is empty, and `lost_access`, unless that
 //! is false.
 //!
-//! The file outlasts a program that ignores it, so it is current only beside its *marker*,
-//! [`SETTINGS_MARKER_NAME`]. An earlier release removes the marker when it starts. Kafka leaves it,
-//! but writes a new epoch to `quorum-state`, whose checksum the marker has. In a backup the
-//! manifest has the `crc` too, because an earlier release's `backup` keeps both files.
+//! A program that ignores the file leaves it behind unchanged, so the file counts as current only
+//! beside its *marker*, [`SETTINGS_MARKER_NAME`]. An earlier release removes the marker when it
+//! starts. Kafka leaves the marker, but writes a new epoch to `quorum-state`, and the marker holds
+//! the checksum of that file. A backup's manifest has the `crc` too, because the `backup` command
+//! of an earlier release keeps both the file and the marker.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -31,34 +32,34 @@ use crate::format::root_files;
 use crate::internals::fs;
 use crate::internals::text;
 
-/// Name of the file.
+/// The file's name in the data directory.
 pub const FILE_NAME: &str = root_files::SETTINGS;
 
-/// Names of the file and of its marker.
+/// The names of the file and of its marker.
 pub const NAMES: [&str; 2] = [FILE_NAME, SETTINGS_MARKER_NAME];
 
 const VERSION: u64 = 1;
 
-/// Where the data beside the file comes from.
+/// The origin of the data in the directory.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "snake_case")]
 pub enum Provenance {
-    /// It was never restored.
+    /// The data was never restored.
     Original,
-    /// It is a backup, or was restored from one, and no server has started on it.
+    /// The data is a backup, or was restored from one, and no server has started on it.
     Backup,
-    /// It was restored, and a server has started on it since.
+    /// The data was restored, and a server has started on it since.
     Restored,
 }
 
 /// The file's content.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct SettingsRecord {
-    /// Where the data comes from.
+    /// The origin of the data.
     pub data: Provenance,
-    /// `None` if the server that wrote the data has recorded nothing.
+    /// The retention settings, or `None` if the server that wrote the data has recorded nothing.
     pub retention: Option<Retention>,
-    /// `None` in the same case.
+    /// The access settings, or `None` if the server that wrote the data has recorded nothing.
     pub access: Option<Access>,
     /// The settings of earlier starts that had more security than `access`, until the operator
     /// accepts the difference.
@@ -69,41 +70,46 @@ pub struct SettingsRecord {
     pub lost_access: bool,
 }
 
-/// Why a file that is there, or should be, says nothing.
+/// Why the file can't be used, although it exists or should exist.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{FILE_NAME} cannot be read: {0}")]
 pub struct Unreadable(String);
 
 impl SettingsRecord {
-    /// Reads the file; `None` if there is none. The record has no settings unless they are
-    /// provably the last server's.
+    /// Reads the file, or returns `None` if there is none. The returned record has settings only if
+    /// they are provably those of the last server.
     ///
     /// # Errors
     /// The file can't be read, is damaged, has a later version, or is not the one that the
     /// directory's manifest names.
     pub fn read(root: &Path) -> Result<Option<SettingsRecord>, Unreadable> {
-        let listed = Listed::in_manifest(root);
-        let (record, crc) = match fs::read(root.join(FILE_NAME)) {
-            Ok(bytes) => SettingsRecord::parse(&bytes)?,
+        let manifest = BackupManifest::read(root);
+        let crc_in_manifest = manifest.and_then(|manifest| manifest.settings_crc);
+        let bytes = match fs::read(root.join(FILE_NAME)) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(Unreadable(error.to_string()));
             }
-            Err(_) if listed.is_some_and(|it| it.settings_crc.is_some()) => {
+            Err(_) if crc_in_manifest.is_some() => {
                 return Err(Unreadable("the backup had it, and it is missing".to_owned()));
             }
             Err(_) => return Ok(None),
         };
+        let (record, crc) = SettingsRecord::parse(&bytes)?;
+
         let is_backup = record.data == Provenance::Backup;
-        let is_current = match listed.filter(|_| is_backup).map(|it| it.settings_crc) {
-            Some(None) => false,
-            Some(Some(listed)) if listed != crc => {
-                return Err(Unreadable("it is not the one that the backup had".to_owned()));
-            }
-            // A copy of a backup may have skipped the marker, and must not start open for that.
-            _ if is_backup && !fs::exists(root.join(SETTINGS_MARKER_NAME)) => {
-                !fs::exists(root.join(unclean_shutdown::FILE_NAME))
-            }
-            _ => is_marked(root),
+        if is_backup && crc_in_manifest.is_some_and(|expected_crc| expected_crc != crc) {
+            return Err(Unreadable("it is not the one that the backup had".to_owned()));
+        }
+        let is_current = if is_backup && manifest.is_some() && crc_in_manifest.is_none() {
+            // An earlier release has written this backup, and has left the file of an older one.
+            false
+        } else if is_backup && !fs::exists(root.join(SETTINGS_MARKER_NAME)) {
+            // A copy of a backup may have skipped the marker, and must not lose its access settings
+            // for that reason. The file is current unless a server has run on the copy.
+            !fs::exists(root.join(unclean_shutdown::FILE_NAME))
+        } else {
+            has_current_marker(root)
         };
         Ok(Some(if is_current { record } else { SettingsRecord::empty(record.data) }))
     }
@@ -130,15 +136,15 @@ impl SettingsRecord {
     /// Replaces the file and then its marker, durably.
     ///
     /// # Errors
-    /// One of them can't be written; the old one is still there.
+    /// The file or the marker can't be written. Its old version is still there.
     pub fn write(&self, root: &Path) -> Result<(), DirectoryError> {
         let settings = json!(self);
         let file = json!({"version": VERSION, "crc": checksum(&settings), "settings": settings});
         replace(&root.join(FILE_NAME), format!("{file:#}\n").as_bytes())?;
-        match is_marked(root) {
-            true => Ok(()),
-            false => replace(&root.join(SETTINGS_MARKER_NAME), marker(root).as_bytes()),
+        if !has_current_marker(root) {
+            replace(&root.join(SETTINGS_MARKER_NAME), marker_text(root).as_bytes())?;
         }
+        Ok(())
     }
 
     fn empty(data: Provenance) -> SettingsRecord {
@@ -151,48 +157,53 @@ impl SettingsRecord {
         }
     }
 
-    /// Returns the `crc` too.
+    /// Parses the file's bytes, and returns the record with its `crc`.
     fn parse(bytes: &[u8]) -> Result<(SettingsRecord, u32), Unreadable> {
         let damaged = || Unreadable("it is damaged".to_owned());
-        let file = text::of(bytes).and_then(|it| serde_json::from_str::<Value>(it).ok());
-        let file = file.ok_or_else(damaged)?;
-        if file["version"].as_u64().is_some_and(|it| VERSION < it) {
+        let text = text::of(bytes).ok_or_else(damaged)?;
+        let file: Value = serde_json::from_str(text).map_err(|_| damaged())?;
+        if file["version"].as_u64().is_some_and(|version| VERSION < version) {
             return Err(Unreadable("a newer uringlog wrote it".to_owned()));
         }
         let crc = checksum(&file["settings"]);
         if file["crc"] != crc {
             return Err(damaged());
         }
-        SettingsRecord::deserialize(&file["settings"]).map(|it| (it, crc)).map_err(|_| damaged())
+        let record = SettingsRecord::deserialize(&file["settings"]).map_err(|_| damaged())?;
+        Ok((record, crc))
     }
 }
 
 /// The part of a backup's manifest that is about this file.
 #[derive(Deserialize, Clone, Copy)]
-struct Listed {
+struct BackupManifest {
     settings_crc: Option<u32>,
 }
 
-impl Listed {
-    /// `None` if there is no manifest, or a damaged one.
-    fn in_manifest(root: &Path) -> Option<Listed> {
-        serde_json::from_slice(&fs::read(root.join(BACKUP_MANIFEST_NAME)).ok()?).ok()
+impl BackupManifest {
+    /// Returns `None` if the manifest is missing or damaged.
+    fn read(root: &Path) -> Option<BackupManifest> {
+        let bytes = fs::read(root.join(BACKUP_MANIFEST_NAME)).ok()?;
+        serde_json::from_slice(&bytes).ok()
     }
 }
 
-/// The text that the marker has until Kafka runs on the directory.
-fn marker(root: &Path) -> String {
-    let state = fs::read(root.join(format!("{CLUSTER_METADATA}-0/quorum-state")));
-    format!("{:08x}\n", crc32c::crc32c(&state.unwrap_or_default()))
+/// The text that the marker must have: the checksum of `quorum-state`, which changes when Kafka
+/// runs on the directory.
+fn marker_text(root: &Path) -> String {
+    let path = root.join(format!("{CLUSTER_METADATA}-0/quorum-state"));
+    let quorum_state = fs::read(path).unwrap_or_default();
+    format!("{:08x}\n", crc32c::crc32c(&quorum_state))
 }
 
-fn is_marked(root: &Path) -> bool {
-    let found = fs::read(root.join(SETTINGS_MARKER_NAME)).unwrap_or_default();
-    text::of(&found).is_some_and(|it| it.trim() == marker(root).trim())
+fn has_current_marker(root: &Path) -> bool {
+    let bytes = fs::read(root.join(SETTINGS_MARKER_NAME)).unwrap_or_default();
+    text::of(&bytes).is_some_and(|text| text.trim() == marker_text(root).trim())
 }
 
-pub(super) fn checksum(settings: &Value) -> u32 {
-    let mut sorted = settings.clone();
+/// The CRC-32C of a JSON value, written without blanks and with its keys sorted.
+pub(super) fn checksum(value: &Value) -> u32 {
+    let mut sorted = value.clone();
     sorted.sort_all_objects();
     crc32c::crc32c(sorted.to_string().as_bytes())
 }

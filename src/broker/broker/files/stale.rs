@@ -1,7 +1,10 @@
-//! Kafka's checkpoints go by name, and outlive the log that they speak of: its folder is removed,
-//! replaced or restored, or its topic made anew. After the next crash such a log start would remove
-//! new records, and such a recovery point vouch for them unread. So they go, durably, before the
-//! log in that place takes a record.
+//! Removes stale lines from Kafka's checkpoint files.
+//!
+//! A line identifies a partition only by name, so it can outlive the log that it describes: the
+//! log's folder is removed, replaced or restored, or its topic is created again. After the next
+//! crash a stale log start would remove new records, and a stale recovery point would let them pass
+//! unchecked. Such lines are therefore *cut* (lowered or removed) durably, before the new log takes
+//! a record.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,19 +18,22 @@ use crate::log::Cursors;
 use crate::logger;
 use crate::units::Offset;
 
-/// The checkpoints of the start, less what has proven stale.
-pub struct StartupCheckpoints(Mutex<State>);
+/// The checkpoints as they were at the start, without the lines that have proven stale.
+pub struct StartupCheckpoints {
+    state: Mutex<State>,
+}
 
 struct State {
     checkpoints: Checkpoints,
-    /// Ends of logs that the files have yet to learn.
-    unwritten: HashMap<PartitionKey, Offset>,
+    /// The log end of each partition whose lines have yet to be cut in the files.
+    pending_cuts: HashMap<PartitionKey, Offset>,
 }
 
 impl StartupCheckpoints {
-    /// As the files have them.
+    /// Takes the checkpoints as they were read from the files.
     pub fn new(checkpoints: Checkpoints) -> StartupCheckpoints {
-        StartupCheckpoints(Mutex::new(State { checkpoints, unwritten: HashMap::new() }))
+        let state = State { checkpoints, pending_cuts: HashMap::new() };
+        StartupCheckpoints { state: Mutex::new(state) }
     }
 
     /// See [`Checkpoints::topics`].
@@ -50,106 +56,132 @@ impl StartupCheckpoints {
         self.state().checkpoints.lines(key)
     }
 
-    /// For a member of a cluster, before the first replica is opened. Blocks.
+    /// Reads the high watermarks too. A member of a cluster calls this before it opens its first
+    /// replica. Blocks.
     pub fn read_high_watermarks(&self, root: &DataDirectory) {
-        let lines = root.high_watermarks();
-        self.state().checkpoints.high_watermarks = Some(lines);
+        let high_watermarks = root.high_watermarks();
+        self.state().checkpoints.high_watermarks = Some(high_watermarks);
     }
 
-    /// What a replica is known to have had committed; `None` in standalone mode.
+    /// The offset up to which a replica's records are known to be committed. Returns `None` on a
+    /// standalone server.
     pub fn high_watermark(&self, key: &PartitionKey) -> Option<Offset> {
         let state = self.state();
-        Some(state.checkpoints.high_watermarks.as_ref()?.get(key).copied().unwrap_or_default())
+        let high_watermarks = state.checkpoints.high_watermarks.as_ref()?;
+        Some(high_watermarks.get(key).copied().unwrap_or_default())
     }
 
-    /// A replica's log is closed while the server runs, and will be opened from where it stands.
-    /// The files may say more, if a truncation has failed to rewrite them.
+    /// Stores the offsets of a replica whose log is closed while the server runs, so that the log
+    /// is opened with them again. The files may have greater offsets, if a truncation has failed to
+    /// rewrite them, so a cut becomes pending.
     pub fn replace(&self, key: &PartitionKey, cursors: Cursors, first_dirty: Option<Offset>) {
         let mut state = self.state();
-        state.unwritten.insert(key.clone(), cursors.log_end);
-        let all = &mut state.checkpoints;
-        all.recovery_points.insert(key.clone(), cursors.recovery_point);
-        all.log_starts.insert(key.clone(), cursors.log_start);
-        all.high_watermarks.get_or_insert_default().insert(key.clone(), cursors.high_watermark);
-        all.first_dirty.remove(key);
-        all.first_dirty.extend(first_dirty.map(|it| (key.clone(), it)));
+        state.pending_cuts.insert(key.clone(), cursors.log_end);
+
+        let checkpoints = &mut state.checkpoints;
+        checkpoints.recovery_points.insert(key.clone(), cursors.recovery_point);
+        checkpoints.log_starts.insert(key.clone(), cursors.log_start);
+        let high_watermarks = checkpoints.high_watermarks.get_or_insert_default();
+        high_watermarks.insert(key.clone(), cursors.high_watermark);
+        match first_dirty {
+            Some(offset) => checkpoints.first_dirty.insert(key.clone(), offset),
+            None => checkpoints.first_dirty.remove(key),
+        };
     }
 
-    /// The folder with this name is gone. The files may have lines of this run about it, which the
-    /// next [`StartupCheckpoints::cut`] removes, unless they are written anew before.
+    /// Forgets a partition whose folder is gone. The files may have lines that this run wrote for
+    /// the partition. The next [`StartupCheckpoints::cut`] removes those, unless all files are
+    /// rewritten first.
     pub fn forget(&self, key: &PartitionKey) {
         let mut state = self.state();
         state.checkpoints.cut(key, Offset(0));
-        state.unwritten.insert(key.clone(), Offset(0));
+        state.pending_cuts.insert(key.clone(), Offset(0));
     }
 
-    /// Runs `write`, which writes all files anew. If it succeeds, no earlier cut is left to do. The
-    /// caller holds the directory's lock for checkpoints.
+    /// Runs `write`, which rewrites all checkpoint files, and returns its result. A successful
+    /// write completes the cuts that were pending before it. The caller holds the directory's lock
+    /// for checkpoints.
     pub fn covering_cuts<E>(
         &self,
         write: impl FnOnce() -> Option<Result<(), E>>,
     ) -> Option<Result<(), E>> {
-        let ends = self.state().unwritten.clone();
-        Some(write()?.inspect(|()| self.note_written(&ends)))
+        let cuts = self.state().pending_cuts.clone();
+        let result = write()?;
+        if result.is_ok() {
+            self.complete_cuts(&cuts);
+        }
+        Some(result)
     }
 
-    /// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait
-    /// meanwhile share the next write.
+    /// Cuts the partition's lines that lie beyond `end`, in memory and in the files. Blocks.
+    /// Callers that wait for one write share the next.
     ///
     /// # Errors
-    /// The file that could not be replaced: the partition must not serve.
+    /// A file can't be replaced. The partition must not serve then.
     pub fn cut(
         &self,
         root: &DataDirectory,
         key: &PartitionKey,
         end: Offset,
     ) -> Result<(), DirectoryError> {
-        if !self.cut_in_memory(key, end) {
+        let is_pending = self.cut_in_memory(key, end);
+        if !is_pending {
             return Ok(());
         }
-        let _alone = root.checkpointing.lock();
-        let ends = self.state().unwritten.clone();
-        if ends.contains_key(key) {
-            root.cut_checkpoints(&ends, self.high_watermark(key).is_some())?;
-            self.note_written(&ends);
+
+        let _checkpointing = root.checkpointing.lock();
+        // Another writer may have made this cut while this thread waited for the lock.
+        let cuts = self.state().pending_cuts.clone();
+        if cuts.contains_key(key) {
+            let has_high_watermarks = self.high_watermark(key).is_some();
+            root.cut_checkpoints(&cuts, has_high_watermarks)?;
+            self.complete_cuts(&cuts);
         }
         Ok(())
     }
 
-    /// Kafka and release 0.1.0 make a topic anew without writing checkpoints first. Their crash
-    /// then leaves the namesake's `-delete` folder, and a partition younger than the checkpoint of
-    /// its log start. Where a copy has mixed up the times, records before that start are readable
-    /// again.
+    /// Cuts the lines of partitions that were created again after those lines were written. Only a
+    /// start after a crash calls this.
     ///
-    /// For a start after a crash only.
+    /// Kafka and release 0.1.0 create a topic again without writing the checkpoint files first.
+    /// Their crash then leaves the `-delete` folder of the earlier topic, and a partition that is
+    /// newer than the file of log starts. If copying the directory has mixed up the files' times,
+    /// a valid line may be cut, and the records before that log start become readable again.
     pub fn distrust_recreated(&self, root: &DataDirectory) {
-        let Some(written) = root.log_starts_written() else { return };
-        let deleted = root.deleted_partitions().unwrap_or_default();
-        for it in deleted.iter().filter_map(|name| PartitionDirectory::parse(name).ok()) {
-            let name = format!("{}-{}", it.topic, it.partition);
-            let id = root.path().join(&name).join(partition_metadata::FILE_NAME);
-            if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
-                && self.cut_in_memory(&(it.topic, it.partition), Offset(0))
-            {
+        let Some(checkpointed_at) = root.log_starts_written() else { return };
+        for deleted_name in root.deleted_partitions().unwrap_or_default() {
+            let Ok(deleted) = PartitionDirectory::parse(&deleted_name) else { continue };
+            let name = format!("{}-{}", deleted.topic, deleted.partition);
+            let id_file = root.path().join(&name).join(partition_metadata::FILE_NAME);
+            let created_at = fs::metadata(id_file).and_then(|metadata| metadata.modified());
+            let is_recreated = created_at.is_ok_and(|created_at| checkpointed_at <= created_at);
+            if !is_recreated {
+                continue;
+            }
+
+            let is_pending = self.cut_in_memory(&(deleted.topic, deleted.partition), Offset(0));
+            if is_pending {
                 logger::info!("{name} is younger than its checkpoints, which are not used");
             }
         }
     }
 
-    fn note_written(&self, ends: &HashMap<PartitionKey, Offset>) {
-        self.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
+    /// Notes that the files have these cuts. A partition whose end has changed stays pending.
+    fn complete_cuts(&self, cuts: &HashMap<PartitionKey, Offset>) {
+        self.state().pending_cuts.retain(|key, end| cuts.get(key) != Some(end));
     }
 
-    /// Whether the files have to follow.
+    /// Cuts the partition's lines in memory. Returns whether a cut in the files is pending.
     fn cut_in_memory(&self, key: &PartitionKey, end: Offset) -> bool {
         let mut state = self.state();
-        if state.checkpoints.cut(key, end) {
-            state.unwritten.insert(key.clone(), end);
+        let has_changed = state.checkpoints.cut(key, end);
+        if has_changed {
+            state.pending_cuts.insert(key.clone(), end);
         }
-        state.unwritten.contains_key(key)
+        state.pending_cuts.contains_key(key)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

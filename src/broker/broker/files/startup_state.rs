@@ -1,4 +1,5 @@
-//! What the last run has left at the root of the data directory. No partition is looked into.
+//! The state in which the last run has left the root of the data directory. The partitions' folders
+//! are read only on demand.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -6,7 +7,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use crate::broker::files::checkpoints::PartitionKey;
-use crate::broker::files::directory::{DataDirectory, DirectoryError, FoundPartitions, look_into};
+use crate::broker::files::directory::{
+    DataDirectory, DirectoryError, FoundPartitions, folder_in, look_into,
+};
 use crate::broker::files::member;
 use crate::broker::files::stale::StartupCheckpoints;
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
@@ -18,26 +21,26 @@ use crate::internals::fs;
 use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
 
-/// As of the start, when the journals have been replayed.
+/// The state of the directory at the start, after the journals have been replayed.
 pub struct StartupState {
-    /// Whether the last run ended in order.
+    /// Whether the last run ended with a clean shutdown.
     pub was_clean: bool,
-    /// What Kafka's checkpoint files said.
+    /// The content of Kafka's checkpoint files.
     pub checkpoints: StartupCheckpoints,
-    /// What ours says.
+    /// The content of `durable-points`, this server's own file of recovery checkpoints.
     pub points: RecoveryCheckpoints,
-    /// The partitions that had a directory.
+    /// The partitions that had a folder.
     pub names: BTreeSet<PartitionKey>,
     pub(crate) unclean_shutdown: UncleanShutdown,
     conflicts: Vec<Conflict>,
-    found: OnceLock<FoundPartitions>,
+    folders: OnceLock<FoundPartitions>,
 }
 
 impl StartupState {
-    /// One pass over names and checkpoints.
+    /// Lists the partitions' folders and reads the checkpoint files.
     ///
     /// # Errors
-    /// When the directory can't be listed.
+    /// The directory can't be listed.
     pub fn of(root: &DataDirectory, journals: &Journals) -> Result<StartupState, DirectoryError> {
         let was_clean = root.was_clean && journals.were_empty;
         let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
@@ -52,22 +55,30 @@ impl StartupState {
             names,
             unclean_shutdown,
             conflicts: journals.replayed.conflicts.clone(),
-            found: OnceLock::new(),
+            folders: OnceLock::new(),
         })
     }
 
-    /// The conflict with a journal that keeps a partition out of service. Blocks if there was one.
+    /// The conflict with a journal that keeps a partition out of service. A conflict ends when its
+    /// file is removed. Blocks only if the partition had a conflict at the start.
     pub fn conflict(&self, name: PartitionName) -> Option<&Conflict> {
-        let is_gone = |file| fs::metadata(file).is_err_and(|it| it.kind() == ErrorKind::NotFound);
-        self.conflicts.iter().find(|it| it.name == name && !is_gone(&it.file))
+        let is_gone =
+            |file| fs::metadata(file).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        self.conflicts.iter().find(|conflict| conflict.name == name && !is_gone(&conflict.file))
     }
 
-    /// What is in all these directories; for when one is not what its name says.
+    /// Describes the folders of [`StartupState::names`], which are read at the first call. This is
+    /// needed only when a folder does not hold the partition that its name suggests.
     pub fn found(&self, root: &Path) -> &FoundPartitions {
-        let look = |key @ (topic, partition): &PartitionKey| {
-            Some((key.clone(), look_into(&root.join(format!("{topic}-{partition}"))).ok()?))
-        };
-        self.found.get_or_init(|| self.names.iter().filter_map(look).collect())
+        self.folders.get_or_init(|| {
+            let mut folders = FoundPartitions::new();
+            for key in &self.names {
+                if let Ok(folder) = look_into(&folder_in(root, key)) {
+                    folders.insert(key.clone(), folder);
+                }
+            }
+            folders
+        })
     }
 
     /// Forgets the recovery checkpoints of topics that the image lacks.
@@ -76,7 +87,8 @@ impl StartupState {
     }
 }
 
-/// The metadata log is opened without a point, but only its point says how far it had come.
+/// Whether a partition's recovery checkpoints are kept. Those of the metadata log are, although it
+/// is opened without them, because nothing else records how long that log was.
 pub(crate) fn keeps_points(image: &Image, name: PartitionName) -> bool {
     name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()
 }

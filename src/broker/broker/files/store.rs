@@ -1,4 +1,5 @@
-//! Reads the files that make a directory a store of the library. Nothing is changed here.
+//! Reads the files of a *store*: a directory that a program has written through the storage
+//! library, without a server. A marker file at the root identifies it. Nothing is changed here.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,11 +20,11 @@ const NEVER_DELETE: [(&str, &str); 3] =
 pub struct StoreFileError {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// The fault.
     pub fault: StoreFileFault,
 }
 
-/// What is wrong with a file of a store, and the remedy.
+/// A fault in a file of a store. The message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreFileFault {
     /// The file can't be read.
@@ -43,7 +44,7 @@ pub enum StoreFileFault {
 const CONFIG_REMEDY: &str = "restore it from a backup, or remove it. Without it the log keeps all \
                              its records, and may show deleted ones again";
 
-/// Whether the directory is a store, or was one and its takeover is unfinished.
+/// Whether the directory is a store, or a server has not finished taking that store over.
 pub fn has_marker(root: &Path) -> bool {
     fs::exists(root.join(MARKER_NAME))
 }
@@ -67,15 +68,19 @@ pub fn check_marker(root: &Path) -> Result<(), StoreFileError> {
     Err(StoreFileError { path, fault })
 }
 
-/// The config in a log's folder; `None` if it has none, so that nothing is ever deleted from it.
+/// Reads the config in a log's folder. Returns `None` if the log has none, which means that nothing
+/// is ever deleted from the log.
 ///
 /// # Errors
 /// The file can't be read, is damaged, or is another log's.
 pub fn config_in(folder: &Path) -> Result<Option<StoredConfig>, StoreFileError> {
     let path = folder.join(CONFIG_NAME);
     let failed = |fault| StoreFileError { path: path.clone(), fault };
-    let read = read_small(&path).map_err(|error| failed(StoreFileFault::Unreadable(error)))?;
-    let Some(bytes) = read else { return Ok(None) };
+    let bytes = match read_small(&path) {
+        Ok(Some(bytes)) => bytes,
+        Ok(None) => return Ok(None),
+        Err(error) => return Err(failed(StoreFileFault::Unreadable(error))),
+    };
     let config = StoredConfig::parse(&bytes).ok_or_else(|| failed(StoreFileFault::Config))?;
     if topic_id_in(folder).is_some() && !is_of_topic(folder, config.topic) {
         return Err(failed(StoreFileFault::OtherTopic));
@@ -83,7 +88,8 @@ pub fn config_in(folder: &Path) -> Result<Option<StoredConfig>, StoreFileError> 
     Ok(Some(config))
 }
 
-/// The topic configs of a log with this config or with none. They always name policy and retention.
+/// The topic configs of a log with this stored config. They always include the cleanup policy and
+/// the retention.
 pub fn topic_configs(stored: Option<&StoredConfig>) -> BTreeMap<String, String> {
     let defaults = NEVER_DELETE.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut configs = BTreeMap::from(defaults);

@@ -1,6 +1,7 @@
 //! Recognises the folder of a partition whose first records Apache Kafka has moved to remote
-//! storage. This server would announce the first local offset as the log start. Kafka's replicas
-//! take the log start from their leader, and delete the remote segments before it.
+//! storage. Serving that folder would be harmful: this server would announce the first local offset
+//! as the log start, and Kafka's replicas take the log start from their leader and delete the
+//! remote segments before it.
 //!
 //! A folder that this server has tiered looks the same once it has lost its catalog.
 
@@ -34,11 +35,10 @@ pub struct RemoteRecords {
     local_start: Offset,
 }
 
-/// The config that makes a topic tiered, if one does.
+/// The name of the config that switches tiered storage on for a topic, if one does.
 pub fn switch(configs: &Overrides) -> Option<&'static str> {
-    let is_on =
-        |name: &&str| configs.get(*name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-    SWITCHES.into_iter().find(is_on)
+    let is_true = |value: &String| value.trim().eq_ignore_ascii_case("true");
+    SWITCHES.into_iter().find(|name| configs.get(*name).is_some_and(is_true))
 }
 
 /// Finds the records that the folder lacks, given the topic's configs. Changes nothing.
@@ -60,11 +60,16 @@ pub fn remote_records(
 
 /// The offsets between the recorded log start and the folder's first segment.
 pub fn absent_offsets(folder: &Path, lines: Lines) -> Result<Range<Offset>, DirectoryError> {
-    // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
-    // segments between two checkpoints, but only after it has cut the leader epochs.
-    let epochs = lines.is_start_confirmed.then(|| noted_epochs(folder)).flatten();
-    // A replica without epochs has just been emptied, and its line may still be the old log's.
-    let retained_from = epochs.map(|it| it.first().map_or(Offset::MAX, |first| first.start));
-    let start = lines.log_start.max(retained_from).unwrap_or_default();
+    // Kafka checkpoints the true start of every tiered partition, so its line is enough. This
+    // server's retention may delete segments between two checkpoints, but it cuts the leader epochs
+    // first. For a confirmed line, which this server wrote, the epochs therefore count too.
+    let mut start = lines.log_start.unwrap_or_default();
+    if lines.is_start_confirmed
+        && let Some(epochs) = noted_epochs(folder)
+    {
+        // A replica without epochs has just been emptied, and its line may still be the old log's.
+        let epochs_start = epochs.first().map_or(Offset::MAX, |epoch| epoch.start);
+        start = start.max(epochs_start);
+    }
     Ok(start..first_segment(folder)?)
 }

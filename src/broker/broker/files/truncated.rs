@@ -1,13 +1,13 @@
 //! `*.truncated`: the batches that a follower had to cut below its high watermark.
 //!
-//! Each cut has one file with the bytes of a segment. The files lie at the root of the data
-//! directory, where Kafka ignores them and they outlast their replica. Only the operator removes
-//! them.
+//! Each cut has one file, in the format of a segment. A file is written as a *draft*, and gets its
+//! name when it is complete. The files lie at the root of the data directory, where Kafka ignores
+//! them and where they outlast their replica. Only the operator removes them.
 
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::broker::files::directory::PartitionKey;
@@ -17,18 +17,27 @@ use crate::format::root_files::{TRUNCATED_DRAFT, TRUNCATED_SUFFIX};
 use crate::internals::fs::{self, File};
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 
-/// A copy leaves so much of the disk to the other partitions.
+/// The disk space that a new file must leave free for the other partitions.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// An election may cut thousands of replicas, and a count lists all their folders.
+/// The time for which a count of the files' bytes is reused. An election may cut thousands of
+/// replicas, and each count lists the data directory with the folders of all of them.
 const COUNT_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The files of one data directory. The methods block.
 #[derive(Default, Debug)]
 pub struct TruncatedFiles {
-    /// Held from [`TruncatedFiles::begin`] to the end of the copy, so that there is one draft.
+    /// A writer holds this lock from [`TruncatedFiles::begin`] to the end of its copy, because
+    /// there is only one draft.
     pub copying: tokio::sync::Mutex<()>,
-    counted: Mutex<Option<(Instant, ByteCount)>>,
+    last_count: Mutex<Option<Count>>,
+}
+
+/// The total size of the files, and the time at which the directory was listed for it.
+#[derive(Clone, Copy, Debug)]
+struct Count {
+    listed_at: Instant,
+    bytes: ByteCount,
 }
 
 /// Why the batches of a cut can't be kept.
@@ -48,11 +57,12 @@ pub enum NotKept {
     Io(#[from] io::Error),
 }
 
-/// The file of a cut. Equal names mean equal batches, and the first offset comes first, as `dump`
-/// expects of a segment.
+/// The path of a cut's file. Files with equal names have equal batches. The name begins with the
+/// first offset, as `dump` expects of a segment.
 pub fn path_of(
     root: &Path,
-    ((topic, partition), topic_id): (&PartitionKey, TopicId),
+    (topic, partition): &PartitionKey,
+    topic_id: TopicId,
     offsets: &Range<Offset>,
     last_epoch: LeaderEpoch,
 ) -> PathBuf {
@@ -60,49 +70,51 @@ pub fn path_of(
     let id = id::encode(topic_id.0);
     let from = offsets.start.0;
     let to = offsets.end;
-    // A file name has 255 bytes, and a topic's name up to 249.
-    let place = format!("{from:020}.{topic:.140}-{partition}");
-    root.join(format!("{place}.to-{to}.epoch-{last_epoch}.{id}{TRUNCATED_SUFFIX}"))
+    // The topic's name is shortened. It may have 249 bytes, and a file name only 255.
+    let prefix = format!("{from:020}.{topic:.140}-{partition}");
+    root.join(format!("{prefix}.to-{to}.epoch-{last_epoch}.{id}{TRUNCATED_SUFFIX}"))
 }
 
 impl TruncatedFiles {
-    /// The size of all files.
+    /// The total size of the files. A recent count is reused.
     ///
     /// # Errors
     /// The directory can't be listed.
     pub fn count(&self, root: &Path) -> io::Result<ByteCount> {
-        let known = *self.counted.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, bytes)) = known.filter(|it| it.0.elapsed() < COUNT_AGAIN_AFTER) {
-            return Ok(bytes);
+        let last_count = *self.last_count();
+        if let Some(count) = last_count
+            && count.listed_at.elapsed() < COUNT_AGAIN_AFTER
+        {
+            return Ok(count.bytes);
         }
         let mut bytes = ByteCount(0);
         for entry in fs::read_dir(root)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().ends_with(TRUNCATED_SUFFIX) {
-                bytes += ByteCount(entry.metadata().map_or(0, |it| it.len()));
+                bytes += ByteCount(entry.metadata().map_or(0, |metadata| metadata.len()));
             }
         }
-        *self.counted.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Instant::now(), bytes));
+        *self.last_count() = Some(Count { listed_at: Instant::now(), bytes });
         Ok(bytes)
     }
 
     /// The size of all files at the last count, if there was one. This does not block.
     pub fn bytes(&self) -> Option<ByteCount> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner).map(|(_, bytes)| bytes)
+        self.last_count().map(|count| count.bytes)
     }
 
     /// Creates the draft of a file of this size.
     ///
     /// # Errors
-    /// [`NotKept`].
+    /// The files would exceed `limit`, the disk is too full, or an operation has failed.
     pub fn begin(&self, root: &Path, size: ByteCount, limit: ByteCount) -> Result<File, NotKept> {
         discard_draft(root);
         if limit < self.count(root)? + size {
             return Err(NotKept::Limit(size));
         }
         let disk = fs::statvfs(root).map_err(io::Error::from)?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < size.0 + FREE_BYTES_MIN {
+        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if free_bytes < size.0 + FREE_BYTES_MIN {
             return Err(NotKept::NoSpace(size));
         }
         Ok(fs::create_new(root.join(TRUNCATED_DRAFT))?)
@@ -116,15 +128,18 @@ impl TruncatedFiles {
         draft.sync_all()?;
         let size = ByteCount(draft.metadata()?.len());
         fs::rename(root.join(TRUNCATED_DRAFT), path)?;
-        if let Some((_, bytes)) = &mut *self.counted.lock().unwrap_or_else(PoisonError::into_inner)
-        {
-            *bytes += size;
+        if let Some(count) = self.last_count().as_mut() {
+            count.bytes += size;
         }
         fs::open(root)?.sync_all()
     }
+
+    fn last_count(&self) -> MutexGuard<'_, Option<Count>> {
+        self.last_count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-/// Removes what a failed or interrupted copy has left. The replica still has those batches.
+/// Removes the draft that a failed or interrupted copy has left. The replica still has its batches.
 pub fn discard_draft(root: &Path) {
-    drop(fs::remove_file(root.join(TRUNCATED_DRAFT)));
+    let _ = fs::remove_file(root.join(TRUNCATED_DRAFT));
 }

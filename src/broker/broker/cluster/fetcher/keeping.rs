@@ -36,7 +36,7 @@ pub(super) async fn keep(
     let offsets = from.max(partition.cell().log().local_start())..partition.stored_end();
     let epoch = partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
     let root = driver.broker.shared.log_dir().path();
-    let path = truncated::path_of(root, (&key, topic_id), &offsets, epoch);
+    let path = truncated::path_of(root, &key, topic_id, &offsets, epoch);
     // A crash may have come between the copy and the cut.
     let own = path.clone();
     if on_files(driver, move |_, root| fs::is_file(own) && sync_directory(root).is_ok()).await {

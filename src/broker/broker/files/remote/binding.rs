@@ -1,5 +1,8 @@
-//! `uringlog-remote-owner.json`: the tokens that a directory has put into its bucket. They count
-//! only in the directory that wrote them, so a copy of the file is worthless.
+//! `uringlog-remote-owner.json`: the tokens that a directory has put into its bucket.
+//!
+//! A *token* is a random id in the prefix's owner object, and each renewal writes a new one. The
+//! file *binds* the tokens to the inode and birth time of the directory, so they do not count in a
+//! copy of that directory.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,52 +15,58 @@ use crate::internals::fs;
 use crate::tiered::document;
 use crate::tiered::owner::Owner;
 
-/// Earlier tokens stay valid, because a renewal may not reach the store, or reach it late. These
-/// last a day, so a prefix that was copied to another bucket in that time needs no claim.
+/// The number of tokens that stay valid. Earlier tokens count because a renewal may reach the store
+/// late or never. This many last a day, so a prefix that was copied to another bucket within that
+/// time needs no claim.
 const TOKENS_MAX: usize = 144;
 
-/// The device number is left out, because it can change with each mount.
+/// The file's content. The device number is left out, because it can change with each mount.
 #[derive(Serialize, Deserialize, Clone)]
 pub(super) struct Binding {
     inode: u64,
-    /// `None` if the file system or the container does not tell.
+    /// The directory's birth time, unless the file system or the container hides it.
     birth_ns: Option<u64>,
-    /// Oldest first.
+    /// The valid tokens, oldest first.
     tokens: Vec<String>,
 }
 
-/// How a directory relates to the file.
+/// The relation between a directory and the file.
 pub(super) enum Standing {
-    /// It has never been served with a bucket.
+    /// The directory has never been served with a bucket.
     Fresh,
-    /// It has written the file.
+    /// This very directory has written the file.
     Bound(Binding),
-    /// It needs a claim, for the reason in this clause.
+    /// The directory needs a claim. The text gives the reason, as a clause for a message.
     Unbound(String),
 }
 
 impl Standing {
     pub fn read(root: Root<'_>) -> Result<Standing, FileError> {
-        let has = |name| fs::exists(root.path.join(name));
-        let why = match root.read::<Binding>(REMOTE_OWNER)? {
-            Some(Ok(binding)) if binding.is_of(&Binding::new(root)?) => {
-                return Ok(Standing::Bound(binding));
+        let has_file = |name| fs::exists(root.path.join(name));
+        let reason = match root.read::<Binding>(REMOTE_OWNER)? {
+            Some(Ok(binding)) => {
+                let this_directory = Binding::new(root)?;
+                if binding.is_of(&this_directory) {
+                    return Ok(Standing::Bound(binding));
+                }
+                "this directory is a copy".to_owned()
             }
-            Some(Ok(_)) => "this directory is a copy".to_owned(),
-            Some(Err(why)) => format!("{REMOTE_OWNER} {why}"),
-            None if has(BACKUP_MANIFEST) => "this directory comes from a backup".to_owned(),
-            None if has(REMOTE_LOCATION) => format!("this directory lacks {REMOTE_OWNER}"),
+            Some(Err(unreadable)) => format!("{REMOTE_OWNER} {unreadable}"),
+            None if has_file(BACKUP_MANIFEST) => "this directory comes from a backup".to_owned(),
+            None if has_file(REMOTE_LOCATION) => format!("this directory lacks {REMOTE_OWNER}"),
             None => return Ok(Standing::Fresh),
         };
-        Ok(Standing::Unbound(why))
+        Ok(Standing::Unbound(reason))
     }
 }
 
 impl Binding {
+    /// Makes a binding to this directory, without any tokens.
     pub fn new(root: Root<'_>) -> Result<Binding, FileError> {
-        let found = fs::metadata(root.path).map_err(|error| FileError::read(root.path, error))?;
-        let birth_ns = found.created().ok().and_then(nanoseconds_of);
-        Ok(Binding { inode: found.ino(), birth_ns, tokens: Vec::new() })
+        let metadata =
+            fs::metadata(root.path).map_err(|error| FileError::read(root.path, error))?;
+        let birth_ns = metadata.created().ok().and_then(nanoseconds_of);
+        Ok(Binding { inode: metadata.ino(), birth_ns, tokens: Vec::new() })
     }
 
     pub fn has_token_of(&self, owner: &Owner) -> bool {
@@ -66,25 +75,32 @@ impl Binding {
 
     /// Adds the token of `next`. The token of `current` stays, however many renewals fail.
     pub fn add(&mut self, next: &Owner, current: Option<&Owner>) {
-        let current = current.and_then(|owner| owner.token.as_ref());
+        let current_token = current.and_then(|owner| owner.token.as_ref());
         if TOKENS_MAX <= self.tokens.len() {
-            let is_oldest_current = self.tokens.first() == current;
-            self.tokens.remove(usize::from(is_oldest_current));
+            let oldest_unused = if self.tokens.first() == current_token { 1 } else { 0 };
+            self.tokens.remove(oldest_unused);
         }
-        self.tokens.extend(next.token.clone());
+        if let Some(token) = &next.token {
+            self.tokens.push(token.clone());
+        }
     }
 
     pub fn write(&self, root: Root<'_>) -> Result<(), FileError> {
         root.write(REMOTE_OWNER, &document::encode(self))
     }
 
+    /// Whether both bindings name the same directory. Birth times count only if both are known.
     fn is_of(&self, directory: &Binding) -> bool {
-        let births = self.birth_ns.zip(directory.birth_ns);
-        self.inode == directory.inode && births.is_none_or(|(one, other)| one == other)
+        let have_same_birth = match (self.birth_ns, directory.birth_ns) {
+            (Some(stored), Some(actual)) => stored == actual,
+            _ => true,
+        };
+        self.inode == directory.inode && have_same_birth
     }
 }
 
-/// Some file systems report an unknown time as zero.
+/// The nanoseconds since the Unix epoch. Returns `None` for zero, which is how some file systems
+/// report an unknown time.
 fn nanoseconds_of(time: SystemTime) -> Option<u64> {
     let since_epoch = time.duration_since(UNIX_EPOCH).ok()?;
     let nanoseconds = u64::try_from(since_epoch.as_nanos()).ok()?;
@@ -111,7 +127,9 @@ mod tests {
     fn failed_renewals_never_displace_the_token_in_the_bucket() {
         let owner = |token: usize| Owner { cluster_id: "c".into(), token: Some(token.to_string()) };
         let mut binding = binding(2, None);
-        (0..200).for_each(|token| binding.add(&owner(token), Some(&owner(0))));
+        for token in 0..200 {
+            binding.add(&owner(token), Some(&owner(0)));
+        }
         let kept = [0, 1, 199].map(|token| binding.has_token_of(&owner(token)));
         assert_eq!(kept, [true, false, true]);
         assert_eq!(binding.tokens.len(), TOKENS_MAX);

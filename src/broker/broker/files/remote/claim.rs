@@ -1,4 +1,5 @@
-//! Makes a directory the owner of a prefix, on the operator's word.
+//! `uringlog remote claim`: makes a data directory the owner of a prefix in a bucket, because the
+//! operator says so.
 
 use std::path::Path;
 
@@ -12,12 +13,17 @@ use crate::format::remote::{MANIFEST_BYTES_MAX, Manifest, ObjectKind};
 use crate::tiered::document::Unreadable;
 use crate::tiered::owner::{self, Owner};
 
-/// So many manifests are tried to tell this program's segments from those of Apache Kafka.
+/// The most manifests that are read to tell this program's segments from those of Apache Kafka.
 const MANIFESTS_MAX: usize = 3;
 
-/// Why a directory has not become the owner.
+/// Why a directory has not become the owner. The message is one line with the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
-enum ClaimError {
+#[error(transparent)]
+pub struct ClaimError(Cause);
+
+/// The causes of a [`ClaimError`]. They are private, because some of their types are.
+#[derive(Debug, thiserror::Error)]
+enum Cause {
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     #[error(transparent)]
@@ -42,61 +48,70 @@ enum ClaimError {
 /// Claims the prefix, and returns a line for the user. The directory's server may be running.
 ///
 /// # Errors
-/// One line with the cause and the remedy. The prefix of another cluster is refused.
-pub fn claim(root: &Path, bucket: &Bucket) -> Result<String, String> {
-    take_prefix(root, bucket).map_err(|error| error.to_string())
+/// The prefix belongs to another cluster or program, or the directory or the store can't be used.
+pub fn claim(root: &Path, bucket: &Bucket) -> Result<String, ClaimError> {
+    take_prefix(root, bucket).map_err(ClaimError)
 }
 
-fn take_prefix(path: &Path, bucket: &Bucket) -> Result<String, ClaimError> {
-    let name = path.display();
+fn take_prefix(path: &Path, bucket: &Bucket) -> Result<String, Cause> {
+    let directory = path.display();
     let url = bucket.location();
     let Some((identity, _)) = read_identity(path)? else {
-        return Err(ClaimError::NoIdentity { directory: name.to_string() });
+        return Err(Cause::NoIdentity { directory: directory.to_string() });
     };
     let is_member = member::is_member(path);
     let root = Root { path, reserve: None };
     let claimant = Claimant { root, bucket, cluster_id: &identity.cluster_id, is_member };
-    let found = match Owner::read(bucket)? {
-        Some(Ok(found)) => {
-            claimant.refuse_other_cluster(&found)?;
-            Some(found)
+
+    let old_owner = match Owner::read(bucket)? {
+        Some(Ok(owner)) => {
+            claimant.refuse_other_cluster(&owner)?;
+            Some(owner)
         }
-        Some(Err(Unreadable::Newer)) => {
-            return Err(ClaimError::NewerOwner { url: url.to_string() });
-        }
+        Some(Err(Unreadable::Newer)) => return Err(Cause::NewerOwner { url: url.to_string() }),
         Some(Err(Unreadable::Damaged)) | None => {
             check_unowned(claimant)?;
             None
         }
     };
+
+    // The new token is durable in the directory before it goes into the bucket.
     let mut binding = match Standing::read(root)? {
         Standing::Bound(binding) => binding,
         Standing::Fresh | Standing::Unbound(_) => Binding::new(root)?,
     };
-    let own = claimant.new_owner();
-    binding.add(&own, found.as_ref());
+    let new_owner = claimant.new_owner();
+    binding.add(&new_owner, old_owner.as_ref());
     binding.write(root)?;
-    root.note_owned(bucket, &found.as_ref().unwrap_or(&own).cluster_id)?;
-    own.write(bucket)?;
-    Ok(match is_member {
-        true => format!(
-            "{name} now owns {url}, together with all other brokers that have its cluster id; if \
-             the whole cluster is a copy, the original must not run"
-        ),
-        false => format!("{name} now owns {url}; any other server only reads from there"),
-    })
+    let current_owner = old_owner.as_ref().unwrap_or(&new_owner);
+    root.note_owned(bucket, &current_owner.cluster_id)?;
+    new_owner.write(bucket)?;
+
+    if is_member {
+        Ok(format!(
+            "{directory} now owns {url}, together with all other brokers that have its cluster id; \
+             if the whole cluster is a copy, the original must not run"
+        ))
+    } else {
+        Ok(format!("{directory} now owns {url}; any other server only reads from there"))
+    }
 }
 
-/// Refuses a mistyped prefix, and that of Apache Kafka.
-fn check_unowned(claimant: Claimant<'_>) -> Result<(), ClaimError> {
+/// Checks a prefix that has no readable owner. Refuses one that seems mistyped, and one with the
+/// segments of Apache Kafka.
+fn check_unowned(claimant: Claimant<'_>) -> Result<(), Cause> {
     let bucket = claimant.bucket;
-    if location(claimant.root.path).as_ref() == Some(bucket.location()) {
+    let last_owned = location(claimant.root.path);
+    if last_owned.as_ref() == Some(bucket.location()) {
         return Ok(());
     }
+
     let keys = owner::segment_keys(bucket)?;
     if keys.is_empty() {
-        return Ok(claimant.refuse_empty_prefix()?);
+        claimant.refuse_empty_prefix()?;
+        return Ok(());
     }
+
     let manifests = keys.iter().filter(|key| key.ends_with(ObjectKind::Manifest.extension()));
     for key in manifests.take(MANIFESTS_MAX) {
         let bytes = bucket.get(key, MANIFEST_BYTES_MAX)?;
@@ -104,5 +119,5 @@ fn check_unowned(claimant: Claimant<'_>) -> Result<(), ClaimError> {
             return Ok(());
         }
     }
-    Err(ClaimError::OtherProgram { url: bucket.location().to_string() })
+    Err(Cause::OtherProgram { url: bucket.location().to_string() })
 }

@@ -1,9 +1,10 @@
 //! `uringlog-remote-deletions.json`: the tiered partitions of a server, and when their records were
 //! deleted. A partition stays in the file after its topic is gone, until its objects are gone too.
 //!
-//! Times are the milliseconds that servers have run on the directory, so no change of the wall
-//! clock shortens the delay. The loss of the file only restarts the delays, and leaves the objects
-//! of deleted topics and of logs without a catalog in the bucket.
+//! An object is removed from the bucket only a *delay* after its records were deleted. Times are
+//! the milliseconds that servers have run on the directory, so no change of the wall clock shortens
+//! the delay. The loss of the file only restarts the delays, and leaves in the bucket the objects
+//! of deleted topics and of logs without a catalog.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::tiered::deletion::Expired;
 use crate::tiered::document;
 use crate::units::{Offset, PartitionId, TopicId, usize_of};
 
-/// The delay is divided into so many steps, and a partition keeps one log start for each.
+/// The delay is divided into this many steps, and a partition keeps one log start for each.
 const STEPS: u32 = 16;
 /// A restart extends a delay by at most this time.
 const UNSAVED_MS_MAX: u64 = 60_000;
@@ -32,10 +33,14 @@ pub(crate) struct DeletionFile {
     pub partitions: BTreeMap<RemotePartition, History>,
     /// Whether a partition was added or removed, or a deletion cancelled. Other changes can wait.
     pub is_urgent: bool,
-    opened: Instant,
+    /// The moment at which the file was read.
+    opened_at: Instant,
+    /// The running time at that moment.
     opened_ms: u64,
+    /// The running time at the last write.
     saved_ms: u64,
-    was_waiting: bool,
+    /// Whether a delay was running at the last write.
+    was_delay_running: bool,
 }
 
 /// The deletions of one partition's records.
@@ -76,19 +81,21 @@ pub(crate) struct LogStart {
     pub is_ambiguous: bool,
 }
 
+/// A log start, and the running time at which it was first noted.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 struct Mark {
     at_ms: u64,
     start: u64,
 }
 
-/// The running time, and the delay.
+/// The current running time, and the length of the delay.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     pub now_ms: u64,
     pub delay_ms: u64,
 }
 
+/// The file's content, as it is stored.
 #[derive(Serialize, Deserialize, Default)]
 struct Content {
     now_ms: u64,
@@ -108,89 +115,120 @@ pub(crate) fn step_of(delay: Duration) -> Duration {
     delay / STEPS
 }
 
-impl DeletionFile {
-    pub fn read(root: Root<'_>) -> Result<DeletionFile, FileError> {
-        let found = root.read::<Content>(REMOTE_DELETIONS)?.transpose();
-        if let Err(why) = &found {
-            logger::warn!(
-                "{REMOTE_DELETIONS} {why}, and is written anew; if a tiered topic was deleted \
-                 lately, delete its objects by hand"
-            );
+impl Entry {
+    fn new(name: &RemotePartition, history: &History) -> Entry {
+        Entry {
+            topic: name.topic.to_string(),
+            topic_id: name.topic_id.to_string(),
+            partition: name.partition.0,
+            history: history.clone(),
         }
-        let is_urgent = found.is_err();
-        let Content { now_ms, partitions } = found.ok().flatten().unwrap_or_default();
-        let parse = |entry: Entry| {
-            let name = RemotePartition {
-                topic: TopicName::new(&entry.topic).ok()?,
-                topic_id: TopicId(id::decode(&entry.topic_id).ok()?),
-                partition: PartitionId(entry.partition),
-            };
-            Some((name, entry.history))
+    }
+
+    /// The entry's partition, or `None` if its topic's name or id is invalid.
+    fn name(&self) -> Option<RemotePartition> {
+        Some(RemotePartition {
+            topic: TopicName::new(&self.topic).ok()?,
+            topic_id: TopicId(id::decode(&self.topic_id).ok()?),
+            partition: PartitionId(self.partition),
+        })
+    }
+}
+
+impl DeletionFile {
+    /// Reads the file. A missing or undecodable file counts as empty.
+    pub fn read(root: Root<'_>) -> Result<DeletionFile, FileError> {
+        let stored = root.read::<Content>(REMOTE_DELETIONS)?;
+        let needs_rewrite = matches!(stored, Some(Err(_)));
+        let content = match stored {
+            Some(Ok(content)) => content,
+            Some(Err(unreadable)) => {
+                logger::warn!(
+                    "{REMOTE_DELETIONS} {unreadable}, and is written anew; if a tiered topic was \
+                     deleted lately, delete its objects by hand"
+                );
+                Content::default()
+            }
+            None => Content::default(),
         };
+
+        let mut partitions = BTreeMap::new();
+        for entry in content.partitions {
+            if let Some(name) = entry.name() {
+                partitions.insert(name, entry.history);
+            }
+        }
         Ok(DeletionFile {
-            partitions: partitions.into_iter().filter_map(parse).collect(),
-            is_urgent,
-            opened: Instant::now(),
-            opened_ms: now_ms,
-            saved_ms: now_ms,
-            was_waiting: false,
+            partitions,
+            is_urgent: needs_rewrite,
+            opened_at: Instant::now(),
+            opened_ms: content.now_ms,
+            saved_ms: content.now_ms,
+            was_delay_running: false,
         })
     }
 
+    /// The running time: the milliseconds that servers have run on the directory.
     pub fn now_ms(&self) -> u64 {
-        self.opened_ms.saturating_add(u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(0))
+        let elapsed_ms = u64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(0);
+        self.opened_ms.saturating_add(elapsed_ms)
     }
 
+    /// Adds a partition, unless the file has it already.
     pub fn add(&mut self, name: RemotePartition) {
-        self.is_urgent |= !self.partitions.contains_key(&name);
-        let unseen = History { start_source: StartSource::Unseen, ..History::default() };
-        self.partitions.entry(name).or_insert(unseen);
+        if self.partitions.contains_key(&name) {
+            return;
+        }
+        let history = History { start_source: StartSource::Unseen, ..History::default() };
+        self.partitions.insert(name, history);
+        self.is_urgent = true;
     }
 
     /// Adds a partition whose topic is about to upload.
     pub fn add_uploading(&mut self, name: &RemotePartition) {
         self.add(name.clone());
         let history = self.partitions.get_mut(name).expect("it was just added");
-        self.is_urgent |= !history.has_uploads;
-        history.has_uploads = true;
+        if !history.has_uploads {
+            history.has_uploads = true;
+            self.is_urgent = true;
+        }
     }
 
     pub fn has_uploads(&self, name: &RemotePartition) -> bool {
         self.partitions.get(name).is_some_and(|history| history.has_uploads)
     }
 
+    /// Removes the partitions for which `stays` returns false.
     pub fn retain(&mut self, stays: impl Fn(&RemotePartition) -> bool) {
-        let count = self.partitions.len();
+        let count_before = self.partitions.len();
         self.partitions.retain(|name, _| stays(name));
-        self.is_urgent |= self.partitions.len() < count;
+        if self.partitions.len() < count_before {
+            self.is_urgent = true;
+        }
     }
 
     /// Whether records or topics were deleted less than the delay ago.
     pub fn is_delay_running(&self, clock: Clock) -> bool {
-        self.partitions.values().any(|history| history.is_waiting(clock))
+        self.partitions.values().any(|history| history.is_delay_running(clock))
     }
 
     /// Writes the file after an urgent change, and now and then while a delay is running.
     pub fn save(&mut self, root: Root<'_>, clock: Clock) -> Result<(), FileError> {
-        let is_waiting = self.is_delay_running(clock);
-        let is_old = clock.step_ms().min(UNSAVED_MS_MAX) <= clock.now_ms - self.saved_ms;
-        let has_changed = self.is_urgent || is_waiting != self.was_waiting;
-        let is_due = has_changed || (is_waiting && is_old);
+        let is_delay_running = self.is_delay_running(clock);
+        let save_interval_ms = clock.step_ms().min(UNSAVED_MS_MAX);
+        let is_outdated = save_interval_ms <= clock.now_ms - self.saved_ms;
+        let has_changed = self.is_urgent || is_delay_running != self.was_delay_running;
+        let is_due = has_changed || (is_delay_running && is_outdated);
         if !is_due {
             return Ok(());
         }
-        let entry = |(name, history): (&RemotePartition, &History)| Entry {
-            topic: name.topic.to_string(),
-            topic_id: name.topic_id.to_string(),
-            partition: name.partition.0,
-            history: history.clone(),
-        };
-        let partitions = self.partitions.iter().map(entry).collect();
-        let content = Content { now_ms: clock.now_ms, partitions };
+
+        let entries = self.partitions.iter().map(|(name, history)| Entry::new(name, history));
+        let content = Content { now_ms: clock.now_ms, partitions: entries.collect() };
         root.write(REMOTE_DELETIONS, &document::encode(&content))?;
         self.is_urgent = false;
         self.saved_ms = clock.now_ms;
-        self.was_waiting = is_waiting;
+        self.was_delay_running = is_delay_running;
         Ok(())
     }
 }
@@ -211,12 +249,13 @@ impl History {
     /// Notes where the log start comes from, and returns whether that has changed. A later move of
     /// the start deletes all earlier records, whether the log has listed them or not.
     pub fn note_source(&mut self, start: LogStart) -> bool {
-        let before = self.start_source;
+        let old_source = self.start_source;
         let inherited = StartSource::Inherited(start.offset.0);
-        let is_inherited =
-            before == inherited || (before == StartSource::Unseen && start.is_ambiguous);
+        let stays_inherited = old_source == inherited;
+        let becomes_inherited = old_source == StartSource::Unseen && start.is_ambiguous;
+        let is_inherited = stays_inherited || becomes_inherited;
         self.start_source = if is_inherited { inherited } else { StartSource::Recorded };
-        self.start_source != before
+        self.start_source != old_source
     }
 
     pub fn is_start_inherited(&self) -> bool {
@@ -227,24 +266,32 @@ impl History {
     pub fn note_start(&mut self, Offset(start): Offset, clock: Clock) {
         self.start = self.start.min(start);
         self.marks.retain(|mark| mark.start <= start);
-        let newest = self.marks.last().map_or(self.start, |mark| mark.start);
-        if newest < start {
-            let step = clock.step_ms();
+        let newest_start = self.marks.last().map_or(self.start, |mark| mark.start);
+        if newest_start < start {
+            // The new mark replaces the last one if both fall into one step, or the list is full.
+            let step_ms = clock.step_ms();
+            let is_in_this_step = |at_ms: u64| at_ms / step_ms == clock.now_ms / step_ms;
             let is_full = usize_of(u64::from(STEPS)) < self.marks.len();
-            self.marks.pop_if(|mark| is_full || mark.at_ms / step == clock.now_ms / step);
+            self.marks.pop_if(|mark| is_full || is_in_this_step(mark.at_ms));
             self.marks.push(Mark { at_ms: clock.now_ms, start });
         }
-        let due = self.marks.partition_point(|mark| clock.has_passed(mark.at_ms));
-        if let Some(mark) = self.marks.drain(..due).next_back() {
-            self.start = mark.start;
+
+        let expired_count = self.marks.partition_point(|mark| clock.has_passed(mark.at_ms));
+        if let Some(newest_expired) = self.marks[..expired_count].last() {
+            self.start = newest_expired.start;
         }
+        self.marks.drain(..expired_count);
     }
 
     /// Notes whether all objects are given up. Returns whether that has cancelled a deletion.
     pub fn note_end(&mut self, has_ended: bool, clock: Clock) -> bool {
-        let before = self.ended_ms;
-        self.ended_ms = has_ended.then(|| before.unwrap_or(clock.now_ms));
-        before.is_some() && !has_ended
+        if has_ended {
+            self.ended_ms.get_or_insert(clock.now_ms);
+            return false;
+        }
+        let had_ended = self.ended_ms.is_some();
+        self.ended_ms = None;
+        had_ended
     }
 
     /// The segments whose delay has passed.
@@ -254,13 +301,15 @@ impl History {
         Expired { end, incomplete_before: end, is_all }
     }
 
-    fn is_waiting(&self, clock: Clock) -> bool {
-        let newest = self.marks.last().map(|mark| mark.at_ms).max(self.ended_ms);
-        newest.is_some_and(|at_ms| !clock.has_passed(at_ms))
+    fn is_delay_running(&self, clock: Clock) -> bool {
+        let last_mark_ms = self.marks.last().map(|mark| mark.at_ms);
+        let last_deletion_ms = last_mark_ms.max(self.ended_ms);
+        last_deletion_ms.is_some_and(|at_ms| !clock.has_passed(at_ms))
     }
 }
 
 impl Clock {
+    /// Whether a delay that began at `since_ms` is over.
     fn has_passed(self, since_ms: u64) -> bool {
         self.delay_ms <= self.now_ms.saturating_sub(since_ms)
     }

@@ -1,5 +1,8 @@
 //! The files at the root that tie a data directory to its bucket. Each is a [`document`].
 //!
+//! A server keeps its objects under one *prefix* of the bucket, and changes them only while its
+//! directory is the *owner* of that prefix.
+//!
 //! | file | content | in backups |
 //! |---|---|---|
 //! | `uringlog-remote.json` | the prefix that the directory last owned | yes |
@@ -25,7 +28,7 @@ use std::sync::{Arc, Mutex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use claim::claim;
+pub use claim::{ClaimError, claim};
 pub use deletions::is_start_inherited;
 pub use recognition::{is_owner, may_write};
 pub use restored_copy::{RestoredCopy, copied_backups};
@@ -56,7 +59,8 @@ pub(crate) struct Root<'a> {
     pub reserve: Option<&'a Arc<Reserve>>,
 }
 
-/// Why one of these files cannot be used. The errors are shared, because a check's outcome is kept.
+/// Why one of these files cannot be used. The causes are in an `Arc`, because the outcome of a
+/// check of ownership is kept and cloned.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum FileError {
     #[error("cannot read {}: {error}", .path.display())]
@@ -69,10 +73,10 @@ pub(crate) enum FileError {
 #[derive(Serialize, Deserialize, PartialEq, Eq)]
 struct LastOwned {
     url: String,
-    /// The cluster id in the prefix. The founding of a cluster may give the directory another.
+    /// The cluster id in the prefix. The founding of a cluster may give the directory another id.
     cluster_id: String,
-    /// The URL of copied backups that the directory was restored from, if `url` was not copied with
-    /// them. The field goes when the directory becomes an owner.
+    /// The URL of the copied backups that the directory was restored from, if the prefix at `url`
+    /// was not copied with them. The field is cleared when the directory becomes an owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     copied_backups: Option<String>,
 }
@@ -96,7 +100,7 @@ pub fn location_in(file: &[u8]) -> Option<Location> {
 
 impl LastOwned {
     fn location(&self) -> Option<Location> {
-        Location::of(Path::new(&self.url)).ok()?
+        Location::of(Path::new(&self.url)).ok().flatten()
     }
 }
 
@@ -111,6 +115,7 @@ impl FileError {
 }
 
 impl Root<'_> {
+    /// The content of `uringlog-remote.json`, unless that file is missing or unreadable.
     fn last_owned(self) -> Option<LastOwned> {
         match self.read(REMOTE_LOCATION) {
             Ok(Some(Ok(last))) => Some(last),
@@ -118,6 +123,7 @@ impl Root<'_> {
         }
     }
 
+    /// Records in `uringlog-remote.json` that the directory owns the bucket's prefix.
     fn note_owned(self, bucket: &Bucket, cluster_id: &str) -> Result<(), FileError> {
         let owned = LastOwned {
             url: bucket.location().to_string(),
@@ -130,6 +136,7 @@ impl Root<'_> {
         self.write(REMOTE_LOCATION, &document::encode(&owned))
     }
 
+    /// Whether some partition in use has a catalog, which lists its segments in the bucket.
     fn has_catalogs(self) -> Result<bool, FileError> {
         let names = subdirectories(self.path).map_err(FileError::directory)?;
         Ok(names.iter().any(|name| {
@@ -139,7 +146,8 @@ impl Root<'_> {
         }))
     }
 
-    /// Returns `None` if the file does not exist.
+    /// Reads and decodes a file at the root. Returns `None` if the file does not exist, and an
+    /// inner error if it can't be decoded.
     fn read<T: DeserializeOwned>(
         self,
         name: &str,
@@ -152,14 +160,18 @@ impl Root<'_> {
         }
     }
 
-    /// Uploads free a full disk, so the writes that precede them borrow from the reserve.
+    /// Replaces a file at the root. Uploads free a full disk, and these writes precede them, so a
+    /// write that lacks space borrows from the reserve.
     fn write(self, name: &str, bytes: &[u8]) -> Result<(), FileError> {
         let path = self.path.join(name);
         let purpose = "the state of the bucket";
         let mut loan = self.reserve.map(|reserve| reserve.loan(Need::Freeing, purpose));
         while let Err(error) = replace(&path, bytes) {
             let lacks_space = error.disk_error() == Some(DiskError::NoSpace);
-            let has_borrowed = lacks_space && loan.as_mut().is_some_and(|loan| loan.extend());
+            let has_borrowed = match &mut loan {
+                Some(loan) if lacks_space => loan.extend(),
+                _ => false,
+            };
             if !has_borrowed {
                 return Err(FileError::directory(error));
             }

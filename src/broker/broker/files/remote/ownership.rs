@@ -1,5 +1,10 @@
 //! Decides whether a server may change the objects of its prefix. This guards against accidents,
 //! and is no lock.
+//!
+//! The prefix has an *owner object* with a cluster id and, for a standalone server, a random
+//! *token*. A directory owns the prefix if it has that token in its own file. A *renewal* puts a
+//! new token first into the file and then into the object. The members of a cluster have no token,
+//! and share the prefix by their cluster id.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +15,16 @@ use crate::coordinator::group::beyond_end::shell_word;
 use crate::tiered::owner::{self, Owner, WriteError};
 use crate::units::TopicId;
 
-/// A snapshot of the disk has the same inode and birth time, and only a new token outdates it.
+/// The interval between renewals. A snapshot of the disk has the directory's inode and birth time,
+/// so only a new token keeps such a snapshot from being the owner.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(600);
 
-/// A running server's checks.
+/// The state of a running server's checks and renewals.
 #[derive(Default)]
 pub(crate) struct Ownership {
-    /// The object of the unfinished renewal. All attempts write the same token.
+    /// The owner object of the unfinished renewal. All attempts write the same token.
     pending: Option<Owner>,
-    renewed: Option<Instant>,
+    renewed_at: Option<Instant>,
     last_check: Option<Check>,
 }
 
@@ -61,7 +67,7 @@ pub(crate) enum OwnershipError {
 
 /// The state of a prefix to which a directory may write.
 struct Admission {
-    /// `None` if the prefix is empty.
+    /// The prefix's owner object, or `None` if the prefix is empty.
     owner: Option<Owner>,
     binding: Binding,
 }
@@ -73,7 +79,8 @@ impl Ownership {
         (check.at.elapsed() < age).then(|| check.outcome.clone())
     }
 
-    /// Asks the store. It writes there only to take a prefix without an owner.
+    /// Checks with the store that the directory owns the prefix, and remembers the outcome. The
+    /// check writes to the store only to take a prefix without an owner.
     pub fn check(&mut self, claimant: Claimant<'_>) -> Result<(), OwnershipError> {
         let outcome = self.confirm(claimant);
         self.last_check = Some(Check { at: Instant::now(), outcome: outcome.clone() });
@@ -85,12 +92,13 @@ impl Ownership {
         &mut self,
         claimant: Claimant<'_>,
     ) -> Result<Option<Owner>, OwnershipError> {
-        if self.renewed.is_some_and(|at| at.elapsed() < RENEW_EVERY) {
+        if self.renewed_at.is_some_and(|renewed_at| renewed_at.elapsed() < RENEW_EVERY) {
             return Ok(None);
         }
         let admission = claimant.admit()?;
         let next = self.prepare(claimant, &admission)?;
-        // A cluster has no token to renew, and an earlier attempt may have lost only its response.
+        // The store may have this object already: a cluster has no token to renew, and an earlier
+        // attempt may have lost only its response.
         if admission.owner.as_ref() == Some(&next) {
             self.end_renewal(claimant, Ok(()))?;
             return Ok(None);
@@ -109,13 +117,14 @@ impl Ownership {
             return Err(error.into());
         }
         self.pending = None;
-        self.renewed = Some(Instant::now());
+        self.renewed_at = Some(Instant::now());
         Ok(claimant.root.note_owned(claimant.bucket, claimant.cluster_id)?)
     }
 
     fn confirm(&mut self, claimant: Claimant<'_>) -> Result<(), OwnershipError> {
         let root = claimant.root;
-        // A copy has to be recognised even if it is made before the store has ever answered.
+        // The file is written first, so that a copy of the directory is recognised even if it is
+        // made before the store has ever responded.
         if matches!(Standing::read(root)?, Standing::Fresh) {
             Binding::new(root)?.write(root)?;
         }
@@ -123,11 +132,13 @@ impl Ownership {
         if let Some(owner) = &admission.owner {
             return Ok(root.note_owned(claimant.bucket, &owner.cluster_id)?);
         }
-        let first = self.prepare(claimant, &admission)?;
-        self.end_renewal(claimant, first.write(claimant.bucket))
+        // The prefix is empty, and the directory takes it.
+        let first_owner = self.prepare(claimant, &admission)?;
+        let written = first_owner.write(claimant.bucket);
+        self.end_renewal(claimant, written)
     }
 
-    /// Chooses the next object, and adds its token to the directory's file.
+    /// Chooses the next owner object, and adds its token to the directory's file.
     fn prepare(
         &mut self,
         claimant: Claimant<'_>,
@@ -144,26 +155,30 @@ impl Ownership {
 }
 
 impl Claimant<'_> {
+    /// Makes an owner object for the directory. A standalone server's has a new token.
     pub(super) fn new_owner(self) -> Owner {
-        let token = (!self.is_member).then(|| TopicId::random().to_string());
+        let token = if self.is_member { None } else { Some(TopicId::random().to_string()) };
         Owner { cluster_id: self.cluster_id.to_owned(), token }
     }
 
-    pub(super) fn refuse_other_cluster(self, found: &Owner) -> Result<(), OwnershipError> {
-        if found.cluster_id == self.cluster_id {
+    /// Fails unless the owner has the directory's cluster id, or the id that the directory last
+    /// saw in its prefix.
+    pub(super) fn refuse_other_cluster(self, owner: &Owner) -> Result<(), OwnershipError> {
+        if owner.cluster_id == self.cluster_id {
             return Ok(());
         }
-        if self.root.last_owned().is_some_and(|last| last.cluster_id == found.cluster_id) {
+        if self.root.last_owned().is_some_and(|last| last.cluster_id == owner.cluster_id) {
             return Ok(());
         }
         Err(OwnershipError::OtherCluster {
             url: self.url(),
-            found: found.cluster_id.escape_debug().to_string(),
+            found: owner.cluster_id.escape_debug().to_string(),
             own: self.cluster_id.to_owned(),
         })
     }
 
-    /// Fails if the prefix has no segment, although the directory lists some.
+    /// Fails if the directory has catalogs of tiered segments. The caller has found that the prefix
+    /// has no segments.
     pub(super) fn refuse_empty_prefix(self) -> Result<(), OwnershipError> {
         if !self.root.has_catalogs()? {
             return Ok(());
@@ -185,17 +200,18 @@ impl Claimant<'_> {
         let binding = match Standing::read(self.root)? {
             Standing::Bound(binding) => binding,
             Standing::Fresh => Binding::new(self.root)?,
-            Standing::Unbound(why) => return Err(self.refusal(&why)),
+            Standing::Unbound(reason) => return Err(self.needs_claim(&reason)),
         };
-        if let Some(found) = &owner
-            && !binding.has_token_of(found)
+        if let Some(owner) = &owner
+            && !binding.has_token_of(owner)
         {
-            if found.token.is_some() {
-                let why = "another directory, or a later state of this one, is the owner";
-                return Err(self.refusal(why));
+            if owner.token.is_some() {
+                let reason = "another directory, or a later state of this one, is the owner";
+                return Err(self.needs_claim(reason));
             }
-            if *found != self.new_owner() {
-                return Err(self.refusal("the owner is a cluster that this directory has left"));
+            // An owner without a token is a cluster, and only its members make an equal object.
+            if *owner != self.new_owner() {
+                return Err(self.needs_claim("the owner is a cluster that this directory has left"));
             }
         }
         Ok(Admission { owner, binding })
@@ -204,35 +220,41 @@ impl Claimant<'_> {
     /// Returns an owner of this cluster, or `None` for an empty prefix that the directory may take.
     fn read_owner(self) -> Result<Option<Owner>, OwnershipError> {
         match Owner::read(self.bucket)? {
-            Some(Ok(found)) => {
-                self.refuse_other_cluster(&found)?;
-                Ok(Some(found))
+            Some(Ok(owner)) => {
+                self.refuse_other_cluster(&owner)?;
+                Ok(Some(owner))
             }
-            Some(Err(why)) => Err(self.refusal(&format!("{} {why}", owner::KEY))),
-            None if owner::segment_keys(self.bucket)?.is_empty() => {
+            Some(Err(unreadable)) => Err(self.needs_claim(&format!("{} {unreadable}", owner::KEY))),
+            None => {
+                let segment_keys = owner::segment_keys(self.bucket)?;
+                if !segment_keys.is_empty() {
+                    let reason = format!(
+                        "the prefix has tiered segments but no {} (if they are Apache Kafka's, \
+                         name another prefix with --remote)",
+                        owner::KEY
+                    );
+                    return Err(self.needs_claim(&reason));
+                }
                 self.refuse_empty_prefix()?;
                 Ok(None)
             }
-            None => Err(self.refusal(&format!(
-                "the prefix has tiered segments but no {} (if they are Apache Kafka's, name \
-                 another prefix with --remote)",
-                owner::KEY
-            ))),
         }
     }
 
-    fn refusal(self, why: &str) -> OwnershipError {
+    /// Makes the error that tells the operator to claim the prefix.
+    fn needs_claim(self, reason: &str) -> OwnershipError {
         let url = self.url();
-        let purpose = match self.is_member {
-            true => "To let it write, stop any other cluster with the same id, and",
-            false => "To make it the owner in place of any other server,",
+        let purpose = if self.is_member {
+            "To let it write, stop any other cluster with the same id, and"
+        } else {
+            "To make it the owner in place of any other server,"
         };
         let remedy = format!(
             "{purpose} run `uringlog remote claim {} --remote {}`",
             shell_word(&self.root.path.to_string_lossy()),
             shell_word(&url)
         );
-        OwnershipError::NeedsClaim { url, why: why.to_owned(), remedy }
+        OwnershipError::NeedsClaim { url, why: reason.to_owned(), remedy }
     }
 
     fn url(self) -> String {

@@ -17,7 +17,8 @@ pub enum RestoredCopy {
 }
 
 impl RestoredCopy {
-    /// Changes the file of the directory at `root`, if that has a readable one.
+    /// Records the copy in the directory at `root`. Does nothing if that directory has no readable
+    /// `uringlog-remote.json`.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -37,5 +38,6 @@ impl RestoredCopy {
 
 /// The URL of [`RestoredCopy::OnlyBackups`], until the directory becomes an owner.
 pub fn copied_backups(root: &Path) -> Option<String> {
-    Root { path: root, reserve: None }.last_owned()?.copied_backups
+    let last = Root { path: root, reserve: None }.last_owned()?;
+    last.copied_backups
 }

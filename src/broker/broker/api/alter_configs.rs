@@ -60,7 +60,7 @@ pub async fn respond(
 }
 
 fn alteration(resource: AlterConfigsResource) -> Result<Alteration, Refusal> {
-    if alterations::repeated(resource.configs.iter().map(|it| it.name.as_str())) {
+    if alterations::has_duplicates(resource.configs.iter().map(|it| it.name.as_str())) {
         return Err(repeated_keys());
     }
     let is_null = |value: &Option<_>| value.is_none();

@@ -48,7 +48,7 @@ pub async fn respond(
 }
 
 fn alteration(resource: &AlterConfigsResource) -> Result<Alteration, Refusal> {
-    if alterations::repeated(resource.configs.iter().map(|it| it.name.as_str())) {
+    if alterations::has_duplicates(resource.configs.iter().map(|it| it.name.as_str())) {
         return Err(repeated_keys());
     }
     let is_null = |it: &&AlterableConfig| it.config_operation != DELETE && it.value.is_none();

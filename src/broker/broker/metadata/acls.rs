@@ -1,4 +1,4 @@
-//! The ACLs of the image, found by resource and by principal.
+//! The ACLs of the image, indexed by resource and by principal.
 //!
 //! The maps are persistent: an image shares all but a few nodes with the one before it, so a change
 //! costs about the same among 100,000 ACLs as among ten.
@@ -14,12 +14,19 @@ use crate::format::acl::{
     Acl, AclFilter, AclId, EVERYONE, PatternType, Permission, ResourceType, WILDCARD,
 };
 
-/// Most ACLs: one response can list them all.
+/// The most ACLs. The limit ensures that one response can list them all.
 pub const ACLS_MAX: usize = 500_000;
-/// Most bytes of their texts, for the same reason.
+/// The most bytes in the texts of all ACLs, so that one response can list them all.
 pub const ACLS_TEXT_BYTES_MAX: usize = 64 << 20;
 
-/// Whom an ACL is for; `None` is the wildcard.
+/// The bounds of a range that covers all ids.
+const LOWEST_ID: AclId = [0; 16];
+const HIGHEST_ID: AclId = [u8::MAX; 16];
+
+/// The invariant behind the `expect`s of a removal.
+const INDEXED: &str = "every ACL is in every index";
+
+/// The principal and the host that an ACL applies to. In either field `None` is the wildcard.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Subject {
     principal: Option<Arc<str>>,
@@ -30,23 +37,32 @@ pub struct Subject {
 enum Host {
     Address(IpAddr),
     Network(Network),
-    /// Kafka stores any text. A name matches no client.
+    /// Any other text, such as a host name. Kafka stores it, but it matches no client.
     Other(Box<str>),
 }
 
 impl Subject {
     fn new(principal: &str, host: &str) -> Subject {
-        // Java writes a link-local address with its zone.
-        let zoned = host.split_once('%').filter(|(_, zone)| !zone.contains('/'));
-        let address = zoned.map_or(host, |(address, _)| address);
         Subject {
-            principal: (principal != EVERYONE).then(|| principal.into()),
-            host: (host != WILDCARD).then(|| match address.parse::<IpAddr>() {
-                Ok(address) => Host::Address(address.to_canonical()),
-                Err(_) => {
-                    Network::parse(host).map_or_else(|| Host::Other(host.into()), Host::Network)
-                }
-            }),
+            principal: if principal == EVERYONE { None } else { Some(principal.into()) },
+            host: if host == WILDCARD { None } else { Some(Host::parse(host)) },
+        }
+    }
+}
+
+impl Host {
+    fn parse(text: &str) -> Host {
+        // Java writes a link-local address with its zone, as in `fe80::1%eth0`.
+        let without_zone = match text.split_once('%') {
+            Some((address, zone)) if !zone.contains('/') => address,
+            _ => text,
+        };
+        if let Ok(address) = without_zone.parse::<IpAddr>() {
+            return Host::Address(address.to_canonical());
+        }
+        match Network::parse(text) {
+            Some(network) => Host::Network(network),
+            None => Host::Other(text.into()),
         }
     }
 }
@@ -54,7 +70,7 @@ impl Subject {
 /// An ACL with its id.
 pub type Entry = Arc<(AclId, Acl)>;
 
-/// The ACLs of one name or prefix. Neither it nor a list in it is ever empty.
+/// The ACLs of one name or prefix, by subject. Neither the map nor a list in it is ever empty.
 pub type Entries = RedBlackTreeMapSync<Subject, Vec<Entry>>;
 
 type ByName = HashTrieMapSync<Box<str>, Entries>;
@@ -64,7 +80,7 @@ type ByName = HashTrieMapSync<Box<str>, Entries>;
 struct Resources {
     literal: ByName,
     prefixed: ByName,
-    /// How many ACLs have a prefix of each length: only those beginnings of a name are looked up.
+    /// The number of ACLs for each length of prefix. A lookup tries only these lengths.
     prefix_lengths: BTreeMap<usize, usize>,
 }
 
@@ -76,20 +92,23 @@ pub struct Acls {
     by_subject: RedBlackTreeMapSync<(Subject, AclId), Entry>,
     text_bytes: usize,
     version: u64,
-    /// How many ACLs have a network of each length; `None` where networks match no client.
+    /// The number of ACLs for each prefix length of a network, or `None` if networks match no
+    /// client.
     network_lengths: Option<BTreeMap<u8, usize>>,
+    /// Whether an ACL with a network can allow an operation; see [`Acls::counts`].
     allows_networks: bool,
 }
 
 impl Acls {
-    /// None yet. Hosts in CIDR notation will match clients, as in Kafka 4.4; by default they don't,
-    /// as in Kafka 4.3.
+    /// Makes an empty set in which hosts in CIDR notation match clients, as in Kafka 4.4. In the
+    /// default set they don't, as in Kafka 4.3.
     pub fn with_networks() -> Acls {
         Acls { network_lengths: Some(BTreeMap::new()), ..Acls::default() }
     }
 
     /// Whether an ACL that matches a client has an effect. Until the cluster's `metadata.version`
-    /// has networks, only some of its brokers may know them. So they deny, and allow nothing.
+    /// has networks, only some of its brokers may understand them. An ACL with a network can then
+    /// deny, but not allow.
     pub fn counts(&self, acl: &Acl) -> bool {
         self.allows_networks || acl.permission == Permission::Deny || !acl.host.contains('/')
     }
@@ -99,7 +118,8 @@ impl Acls {
         self.version += 1;
     }
 
-    /// The subjects that a client is one of.
+    /// All subjects that match a client. Each combines the client's principal or the wildcard with
+    /// its address, a network that contains the address, or the wildcard.
     pub fn subjects_of(
         &self,
         principal: &Arc<str>,
@@ -107,25 +127,27 @@ impl Acls {
     ) -> impl Iterator<Item = Subject> + Clone {
         let address = address.to_canonical();
         let lengths = self.network_lengths.iter().flat_map(BTreeMap::keys);
-        let networks = lengths.filter_map(move |it| Network::around(address, *it));
-        let hosts = std::iter::once(Host::Address(address)).chain(networks.map(Host::Network));
-        [Some(principal), None].into_iter().flat_map(move |principal| {
-            let hosts = hosts.clone().map(Some).chain([None]);
-            hosts.map(move |host| Subject { principal: principal.cloned(), host })
+        let networks = lengths.filter_map(move |&length| Network::around(address, length));
+        let hosts = std::iter::once(Some(Host::Address(address)))
+            .chain(networks.map(|network| Some(Host::Network(network))))
+            .chain([None]);
+        let principals = [Some(principal), None];
+        principals.into_iter().flat_map(move |principal| {
+            hosts.clone().map(move |host| Subject { principal: principal.cloned(), host })
         })
     }
 
-    /// How many there are.
+    /// The number of ACLs.
     pub fn count(&self) -> usize {
         self.by_id.size()
     }
 
-    /// Bytes of all their names, principals and hosts.
+    /// The total bytes of the ACLs' names, principals and hosts.
     pub fn text_bytes(&self) -> usize {
         self.text_bytes
     }
 
-    /// Grows with every change.
+    /// A number that grows with every change.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -134,64 +156,82 @@ impl Acls {
         self.version = version;
     }
 
-    /// Whether an equal one is there.
+    /// Whether an equal ACL exists, under any id.
     pub fn contains(&self, acl: &Acl) -> bool {
         let subject = Subject::new(&acl.principal, &acl.host);
-        let lists = self.covering(acl.resource_type, &acl.name).filter_map(|it| it.get(&subject));
-        lists.flatten().any(|entry| entry.1 == *acl)
+        for entries in self.covering(acl.resource_type, &acl.name) {
+            let Some(list) = entries.get(&subject) else { continue };
+            if list.iter().map(Arc::as_ref).any(|(_, existing)| existing == acl) {
+                return true;
+            }
+        }
+        false
     }
 
-    /// Those of a resource's name, of its beginnings, and of the wildcard.
+    /// The ACLs that apply to a resource: those of its name, of each prefix of its name, and of the
+    /// wildcard.
     pub fn covering(&self, kind: ResourceType, name: &str) -> impl Iterator<Item = &Entries> {
         self.by_resource.get(&kind).into_iter().flat_map(move |resources| {
-            let own = resources.literal.get(name).filter(|_| name != WILDCARD);
+            // A resource that is named like the wildcard must not get those entries twice.
+            let of_name = if name == WILDCARD { None } else { resources.literal.get(name) };
             let lengths = resources.prefix_lengths.range(..=name.len());
-            let prefixes = lengths.filter_map(|(end, _)| resources.prefixed.get(name.get(..*end)?));
-            own.into_iter().chain(prefixes).chain(resources.literal.get(WILDCARD))
+            let of_prefixes = lengths.filter_map(|(&length, _)| {
+                let prefix = name.get(..length)?;
+                resources.prefixed.get(prefix)
+            });
+            let of_wildcard = resources.literal.get(WILDCARD);
+            of_name.into_iter().chain(of_prefixes).chain(of_wildcard)
         })
     }
 
-    /// All of them, in no particular order.
+    /// All ACLs, in no particular order.
     pub fn all(&self) -> impl Iterator<Item = &Entry> {
         self.by_id.values()
     }
 
-    /// Those of one subject.
+    /// The ACLs of one subject.
     pub fn of_subject<'a>(
         &'a self,
         subject: &Subject,
     ) -> impl Iterator<Item = &'a Entry> + use<'a> {
-        let all_ids = (subject.clone(), [0; 16])..=(subject.clone(), [u8::MAX; 16]);
-        self.by_subject.range(all_ids).map(|(_, entry)| entry)
+        let keys = (subject.clone(), LOWEST_ID)..=(subject.clone(), HIGHEST_ID);
+        self.by_subject.range(keys).map(|(_, entry)| entry)
     }
 
-    /// All that a filter matches, among as few others as the indexes allow.
+    /// All ACLs that a filter matches, and as few others as the indexes allow.
     pub fn candidates<'a>(
         &'a self,
         filter: &'a AclFilter,
     ) -> Box<dyn Iterator<Item = &'a Entry> + 'a> {
-        // The wildcards sort first, so the subjects that can match follow this one without a gap.
-        let host = filter.principal.as_ref().and(filter.host.as_deref());
-        let first =
-            Subject::new(filter.principal.as_deref().unwrap_or(EVERYONE), host.unwrap_or(WILDCARD));
-        let goes_on = move |first: &Subject, next: &Subject| {
-            (filter.principal.is_none() || next.principal == first.principal)
-                && (host.is_none() || next.host == first.host)
+        // Subjects are sorted by principal and then by host, so a host narrows the search only
+        // together with a principal.
+        let principal = filter.principal.as_deref();
+        let host = if principal.is_some() { filter.host.as_deref() } else { None };
+
+        // The wildcards sort first, so the subjects that can match follow `first` without a gap.
+        let first = Subject::new(principal.unwrap_or(EVERYONE), host.unwrap_or(WILDCARD));
+        let can_match = {
+            let first = first.clone();
+            move |subject: &Subject| {
+                (principal.is_none() || subject.principal == first.principal)
+                    && (host.is_none() || subject.host == first.host)
+            }
         };
+
         let Some(name) = &filter.name else {
-            let rest = self.by_subject.range((first.clone(), [0; 16])..);
-            return Box::new(
-                rest.map_while(move |(key, it)| goes_on(&first, &key.0).then_some(it)),
-            );
+            let from_first = self.by_subject.range((first, LOWEST_ID)..);
+            let matching = from_first.take_while(move |((subject, _), _)| can_match(subject));
+            return Box::new(matching.map(|(_, entry)| entry));
         };
-        let resources = self.by_resource.keys().flat_map(|kind| self.covering(*kind, name));
-        Box::new(resources.flat_map(move |entries| {
-            let (first, rest) = (first.clone(), entries.range(first.clone()..));
-            rest.map_while(move |(subject, it)| goes_on(&first, subject).then_some(it)).flatten()
+        let of_name = self.by_resource.keys().flat_map(|kind| self.covering(*kind, name));
+        Box::new(of_name.flat_map(move |entries| {
+            let can_match = can_match.clone();
+            let from_first = entries.range(first.clone()..);
+            from_first.take_while(move |(subject, _)| can_match(subject)).flat_map(|(_, list)| list)
         }))
     }
 
-    /// Adds one; `false`, and nothing changes, if its id is taken.
+    /// Adds an ACL. Returns `false` and changes nothing if its id is taken.
     #[must_use]
     pub fn insert(&mut self, id: AclId, acl: &Acl) -> bool {
         if self.by_id.contains_key(&id) {
@@ -199,9 +239,10 @@ impl Acls {
         }
         let entry = Arc::new((id, acl.clone()));
         let subject = Subject::new(&acl.principal, &acl.host);
-        if let (Some(lengths), Some(Host::Network(it))) = (&mut self.network_lengths, &subject.host)
+        if let Some(lengths) = &mut self.network_lengths
+            && let Some(Host::Network(network)) = &subject.host
         {
-            *lengths.entry(it.length).or_default() += 1;
+            *lengths.entry(network.length).or_default() += 1;
         }
         self.by_id.insert_mut(id, entry.clone());
         self.by_subject.insert_mut((subject.clone(), id), entry.clone());
@@ -211,15 +252,16 @@ impl Acls {
         true
     }
 
-    /// Removes one; `false` if there is none with that id.
+    /// Removes an ACL. Returns `false` if no ACL has that id.
     #[must_use]
     pub fn remove(&mut self, id: AclId) -> bool {
         let Some(entry) = self.by_id.get(&id).cloned() else { return false };
-        let acl = &entry.1;
+        let (_, acl) = entry.as_ref();
         let subject = Subject::new(&acl.principal, &acl.host);
-        if let (Some(lengths), Some(Host::Network(it))) = (&mut self.network_lengths, &subject.host)
+        if let Some(lengths) = &mut self.network_lengths
+            && let Some(Host::Network(network)) = &subject.host
         {
-            count_down(lengths, it.length);
+            count_down(lengths, network.length);
         }
         self.by_id.remove_mut(&id);
         self.by_resource.get_mut(&acl.resource_type).expect(INDEXED).remove(&subject, &entry);
@@ -230,10 +272,8 @@ impl Acls {
     }
 }
 
-const INDEXED: &str = "every ACL is in every index";
-
 impl Resources {
-    fn names(&mut self, pattern: PatternType) -> &mut ByName {
+    fn names_mut(&mut self, pattern: PatternType) -> &mut ByName {
         match pattern {
             PatternType::Literal => &mut self.literal,
             PatternType::Prefixed => &mut self.prefixed,
@@ -241,9 +281,9 @@ impl Resources {
     }
 
     fn insert(&mut self, subject: Subject, entry: &Entry) {
-        let name = entry.1.name.as_str();
-        let pattern = entry.1.pattern;
-        let names = self.names(pattern);
+        let (_, acl) = entry.as_ref();
+        let name = acl.name.as_str();
+        let names = self.names_mut(acl.pattern);
         if !names.contains_key(name) {
             names.insert_mut(name.into(), Entries::default());
         }
@@ -252,30 +292,36 @@ impl Resources {
             Some(list) => list.push(entry.clone()),
             None => entries.insert_mut(subject, vec![entry.clone()]),
         }
-        if pattern == PatternType::Prefixed {
+
+        if acl.pattern == PatternType::Prefixed {
             *self.prefix_lengths.entry(name.len()).or_default() += 1;
         }
     }
 
     fn remove(&mut self, subject: &Subject, entry: &Entry) {
-        let name = entry.1.name.as_str();
-        let pattern = entry.1.pattern;
-        let names = self.names(pattern);
+        let (id, acl) = entry.as_ref();
+        let name = acl.name.as_str();
+        let names = self.names_mut(acl.pattern);
         let entries = names.get_mut(name).expect(INDEXED);
         let list = entries.get_mut(subject).expect(INDEXED);
-        list.retain(|other| other.0 != entry.0);
+        list.retain(|other| {
+            let (other_id, _) = other.as_ref();
+            other_id != id
+        });
         if list.is_empty() {
             entries.remove_mut(subject);
         }
         if entries.is_empty() {
             names.remove_mut(name);
         }
-        if pattern == PatternType::Prefixed {
+
+        if acl.pattern == PatternType::Prefixed {
             count_down(&mut self.prefix_lengths, name.len());
         }
     }
 }
 
+/// Lowers a key's count by one, and removes the key when its count reaches zero.
 fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
     let count = counts.get_mut(&key).expect(INDEXED);
     *count -= 1;

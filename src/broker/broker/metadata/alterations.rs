@@ -1,5 +1,5 @@
-//! What a change of configs means: the records that make it, or why it is refused. Checks and words
-//! are Kafka's (`ConfigurationControlManager`, `ConfigAdminManager`).
+//! Turns a change of configs into the metadata records that make it, or refuses it. The checks and
+//! messages are Kafka's (`ConfigurationControlManager`, `ConfigAdminManager`).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::format::names::TopicName;
 use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
 
-/// Kafka's numbers of what has configs (`ConfigResource.Type`).
+/// Kafka's codes for the types of resources that have configs (`ConfigResource.Type`).
 pub mod kind {
     /// Topics.
     pub const TOPIC: i8 = 2;
@@ -26,38 +26,39 @@ pub mod kind {
     pub const GROUP: i8 = 32;
 }
 
-/// Longest name of a group or subscription.
+/// The longest name of a group or subscription.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Longest value of a config.
+/// The longest value of a config.
 const VALUE_BYTES_MAX: usize = 32 << 10;
 
-/// How one config changes.
+/// The change of one config.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// It gets this value.
+    /// The config gets this value.
     Set(String),
-    /// It is as if it had never been set.
+    /// The config is removed, as if it had never been set.
     Delete,
-    /// These items are added to its list.
+    /// These comma-separated items are added to the config's list.
     Append(String),
-    /// These items are taken out of its list.
+    /// These comma-separated items are removed from the config's list.
     Subtract(String),
 }
 
-/// How the configs of one resource change.
+/// The change of one resource's configs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Alteration {
-    /// Some of them; each name once.
+    /// Only the named configs change. Each name occurs once.
     Some(Vec<(String, Operation)>),
-    /// All of them: what isn't named here is deleted.
+    /// These configs replace all others, so any config that isn't named here is deleted.
     All(Overrides),
 }
 
-/// What a request names, if it may have configs that are kept.
+/// The resource that a request names, if it is one whose configs the metadata log stores. `node` is
+/// this broker's id.
 ///
 /// # Errors
-/// INVALID_REQUEST, INVALID_TOPIC_EXCEPTION.
+/// INVALID_REQUEST, or INVALID_TOPIC_EXCEPTION for an illegal topic name.
 pub fn resource(kind: i8, name: &str, node: BrokerId) -> Result<ConfigResource, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     if NAME_BYTES_MAX < name.len() {
@@ -94,7 +95,7 @@ pub fn resource(kind: i8, name: &str, node: BrokerId) -> Result<ConfigResource, 
 /// The records that change a resource's configs.
 ///
 /// # Errors
-/// Why they can't be so.
+/// The resulting configs are invalid or exceed a limit, or the topic does not exist.
 pub fn decide(
     image: &Image,
     server: &ServerConfig,
@@ -103,43 +104,46 @@ pub fn decide(
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let before = current(image, resource);
     let after = match alteration {
-        Alteration::All(all) => all,
-        Alteration::Some(changes) => changed(&before, server, resource, changes)?,
+        Alteration::All(configs) => configs,
+        Alteration::Some(changes) => apply_changes(&before, server, resource, changes)?,
     };
+
     check_sizes(&after)?;
     validate(image, server, resource, &before, &after)?;
     if let ConfigResource::Broker(id) = resource {
-        check_tiered_topics(image, server, id.is_empty(), &after)?;
+        check_tiered_topics(image, server, id, &after)?;
     }
-    let is_new = before.is_empty() && !after.is_empty();
-    let is_counted = !matches!(resource, ConfigResource::Topic(_));
-    if is_new && is_counted && RESOURCES_MAX <= image.settings().resources().count() {
+
+    let gets_first_config = before.is_empty() && !after.is_empty();
+    let is_topic = matches!(resource, ConfigResource::Topic(_));
+    if gets_first_config && !is_topic && RESOURCES_MAX <= image.settings().resources().count() {
         let message = format!("{RESOURCES_MAX} brokers, groups and subscriptions have configs");
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
     Ok(records(resource, &before, &after))
 }
 
+/// The configs that are set for a resource now.
 fn current(image: &Image, resource: &ConfigResource) -> Overrides {
-    match resource {
-        ConfigResource::Topic(topic) => {
-            image.topic(topic.as_str()).map(|topic| topic.overrides.clone()).unwrap_or_default()
-        }
-        other => image.settings().configs(other).cloned().unwrap_or_default(),
-    }
+    let configs = match resource {
+        ConfigResource::Topic(name) => image.topic(name.as_str()).map(|topic| &topic.overrides),
+        other => image.settings().configs(other),
+    };
+    configs.cloned().unwrap_or_default()
 }
 
 fn check_sizes(overrides: &Overrides) -> Result<(), Refusal> {
-    match overrides.iter().find(|(_, value)| VALUE_BYTES_MAX < value.len()) {
-        Some((name, _)) => {
+    for (name, value) in overrides {
+        if VALUE_BYTES_MAX < value.len() {
             let message = format!("the value of {name} is longer than {VALUE_BYTES_MAX} bytes");
-            Err(Refusal::new(ErrorCode::InvalidConfig, message))
+            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
-fn changed(
+/// Returns the configs that result from `before` and the changes.
+fn apply_changes(
     before: &Overrides,
     server: &ServerConfig,
     resource: &ConfigResource,
@@ -155,19 +159,19 @@ fn changed(
                 after.remove(&name);
             }
             Operation::Append(items) => {
-                let mut list = list(&after, server, resource, &name, "APPEND")?;
+                let mut list = list_items(&after, server, resource, &name, "APPEND")?;
                 for item in items.split(',') {
-                    if !list.iter().any(|known| known == item) {
+                    if !list.iter().any(|existing| existing == item) {
                         list.push(item.to_owned());
                     }
                 }
                 after.insert(name, list.join(","));
             }
             Operation::Subtract(items) => {
-                let mut list = list(&after, server, resource, &name, "SUBTRACT")?;
+                let mut list = list_items(&after, server, resource, &name, "SUBTRACT")?;
                 for item in items.split(',') {
-                    if let Some(place) = list.iter().position(|known| known == item) {
-                        list.remove(place);
+                    if let Some(index) = list.iter().position(|existing| existing == item) {
+                        list.remove(index);
                     }
                 }
                 after.insert(name, list.join(","));
@@ -177,8 +181,9 @@ fn changed(
     Ok(after)
 }
 
-/// The items of a config's value, or of its default.
-fn list(
+/// The items of a list config's value, or of its default if it is not set. A config of another type
+/// is refused with a message that names `operation`.
+fn list_items(
     overrides: &Overrides,
     server: &ServerConfig,
     resource: &ConfigResource,
@@ -193,10 +198,11 @@ fn list(
         }
         ConfigResource::ClientMetrics(_) | ConfigResource::Group(_) => None,
     };
-    let default = default.ok_or_else(|| {
+    // Only a config of type LIST has such a default.
+    let Some(default) = default else {
         let message = format!("Can't {operation} to key {name} because its type is not LIST.");
-        Refusal::new(ErrorCode::InvalidConfig, message)
-    })?;
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    };
     let text = overrides.get(name).unwrap_or(&default);
     Ok(text.split(',').filter(|item| !item.is_empty()).map(str::to_owned).collect())
 }
@@ -211,17 +217,19 @@ fn validate(
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     match resource {
         ConfigResource::Topic(topic) => {
-            let checked = TopicConfigs::new(server).validate_change(before, after);
-            checked.map_err(|error| invalid(error.to_string()))?;
+            let topic_configs = TopicConfigs::new(server);
+            topic_configs
+                .validate_change(before, after)
+                .map_err(|error| invalid(error.to_string()))?;
             if image.topic(topic.as_str()).is_none() {
                 let message = format!("The topic '{topic}' does not exist.");
                 return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
             }
-            TopicConfigs::new(server)
+            topic_configs
                 .validate_tiering(topic.is_internal(), before, after)
-                .map_err(|it| invalid(it.to_string()))
+                .map_err(|error| invalid(error.to_string()))
         }
-        // `cluster::config_validation` has the rules of a cluster.
+        // In a cluster, `cluster::config_validation` checks the configs of brokers.
         ConfigResource::Broker(_) if image.is_of_cluster() => Ok(()),
         ConfigResource::Broker(_) => config::validate_dynamic(server, before, after)
             .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
@@ -231,23 +239,28 @@ fn validate(
     }
 }
 
-/// Refuses broker settings under which a tiered topic would begin to be compacted.
+/// Refuses broker settings under which a tiered topic would begin to be compacted. `after` has the
+/// new configs of the broker `broker_id`, or those of all brokers if that id is empty.
 fn check_tiered_topics(
     image: &Image,
     server: &ServerConfig,
-    is_for_all: bool,
+    broker_id: &str,
     after: &Overrides,
 ) -> Result<(), Refusal> {
-    let (all, own) = image.settings().of_brokers(server.node_id);
-    let changed =
-        if is_for_all { server.changed(after, &own) } else { server.changed(&all, after) };
-    let old = TopicConfigs::new(server);
-    let new = TopicConfigs::new(&changed);
-    let Some(topic) = image.topics().find(|it| {
-        new.is_tiered_and_compacted(&it.overrides) && !old.is_tiered_and_compacted(&it.overrides)
-    }) else {
-        return Ok(());
+    let (for_all_brokers, for_this_broker) = image.settings().of_brokers(server.node_id);
+    let new_server = if broker_id.is_empty() {
+        server.changed(after, &for_this_broker)
+    } else {
+        server.changed(&for_all_brokers, after)
     };
+
+    let old_configs = TopicConfigs::new(server);
+    let new_configs = TopicConfigs::new(&new_server);
+    let affected_topic = image.topics().find(|topic| {
+        new_configs.is_tiered_and_compacted(&topic.overrides)
+            && !old_configs.is_tiered_and_compacted(&topic.overrides)
+    });
+    let Some(topic) = affected_topic else { return Ok(()) };
     let message = format!(
         "log.cleanup.policy would compact the tiered topic {}; first set cleanup.policy=delete on \
          that topic",
@@ -256,7 +269,7 @@ fn check_tiered_topics(
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// What a client may be told from others by (`ClientMetricsConfigs`).
+/// The attributes by which a subscription can select clients (`ClientMetricsConfigs`).
 const CLIENT_KEYS: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -266,61 +279,84 @@ const CLIENT_KEYS: [&str; 6] = [
     "client_source_port",
 ];
 
+/// Checks the configs of a subscription to clients' metrics.
 fn validate_metrics(overrides: &Overrides) -> Result<(), Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     for (name, value) in overrides {
         match name.as_str() {
-            "interval.ms" => match value.parse::<i32>() {
-                Ok(100..=3_600_000) => {}
-                _ => {
-                    return Err(invalid(format!(
-                        "Invalid value {value} for interval.ms, interval must be between 100 and \
-                         3600000 (1 hour)"
-                    )));
-                }
-            },
-            "match" => {
-                let is_pattern = |item: &str| {
-                    let pair = item.split_once('=');
-                    pair.is_some_and(|(key, it)| CLIENT_KEYS.contains(&key) && !it.is_empty())
-                };
-                let mut items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
-                if let Some(wrong) = items.find(|item| !is_pattern(item)) {
-                    let message = format!("Illegal client matching pattern: {wrong}");
-                    return Err(Refusal::new(ErrorCode::InvalidConfig, message));
-                }
-            }
+            "interval.ms" => validate_metrics_interval(value)?,
+            "match" => validate_client_patterns(value)?,
             "metrics" => {}
-            _ => return Err(invalid(format!("Unknown client metrics configuration: {name}"))),
+            _ => {
+                let message = format!("Unknown client metrics configuration: {name}");
+                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            }
         }
     }
     Ok(())
 }
 
-/// Only what changes is written, but for brokers: to set a value again is how they are told to read
-/// it anew (KAFKA-14136).
+fn validate_metrics_interval(value: &str) -> Result<(), Refusal> {
+    if matches!(value.parse::<i32>(), Ok(100..=3_600_000)) {
+        return Ok(());
+    }
+    let message = format!(
+        "Invalid value {value} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
+    );
+    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Checks a comma-separated list of `key=pattern` items.
+fn validate_client_patterns(value: &str) -> Result<(), Refusal> {
+    for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        let is_valid = item
+            .split_once('=')
+            .is_some_and(|(key, pattern)| CLIENT_KEYS.contains(&key) && !pattern.is_empty());
+        if !is_valid {
+            let message = format!("Illegal client matching pattern: {item}");
+            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        }
+    }
+    Ok(())
+}
+
+/// The records that turn the configs `before` into `after`. Only changed configs get a record,
+/// except for brokers: setting a value again tells a broker to reload it (KAFKA-14136).
 fn records(
     resource: &ConfigResource,
     before: &Overrides,
     after: &Overrides,
 ) -> Vec<MetadataRecord> {
     let is_broker = matches!(resource, ConfigResource::Broker(_));
-    let record = |name: &String, value: Option<&String>| MetadataRecord::Config {
+    let record = |name: &str, value: Option<String>| MetadataRecord::Config {
         resource: resource.clone(),
-        name: name.clone(),
-        value: value.cloned(),
+        name: name.to_owned(),
+        value,
     };
-    let is_changed =
-        |(name, value): &(&String, &String)| is_broker || before.get(*name) != Some(*value);
-    let set = after.iter().filter(is_changed).map(|(name, value)| record(name, Some(value)));
-    let gone = before.keys().filter(|name| !after.contains_key(*name));
-    set.chain(gone.map(|name| record(name, None))).collect()
+
+    let mut records = Vec::new();
+    for (name, value) in after {
+        if is_broker || before.get(name) != Some(value) {
+            records.push(record(name, Some(value.clone())));
+        }
+    }
+    for name in before.keys() {
+        if !after.contains_key(name) {
+            records.push(record(name, None));
+        }
+    }
+    records
 }
 
-/// Names that a list has more than once.
-pub fn repeated<'a>(names: impl Iterator<Item = &'a str>) -> bool {
-    let mut seen = BTreeSet::new();
-    names.into_iter().any(|name| !seen.insert(name))
+/// Whether some name occurs more than once.
+pub fn has_duplicates<'a>(names: impl Iterator<Item = &'a str>) -> bool {
+    let mut distinct_names = BTreeSet::new();
+    for name in names {
+        let is_new = distinct_names.insert(name);
+        if !is_new {
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]

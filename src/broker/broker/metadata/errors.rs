@@ -1,4 +1,5 @@
-//! From the layers below to Kafka's error codes: lists and nothing more.
+//! Maps the errors of the lower layers to Kafka's error codes, and limits the rate of log lines
+//! about clients' faults.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -15,9 +16,9 @@ use crate::wire::error::ErrorCode;
 /// Why a request, or one part of it, is not carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
-    /// What the client sees.
+    /// The error code that the client gets.
     pub code: ErrorCode,
-    /// What is wrong and what to do; goes to the client where the protocol has a place for it.
+    /// The cause and the remedy. The client gets this text if the response has a field for it.
     pub message: String,
 }
 
@@ -27,7 +28,7 @@ impl Refusal {
         Refusal { code, message: message.into() }
     }
 
-    /// For lack of a right. The words are the same whether or not the resource exists.
+    /// A refusal for lack of a permission. The message does not reveal whether the resource exists.
     pub fn denied(code: ErrorCode) -> Refusal {
         Refusal::new(code, "Authorization failed.")
     }
@@ -65,7 +66,7 @@ pub fn of_append(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// The code of what a transaction coordinator refuses.
+/// The code of a transaction coordinator's refusal.
 pub fn of_transaction(refused: &Refused) -> ErrorCode {
     match refused {
         Refused::EmptyId => ErrorCode::InvalidRequest,
@@ -81,8 +82,8 @@ pub fn of_transaction(refused: &Refused) -> ErrorCode {
     }
 }
 
-/// The code of a failed read. A damaged batch is a fault of our storage, not of the client: Kafka's
-/// CORRUPT_MESSAGE would end the consumer.
+/// The code of a failed read. A damaged batch is a fault of the server's storage, not of the
+/// client. Kafka's CORRUPT_MESSAGE would end the consumer.
 pub fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::Log(log::ReadError::OffsetOutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
@@ -92,32 +93,34 @@ pub fn of_read(error: &ReadError) -> ErrorCode {
     }
 }
 
-/// Lines about clients' faults that a shard writes in a second; the rest is counted.
+/// The most lines about clients' faults that a shard logs in a second. Further lines are counted.
 const COMPLAINTS_PER_SECOND_MAX: u32 = 10;
 
-/// Time between two lines about what clients do in good faith.
-const RARE: Duration = Duration::from_secs(60);
+/// The interval between two *rare* lines, which are about a lasting condition or about something
+/// that clients do in good faith.
+const RARE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps a client that does the same thing wrong a thousand times a second from filling the log.
 #[derive(Debug)]
 pub struct Complaints {
-    second: Cell<Instant>,
-    written: Cell<u32>,
-    suppressed: Cell<u64>,
-    /// When the last of the rare lines was written.
-    rare: Cell<Option<Instant>>,
-    /// The places in the code that have lately written a rare warning.
-    warned: RefCell<Vec<(&'static Location<'static>, Instant)>>,
+    /// The beginning of the second in which lines are being counted.
+    second_start: Cell<Instant>,
+    written_count: Cell<u32>,
+    suppressed_count: Cell<u64>,
+    /// The time of the last line of [`Complaints::write_rarely`].
+    last_rare_line: Cell<Option<Instant>>,
+    /// The callers of [`Complaints::warn_rarely`] that have logged lately, each with its time.
+    recent_warnings: RefCell<Vec<(&'static Location<'static>, Instant)>>,
 }
 
 impl Default for Complaints {
     fn default() -> Complaints {
         Complaints {
-            second: Cell::new(Instant::now()),
-            written: Cell::new(0),
-            suppressed: Cell::new(0),
-            rare: Cell::new(None),
-            warned: RefCell::default(),
+            second_start: Cell::new(Instant::now()),
+            written_count: Cell::new(0),
+            suppressed_count: Cell::new(0),
+            last_rare_line: Cell::new(None),
+            recent_warnings: RefCell::default(),
         }
     }
 }
@@ -137,19 +140,20 @@ impl Complaints {
 
     /// Counts a line, and returns whether it may be written.
     fn admit(&self, now: Instant) -> bool {
-        if now.duration_since(self.second.get()) >= Duration::from_secs(1) {
-            self.second.set(now);
-            self.written.set(0);
-            let suppressed = self.suppressed.take();
+        if now.duration_since(self.second_start.get()) >= Duration::from_secs(1) {
+            self.second_start.set(now);
+            self.written_count.set(0);
+            let suppressed = self.suppressed_count.take();
             if suppressed > 0 {
                 logger::warn!("{suppressed} more such lines were left out");
             }
         }
-        let is_admitted = self.written.get() < COMPLAINTS_PER_SECOND_MAX;
+
+        let is_admitted = self.written_count.get() < COMPLAINTS_PER_SECOND_MAX;
         if is_admitted {
-            self.written.set(self.written.get() + 1);
+            self.written_count.set(self.written_count.get() + 1);
         } else {
-            self.suppressed.set(self.suppressed.get() + 1);
+            self.suppressed_count.set(self.suppressed_count.get() + 1);
         }
         is_admitted
     }
@@ -157,19 +161,21 @@ impl Complaints {
     /// Writes a warning about a lasting condition, once a minute for each place in the code.
     #[track_caller]
     pub fn warn_rarely(&self, now: Instant, line: &dyn Fn() -> String) {
-        let mut warned = self.warned.borrow_mut();
-        let place = Location::caller();
-        warned.retain(|(_, last)| now.duration_since(*last) < RARE);
-        if warned.iter().all(|(other, _)| *other != place) {
-            warned.push((place, now));
+        let caller = Location::caller();
+        let mut recent_warnings = self.recent_warnings.borrow_mut();
+        recent_warnings.retain(|(_, logged_at)| now.duration_since(*logged_at) < RARE_INTERVAL);
+        let has_warned = recent_warnings.iter().any(|(location, _)| *location == caller);
+        if !has_warned {
+            recent_warnings.push((caller, now));
             Self::warn(&line());
         }
     }
 
-    /// Writes a line about what clients do again and again in good faith, once a minute.
+    /// Writes a line about something that clients do repeatedly in good faith, once a minute.
     pub fn write_rarely(&self, now: Instant, line: impl FnOnce() -> String) {
-        if self.rare.get().is_none_or(|last| now.duration_since(last) >= RARE) {
-            self.rare.set(Some(now));
+        let last_line = self.last_rare_line.get();
+        if last_line.is_none_or(|logged_at| now.duration_since(logged_at) >= RARE_INTERVAL) {
+            self.last_rare_line.set(Some(now));
             let line = line();
             logger::info!("{line}");
         }

@@ -1,8 +1,9 @@
 //! The metadata image: which topics there are, with their ids, partitions and configs.
 //!
-//! A plain value, made by applying KRaft records in the order of `__cluster_metadata-0`, and by
-//! nothing else. The controller, or in a cluster the observer, owns the working copy; the shards
-//! see frozen ones (`Arc<Image>`), told apart by their version.
+//! An image is a plain value. It changes only by applying KRaft records in the order of
+//! `__cluster_metadata-0`. The controller owns the working copy; in a cluster, the observer of the
+//! controllers' log does. The shards see frozen copies (`Arc<Image>`), and tell them apart by their
+//! version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,80 +33,80 @@ use crate::units::{
     BrokerId, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of, usize_of,
 };
 
-/// Topic configs as they were set: Kafka's names and the values' text.
+/// The configs that were set explicitly: the text of each value, by Kafka's name of the config.
 pub type Overrides = BTreeMap<String, String>;
 
 /// A topic as the metadata log describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id; a topic that is deleted and made again gets another one.
+    /// The topic's id. A topic that is deleted and created again gets another one.
     pub id: TopicId,
-    /// The state of each partition; the partition's number is the place in the list.
+    /// The state of each partition, indexed by the partition's number.
     pub registrations: Vec<Registration>,
-    /// What was set for this topic.
+    /// The configs that were set for this topic.
     pub overrides: Overrides,
 }
 
 impl Topic {
-    /// How many partitions it has.
+    /// The number of partitions.
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.registrations.len()).expect("partition numbers fit 31 bits")
     }
 
-    /// The numbers of its partitions, from 0.
+    /// The numbers of the topic's partitions, from 0.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         (0..self.partition_count()).map(PartitionId)
     }
 
-    /// Whether it has a partition with this number, as the wire has it.
+    /// Whether the topic has a partition with this index, which comes from a request.
     pub fn has(&self, index: i32) -> bool {
         u32::try_from(index).is_ok_and(|number| number < self.partition_count())
     }
 
-    /// Leader epoch of a partition; `None` when there is no such partition.
+    /// The leader epoch of a partition, or `None` if there is no such partition.
     pub fn leader_epoch(&self, partition: PartitionId) -> Option<LeaderEpoch> {
-        self.registration(partition).map(|it| it.leader_epoch)
+        self.registration(partition).map(|registration| registration.leader_epoch)
     }
 
-    /// The state of a partition; `None` when there is no such partition.
+    /// The state of a partition, or `None` if there is no such partition.
     pub fn registration(&self, partition: PartitionId) -> Option<&Registration> {
         self.registrations.get(usize::try_from(partition.0).ok()?)
     }
 }
 
-/// Why a record can't follow those before it: the log is damaged, or somebody else wrote it.
+/// Why a record can't follow those before it. The log is damaged then, or another program wrote it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ImageError {
-    /// A record about a topic that isn't there.
+    /// The record is about a topic that does not exist.
     #[error("a record names the topic {0:?}, which no earlier record creates")]
     UnknownTopic(TopicId),
-    /// A second topic of that name or id.
+    /// The record creates a topic whose name or id is taken.
     #[error("a record creates the topic {0}, which exists already")]
     TopicExists(TopicName),
-    /// A second ACL with that id.
+    /// The record creates an ACL whose id is taken.
     #[error("a record creates the ACL {}, which exists already", id::encode(*.0))]
     AclExists(AclId),
-    /// The removal of an ACL that isn't there.
+    /// The record removes an ACL that does not exist.
     #[error("a record removes the ACL {}, which no earlier record creates", id::encode(*.0))]
     UnknownAcl(AclId),
-    /// A change of a broker that isn't there.
+    /// The record changes a broker that is not registered with that epoch.
     #[error("a record changes broker {id} in epoch {epoch}, which no earlier record registers")]
     UnknownBroker {
         /// The broker.
         id: BrokerId,
-        /// Its epoch, by the record.
+        /// The broker epoch in the record.
         epoch: i64,
     },
-    /// Partitions come in order from 0.
+    /// The record is about a partition out of order. Partitions are created in order from 0.
     #[error("a record is about partition {partition} of {topic}, whose next one is {next}")]
     PartitionOrder {
         /// The topic.
         topic: TopicName,
-        /// What the record says.
+        /// The partition that the record names.
         partition: PartitionId,
-        /// What it should say.
+        /// The number of the topic's next new partition.
         next: u32,
     },
 }
@@ -113,11 +114,13 @@ pub enum ImageError {
 /// Everything that the metadata log says, up to some record.
 #[derive(Clone, Default, Debug)]
 pub struct Image {
-    /// Grows with every change: by one, or in a cluster to the offset after the record.
+    /// The version grows with every change. On a standalone broker it grows by one, and in a
+    /// cluster it becomes the offset after the last record.
     pub version: u64,
     is_of_cluster: bool,
     nodes: Arc<Nodes>,
     topics: Topics,
+    /// The ids of deleted topics; see [`Image::was_deleted`].
     deleted: HashTrieSetSync<TopicId>,
     features: BTreeMap<String, i16>,
     next_producer_id: i64,
@@ -126,26 +129,27 @@ pub struct Image {
     /// The memory of `settings` and of the topics' configs.
     settings_bytes: usize,
     acls: Arc<Acls>,
-    /// Where the metadata log ended when this image was published.
+    /// The end of the metadata log at the time when this image was published.
     pub log_end: Offset,
-    /// Until when its configs are not trusted to remove records, after a loss in that log.
+    /// After a loss in the metadata log, the image's configs must not remove records before this
+    /// time.
     pub keep_all_until: Option<Timestamp>,
 }
 
 impl Image {
-    /// The empty image of a cluster. The default is that of a standalone broker, which takes no
-    /// notice of other nodes.
+    /// The empty image of a cluster. The default image is that of a standalone broker, which
+    /// ignores the records about other nodes.
     pub fn of_cluster() -> Image {
         Image { is_of_cluster: true, acls: Arc::new(Acls::with_networks()), ..Image::default() }
     }
 
-    /// Which of the two it is.
+    /// Whether this is the image of a cluster, and not of a standalone broker.
     pub fn is_of_cluster(&self) -> bool {
         self.is_of_cluster
     }
 
-    /// What `node` is for a partition. A standalone broker leads all that exist, whatever Kafka
-    /// left in its log.
+    /// The role of `node` for a partition. A standalone broker leads every partition that exists,
+    /// whichever leader Kafka has left in the metadata log.
     pub fn role(&self, topic: &Topic, partition: PartitionId, node: BrokerId) -> Role {
         match topic.registration(partition) {
             Some(registration) if self.is_of_cluster => registration.role_of(node),
@@ -154,14 +158,14 @@ impl Image {
         }
     }
 
-    /// The cluster's brokers by id, fenced ones too.
+    /// The cluster's brokers in the order of their ids, including the fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
-        self.nodes.brokers.values().map(|it| &**it)
+        self.nodes.brokers.values().map(Arc::as_ref)
     }
 
-    /// One of them.
+    /// The registration of the broker with this id.
     pub fn broker(&self, id: BrokerId) -> Option<&BrokerRegistration> {
-        self.nodes.brokers.get(&id).map(|it| &**it)
+        self.nodes.brokers.get(&id).map(Arc::as_ref)
     }
 
     /// The ids of the controllers that have registered or vote, in order.
@@ -169,8 +173,8 @@ impl Image {
         self.nodes.controllers.union(&self.nodes.voters).copied()
     }
 
-    /// The topic of that name. A name that is longer than any topic's is not looked at, as requests
-    /// may have it for each of many partitions.
+    /// The topic of that name. An overlong name is rejected without a lookup, because a request
+    /// may cause one lookup for each of many partitions.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         if TOPIC_NAME_BYTES_MAX < name.len() {
             return None;
@@ -188,8 +192,8 @@ impl Image {
         self.topics.sorted_by_name()
     }
 
-    /// The topics in which this image differs from another. If it was made from that one, only the
-    /// topics of the records since then are looked at.
+    /// The topics in which this image differs from `older`. If this image was derived from `older`,
+    /// only the topics of the records since then are compared.
     pub fn changes_since<'a>(&'a self, older: &'a Image) -> TopicChanges<'a> {
         self.topics.changes_since(&older.topics)
     }
@@ -199,23 +203,23 @@ impl Image {
         self.topics.colliding(name).map(|topic| &topic.name)
     }
 
-    /// Whether a topic with that id was there and has been deleted since they were last forgotten.
-    /// Never in a cluster, where a snapshot may hide a deletion.
+    /// Whether a topic with that id was deleted since the last [`Image::forget_deleted`]. This is
+    /// never true in a cluster, where a snapshot may hide a deletion.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deleted.contains(&id)
     }
 
-    /// How many such ids are known.
+    /// The number of deleted topics that the image remembers.
     pub fn deleted_count(&self) -> usize {
         self.deleted.size()
     }
 
-    /// Forgets them.
+    /// Forgets the ids of the deleted topics.
     pub fn forget_deleted(&mut self) {
         self.deleted = HashTrieSetSync::default();
     }
 
-    /// Level of a feature, `metadata.version` above all.
+    /// The level of a feature, such as `metadata.version`.
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
     }
@@ -231,17 +235,17 @@ impl Image {
         broker.of_group(stored.unwrap_or(&Overrides::new()))
     }
 
-    /// First producer id that no block holds yet.
+    /// The first producer id that no block holds yet.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }
 
-    /// Levels of all features.
+    /// The levels of all features.
     pub fn features(&self) -> &BTreeMap<String, i16> {
         &self.features
     }
 
-    /// Configs of everything but topics, quotas, credentials.
+    /// The quotas, the credentials, and the configs of all resources other than topics.
     pub fn settings(&self) -> &Arc<Settings> {
         &self.settings
     }
@@ -250,17 +254,17 @@ impl Image {
         self.settings_bytes
     }
 
-    /// The ACLs, whether or not an authorizer goes by them.
+    /// The ACLs, whether or not an authorizer enforces them.
     pub fn acls(&self) -> &Acls {
         &self.acls
     }
 
-    /// How many partitions all topics have together.
+    /// The number of partitions in all topics.
     pub fn partition_count(&self) -> u64 {
         self.partition_count
     }
 
-    /// How many partitions have a replica on `node`. In a cluster this looks at all partitions.
+    /// The number of partitions with a replica on `node`. In a cluster this scans all partitions.
     pub fn replica_count(&self, node: BrokerId) -> u64 {
         if !self.is_of_cluster {
             return self.partition_count;
@@ -269,10 +273,10 @@ impl Image {
         u64_of(partitions.filter(|partition| partition.replicas().contains(&node)).count())
     }
 
-    /// Takes one record of the metadata log.
+    /// Applies one record of the metadata log.
     ///
     /// # Errors
-    /// When the record contradicts those before it; the image is unchanged then.
+    /// The record contradicts those before it. The image is unchanged then.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ImageError> {
         let Replacement { old_bytes, new_bytes } = Replacement::of(self, record);
         self.change(record)?;
@@ -284,18 +288,12 @@ impl Image {
         match record {
             MetadataRecord::Topic { name, topic_id } => self.add_topic(name, *topic_id),
             MetadataRecord::Partition(partition) => self.add_partition(partition),
-            MetadataRecord::Config { resource, name, value } => {
-                match resource {
-                    ConfigResource::Topic(topic) => {
-                        self.set_config(topic, name, value.as_deref());
-                    }
-                    ConfigResource::Broker(_)
-                    | ConfigResource::ClientMetrics(_)
-                    | ConfigResource::Group(_) => Arc::make_mut(&mut self.settings).apply(record),
-                }
+            MetadataRecord::Config { resource: ConfigResource::Topic(topic), name, value } => {
+                self.set_config(topic, name, value.as_deref());
                 Ok(())
             }
-            MetadataRecord::ClientQuota(_)
+            MetadataRecord::Config { .. }
+            | MetadataRecord::ClientQuota(_)
             | MetadataRecord::UserScramCredential(_)
             | MetadataRecord::RemoveUserScramCredential { .. } => {
                 Arc::make_mut(&mut self.settings).apply(record);
@@ -303,11 +301,11 @@ impl Image {
             }
             MetadataRecord::Acl { id, acl } => {
                 let is_new = Arc::make_mut(&mut self.acls).insert(*id, acl);
-                is_new.then_some(()).ok_or(ImageError::AclExists(*id))
+                if is_new { Ok(()) } else { Err(ImageError::AclExists(*id)) }
             }
             MetadataRecord::RemoveAcl { id } => {
-                let was_there = Arc::make_mut(&mut self.acls).remove(*id);
-                was_there.then_some(()).ok_or(ImageError::UnknownAcl(*id))
+                let existed = Arc::make_mut(&mut self.acls).remove(*id);
+                if existed { Ok(()) } else { Err(ImageError::UnknownAcl(*id)) }
             }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
             MetadataRecord::FeatureLevel { name, level } => {
@@ -320,7 +318,8 @@ impl Image {
             }
             MetadataRecord::PartitionChange(change) => self.change_partition(change),
             MetadataRecord::Cluster(record) if self.is_of_cluster => self.apply_of_cluster(record),
-            // Whoever replays the log puts off what stands between a beginning and its end.
+            // Transactions are the caller's job: it holds back the records after a `Begin` until it
+            // reaches the `End`.
             MetadataRecord::NoOp
             | MetadataRecord::Begin
             | MetadataRecord::End
@@ -329,24 +328,26 @@ impl Image {
         }
     }
 
-    /// Takes what the control records of a cluster's log say.
+    /// Applies the voters and the `kraft.version` from the control records of a cluster's log.
     pub fn set_quorum(&mut self, quorum: &Quorum) {
         self.set_feature(KRAFT_VERSION, quorum.kraft_version());
         Arc::make_mut(&mut self.nodes).voters = quorum.voters().into_iter().collect();
     }
 
-    /// Says that it was made of a cluster's snapshot that ends here. Its versions then differ from
-    /// those of any image before it, which caches rely on.
+    /// Marks the image as built from a cluster's snapshot that ends at `end`. The versions of the
+    /// image and of its ACLs then differ from those of any earlier image, which caches rely on.
     pub fn set_snapshot_end(&mut self, end: Offset) {
         self.version = end.0;
         self.log_end = end;
         Arc::make_mut(&mut self.acls).set_version(end.0);
     }
 
-    /// Takes the `Arc` of each topic that is the same in `older`.
+    /// Replaces each topic that is equal in `older` by the `Arc` that `older` has.
     pub fn share_topics_with(&mut self, older: &Image) {
         for old in older.topics.unsorted() {
-            if let Some(topic) = self.topics.get_mut(old.id).filter(|topic| *topic == old) {
+            if let Some(topic) = self.topics.get_mut(old.id)
+                && *topic == *old
+            {
                 *topic = old.clone();
             }
         }
@@ -358,17 +359,24 @@ impl Image {
             ClusterRecord::RegisterBroker(broker) => {
                 nodes.brokers.insert(broker.id, broker.clone().into());
             }
-            ClusterRecord::UnregisterBroker(id) => drop(nodes.brokers.remove(id)),
+            ClusterRecord::UnregisterBroker(id) => {
+                nodes.brokers.remove(id);
+            }
             ClusterRecord::BrokerChange(change) => nodes.change_broker(change)?,
-            ClusterRecord::RegisterController(id) => _ = nodes.controllers.insert(*id),
-            ClusterRecord::UnregisterController(id) => _ = nodes.controllers.remove(id),
+            ClusterRecord::RegisterController(id) => {
+                nodes.controllers.insert(*id);
+            }
+            ClusterRecord::UnregisterController(id) => {
+                nodes.controllers.remove(id);
+            }
             ClusterRecord::ClearElr(topic) => self.clear_eligible(topic),
             ClusterRecord::MigrationState | ClusterRecord::Unused { .. } => {}
         }
         Ok(())
     }
 
-    /// A standalone broker keeps a level of 0, or its next start would raise it.
+    /// In a cluster, level 0 removes the feature. A standalone broker stores that level, because
+    /// its next start would add a missing feature at the default level.
     fn set_feature(&mut self, name: &str, level: i16) {
         if name == METADATA_VERSION && self.is_of_cluster {
             Arc::make_mut(&mut self.acls).allow_networks(NETWORKS_SINCE <= level);
@@ -382,18 +390,27 @@ impl Image {
 
     /// Clears the eligible leader replicas of one topic, or of all topics if the name is empty.
     fn clear_eligible(&mut self, name: &str) {
-        let has_any =
-            |it: &Registration| !(it.eligible().is_empty() && it.last_known_eligible().is_empty());
-        let change = PartitionChange::clearing_eligible();
-        let named = match name {
-            "" => Vec::from_iter(self.topics.unsorted()),
-            name => Vec::from_iter(self.topics.by_name(name)),
+        let has_eligible = |registration: &Registration| {
+            !registration.eligible().is_empty() || !registration.last_known_eligible().is_empty()
         };
-        let concerned = named.into_iter().filter(|topic| topic.registrations.iter().any(has_any));
-        for id in Vec::from_iter(concerned.map(|topic| topic.id)) {
+        let named_topics: Vec<&Arc<Topic>> = if name.is_empty() {
+            self.topics.unsorted().collect()
+        } else {
+            self.topics.by_name(name).into_iter().collect()
+        };
+        let affected_ids: Vec<TopicId> = named_topics
+            .into_iter()
+            .filter(|topic| topic.registrations.iter().any(has_eligible))
+            .map(|topic| topic.id)
+            .collect();
+
+        let change = PartitionChange::clearing_eligible();
+        for id in affected_ids {
             let topic = self.topics.get_mut(id).expect("it was just found");
-            for known in Arc::make_mut(topic).registrations.iter_mut().filter(|it| has_any(it)) {
-                *known = known.merged(&change, &[]);
+            for registration in &mut Arc::make_mut(topic).registrations {
+                if has_eligible(registration) {
+                    *registration = registration.merged(&change, &[]);
+                }
             }
         }
     }
@@ -408,7 +425,7 @@ impl Image {
         Ok(())
     }
 
-    /// A new partition, or a newer state of one that exists: KRaft writes both the same way.
+    /// Adds a partition, or replaces the state of an existing one. KRaft has one record for both.
     fn add_partition(&mut self, record: &PartitionRecord) -> Result<(), ImageError> {
         let id = record.topic_id;
         let topic = self.topics.get_mut(id).ok_or(ImageError::UnknownTopic(id))?;
@@ -419,14 +436,14 @@ impl Image {
             let partition = record.partition;
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        let all = &mut Arc::make_mut(topic).registrations;
+        let registrations = &mut Arc::make_mut(topic).registrations;
         let index = usize_of(number.into());
-        let registration = Registration::new(record, &all[..index]);
+        let registration = Registration::new(record, &registrations[..index]);
         if number == next {
-            all.push(registration);
+            registrations.push(registration);
             self.partition_count += 1;
         } else {
-            all[index] = registration;
+            registrations[index] = registration;
         }
         Ok(())
     }
@@ -436,17 +453,17 @@ impl Image {
         let topic = self.topics.get_mut(id).ok_or(ImageError::UnknownTopic(id))?;
         let partition = change.partition;
         let next = topic.partition_count();
-        if topic.leader_epoch(partition).is_none() {
+        if topic.registration(partition).is_none() {
             let topic = topic.name.clone();
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        let all = &mut Arc::make_mut(topic).registrations;
+        let registrations = &mut Arc::make_mut(topic).registrations;
         let index = usize_of(partition.0.into());
-        all[index] = all[index].merged(change, &all[..index]);
+        registrations[index] = registrations[index].merged(change, &registrations[..index]);
         Ok(())
     }
 
-    /// Configs of a topic that is gone are gone with it.
+    /// Sets or removes a topic's config. The config of a topic that no longer exists is ignored.
     fn set_config(&mut self, topic: &TopicName, name: &str, value: Option<&str>) {
         let Some(id) = self.topics.by_name(topic.as_str()).map(|topic| topic.id) else { return };
         let topic = self.topics.get_mut(id).expect("it was just found");
@@ -518,14 +535,15 @@ mod tests {
             partition(1, 3),
         ]);
         let found = image.topic("flights").expect("it was created");
-        let epochs = Vec::from_iter(found.registrations.iter().map(|it| it.leader_epoch));
+        let epochs: Vec<_> =
+            found.registrations.iter().map(|partition| partition.leader_epoch).collect();
         assert_eq!(epochs, [LeaderEpoch(0), LeaderEpoch(3)]);
         assert_eq!(image.topic_by_id(FLIGHTS), Some(found));
         assert_eq!(found.overrides.iter().len(), 1);
         assert_eq!(image.partition_count(), 2);
     }
 
-    /// As Kafka writes them when a broker stops and starts on the directory.
+    /// Kafka writes these records when a broker stops and starts on the directory.
     #[test]
     fn a_change_of_the_leader_raises_the_epoch() {
         let change = |number, leader: Option<i32>| {

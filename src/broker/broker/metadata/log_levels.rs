@@ -1,20 +1,22 @@
-//! Log levels that clients change while the server runs, as Kafka's brokers have them
-//! (`RuntimeLoggerManager`, KIP-412): gone with the process.
+//! Log levels that clients change while the server runs, as on Kafka's brokers
+//! (`RuntimeLoggerManager`, KIP-412). The changes are lost when the process ends.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
+use tracing_subscriber::reload;
 
 use crate::broker::metadata::alterations::Operation;
 use crate::broker::metadata::errors::Refusal;
 use crate::wire::error::ErrorCode;
 
-/// The logger whose level all have that have none of their own.
+/// The logger whose level applies to all loggers that have no level of their own.
 const ROOT: &str = "root";
 
-/// What logs: the layers by their paths, with dots as Kafka's loggers have them.
+/// The loggers that clients can name. Most are the module paths of layers, written with dots like
+/// Kafka's loggers.
 const LOGGERS: [&str; 10] = [
     ROOT,
     "kafka.authorizer.logger",
@@ -28,7 +30,7 @@ const LOGGERS: [&str; 10] = [
     "uringlog.shard",
 ];
 
-/// Kafka's levels. Nothing here is fatal, so that FATAL lets nothing through.
+/// Kafka's names of the levels. This server logs nothing as fatal, so FATAL lets nothing through.
 const LEVELS: [(&str, LevelFilter); 6] = [
     ("DEBUG", LevelFilter::DEBUG),
     ("ERROR", LevelFilter::ERROR),
@@ -38,49 +40,65 @@ const LEVELS: [(&str, LevelFilter); 6] = [
     ("WARN", LevelFilter::WARN),
 ];
 
-/// What is done with a filter in `RUST_LOG`'s form.
-type Apply = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+/// Why the process could not install a new filter.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    /// The filter has an invalid directive.
+    #[error(transparent)]
+    Parse(#[from] ParseError),
+    /// The subscriber can't be changed.
+    #[error(transparent)]
+    Reload(#[from] reload::Error),
+}
 
-/// The levels of this process.
+/// A function that installs a filter, which is given in the form of `RUST_LOG`.
+type InstallFilter = Box<dyn Fn(&str) -> Result<(), FilterError> + Send + Sync>;
+
+/// The levels that clients have set, by logger.
+type LevelOverrides = BTreeMap<&'static str, LevelFilter>;
+
+/// The log levels of this process.
 pub struct LogLevels {
     base: String,
-    own: Mutex<BTreeMap<&'static str, LevelFilter>>,
-    apply: Apply,
+    overrides: Mutex<LevelOverrides>,
+    install_filter: InstallFilter,
 }
 
 impl LogLevels {
-    /// `base` is the filter that the process began with, in `RUST_LOG`'s form; `apply` puts
-    /// another one in its place.
-    pub fn new(base: String, apply: Apply) -> LogLevels {
-        LogLevels { base, own: Mutex::default(), apply }
+    /// `base` is the filter that the process began with, in the form of `RUST_LOG`.
+    /// `install_filter` replaces the process's filter.
+    pub fn new(base: String, install_filter: InstallFilter) -> LogLevels {
+        LogLevels { base, overrides: Mutex::default(), install_filter }
     }
 
-    /// Every logger with its level.
+    /// The name of every logger, with the name of its level.
     pub fn all(&self) -> Vec<(&'static str, &'static str)> {
-        let own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
-        let filter = filter(&self.base, &own);
-        // What a filter says about fields of spans isn't a matter of loggers.
+        let overrides = self.overrides.lock().unwrap_or_else(PoisonError::into_inner);
+        let filter = filter_text(&self.base, &overrides);
+        // A filter on the fields of spans can't be expressed as loggers, and fails to parse here.
         let targets = filter.parse().unwrap_or_else(|_| Targets::new());
-        LOGGERS.iter().map(|name| (*name, shown(&targets, name))).collect()
+        LOGGERS.iter().map(|logger| (*logger, level_name(&targets, logger))).collect()
     }
 
-    /// Changes levels, or looks whether they could be changed.
+    /// Changes levels. With `is_trial`, this only checks that the changes are valid.
     ///
     /// # Errors
-    /// INVALID_CONFIG for loggers and levels that don't exist, INVALID_REQUEST for what can't be
-    /// done with a level; nothing has changed then.
+    /// INVALID_CONFIG for a logger or level that doesn't exist, and INVALID_REQUEST for an
+    /// operation that is not allowed. Nothing has changed then.
     pub fn alter(&self, changes: &[(String, Operation)], is_trial: bool) -> Result<(), Refusal> {
-        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut after = own.clone();
+        let mut overrides = self.overrides.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut new_overrides = overrides.clone();
         for (name, operation) in changes {
-            change(&mut after, name, operation)?;
+            apply_operation(&mut new_overrides, name, operation)?;
         }
-        if is_trial || after == *own {
+        if is_trial || new_overrides == *overrides {
             return Ok(());
         }
-        let failed = |error| Refusal::new(ErrorCode::UnknownServerError, error);
-        (self.apply)(&filter(&self.base, &after)).map_err(failed)?;
-        *own = after;
+
+        let filter = filter_text(&self.base, &new_overrides);
+        (self.install_filter)(&filter)
+            .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+        *overrides = new_overrides;
         Ok(())
     }
 }
@@ -91,83 +109,98 @@ impl fmt::Debug for LogLevels {
     }
 }
 
-fn change(
-    own: &mut BTreeMap<&'static str, LevelFilter>,
+fn apply_operation(
+    overrides: &mut LevelOverrides,
     name: &str,
     operation: &Operation,
 ) -> Result<(), Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let not_allowed = |operation| {
-        invalid(format!("{operation} operation is not allowed for the BROKER_LOGGER resource"))
+        let message =
+            format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
+        Refusal::new(ErrorCode::InvalidRequest, message)
     };
     match operation {
         Operation::Set(level) => {
-            let logger = logger(name)?;
-            own.insert(logger, filter_of(name, level)?);
+            let logger = find_logger(name)?;
+            let level = parse_level(name, level)?;
+            overrides.insert(logger, level);
         }
-        Operation::Delete => match logger(name)? {
-            ROOT => {
+        Operation::Delete => {
+            let logger = find_logger(name)?;
+            if logger == ROOT {
                 let message = "Removing the log level of the root logger is not allowed";
-                return Err(invalid(message.to_owned()));
+                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
-            logger => {
-                own.remove(logger);
-            }
-        },
+            overrides.remove(logger);
+        }
         Operation::Append(_) => return Err(not_allowed("APPEND")),
         Operation::Subtract(_) => return Err(not_allowed("SUBTRACT")),
     }
     Ok(())
 }
 
-fn logger(name: &str) -> Result<&'static str, Refusal> {
-    let found = LOGGERS.iter().find(|known| **known == name).copied();
-    found.ok_or_else(|| {
+fn find_logger(name: &str) -> Result<&'static str, Refusal> {
+    let logger = LOGGERS.into_iter().find(|logger| *logger == name);
+    logger.ok_or_else(|| {
         Refusal::new(ErrorCode::InvalidConfig, format!("Logger {name} does not exist!"))
     })
 }
 
-fn filter_of(name: &str, level: &str) -> Result<LevelFilter, Refusal> {
-    let found = LEVELS.iter().find(|known| known.0 == level).map(|known| known.1);
-    found.ok_or_else(|| {
-        let known: Vec<&str> = LEVELS.iter().map(|known| known.0).collect();
-        let message = format!(
-            "Cannot set the log level of {name} to {level} as it is not a supported log level. \
-             Valid log levels are {}",
-            known.join(", ")
-        );
-        Refusal::new(ErrorCode::InvalidConfig, message)
-    })
+/// Parses Kafka's name of a level. `logger` is needed only for the message of a refusal.
+fn parse_level(logger: &str, text: &str) -> Result<LevelFilter, Refusal> {
+    if let Some((_, level)) = LEVELS.into_iter().find(|(name, _)| *name == text) {
+        return Ok(level);
+    }
+    let valid_names = LEVELS.map(|(name, _)| name).join(", ");
+    let message = format!(
+        "Cannot set the log level of {logger} to {text} as it is not a supported log level. \
+         Valid log levels are {valid_names}"
+    );
+    Err(Refusal::new(ErrorCode::InvalidConfig, message))
 }
 
-/// What comes later in a filter counts.
-fn filter(base: &str, own: &BTreeMap<&'static str, LevelFilter>) -> String {
-    let directives = own.iter().map(|(name, level)| match *name {
-        ROOT => level.to_string(),
-        name => format!("{}={level}", target(name)),
-    });
-    let base = Some(base.to_owned()).filter(|base| !base.is_empty());
-    base.into_iter().chain(directives).collect::<Vec<_>>().join(",")
+/// Builds a filter in the form of `RUST_LOG`. The overrides come last, because a later directive
+/// wins over an earlier one.
+fn filter_text(base: &str, overrides: &LevelOverrides) -> String {
+    let mut directives = Vec::new();
+    if !base.is_empty() {
+        directives.push(base.to_owned());
+    }
+    for (&logger, level) in overrides {
+        if logger == ROOT {
+            directives.push(level.to_string());
+        } else {
+            directives.push(format!("{}={level}", target_of(logger)));
+        }
+    }
+    directives.join(",")
 }
 
-fn target(logger: &str) -> String {
+/// The `tracing` target of a logger.
+fn target_of(logger: &str) -> String {
     logger.replace('.', "::")
 }
 
-fn shown(targets: &Targets, logger: &str) -> &'static str {
-    let level = match logger {
-        ROOT => targets.default_level().unwrap_or(LevelFilter::OFF),
-        name => level_of(targets, &target(name)),
+/// Kafka's name of the level that a logger has under this filter.
+fn level_name(targets: &Targets, logger: &str) -> &'static str {
+    let logger_level = if logger == ROOT {
+        targets.default_level().unwrap_or(LevelFilter::OFF)
+    } else {
+        level_of(targets, &target_of(logger))
     };
-    LEVELS.iter().find(|known| known.1 == level).map_or("FATAL", |known| known.0)
+    let entry = LEVELS.into_iter().find(|(_, level)| *level == logger_level);
+    entry.map_or("FATAL", |(name, _)| name)
 }
 
-/// The most that a target lets through.
+/// The most verbose level that the filter enables for a target.
 fn level_of(targets: &Targets, target: &str) -> LevelFilter {
     use tracing::Level;
-    let levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
-    let most = levels.into_iter().find(|level| targets.would_enable(target, level));
-    most.map_or(LevelFilter::OFF, LevelFilter::from_level)
+    for level in [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR] {
+        if targets.would_enable(target, &level) {
+            return LevelFilter::from_level(level);
+        }
+    }
+    LevelFilter::OFF
 }
 
 #[cfg(test)]

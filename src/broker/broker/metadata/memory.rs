@@ -11,19 +11,23 @@ use crate::format::kraft_users::QuotaEntity;
 use crate::units::u64_of;
 use crate::wire::error::ErrorCode;
 
-/// An entry in the settings, which each change copies, or an ACL in its three maps.
+/// The overhead of an entry in the settings, which each change copies, or of an ACL in its three
+/// maps.
 const ENTRY_BYTES: usize = 1024;
 
-/// A quota. Its entity has two maps of its own: one for its names, and one for its quotas.
+/// The overhead of a quota. Its entity has two maps of its own: one for the entity's names, and one
+/// for its quotas.
 const QUOTA_BYTES: usize = 4096;
 
-/// A topic's config. All images share it, and a topic's configs share one node of their map.
+/// The overhead of a topic's config. It is small because all images share the config, and a topic's
+/// configs share one node of their map.
 const TOPIC_CONFIG_BYTES: usize = 256;
 
-/// A text is in the published image, in the working one, in the next one, and in a snapshot.
+/// The number of copies of each text: in the published image, in the working one, in the next one,
+/// and in a snapshot.
 const COPIES: usize = 4;
 
-/// The memory of what a record replaces or removes, and of what it puts there.
+/// A record's effect on memory: the bytes that it replaces or removes, and the bytes that it adds.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Replacement {
     pub old_bytes: usize,
@@ -31,12 +35,13 @@ pub(super) struct Replacement {
 }
 
 impl Replacement {
-    /// ACLs count themselves, so this leaves them out.
+    /// The effect that `record` would have on `image`. ACLs are left out, because their memory is
+    /// computed from the totals that they keep themselves.
     pub fn of(image: &Image, record: &MetadataRecord) -> Replacement {
         let settings = image.settings();
-        let credential = |user: &str, mechanism| {
-            let known = settings.credentials().get(&(user.to_owned(), mechanism));
-            known.map_or(0, |known| credential_bytes(user, &known.salt))
+        let stored_credential_bytes = |user: &str, mechanism| {
+            let stored = settings.credentials().get(&(user.to_owned(), mechanism));
+            stored.map_or(0, |credential| credential_bytes(user, &credential.salt))
         };
         match record {
             MetadataRecord::Config { resource, name, value } => {
@@ -51,11 +56,11 @@ impl Replacement {
                 }
             }
             MetadataRecord::UserScramCredential(scram) => Replacement {
-                old_bytes: credential(&scram.user, scram.mechanism),
+                old_bytes: stored_credential_bytes(&scram.user, scram.mechanism),
                 new_bytes: credential_bytes(&scram.user, &scram.salt),
             },
             MetadataRecord::RemoveUserScramCredential { user, mechanism } => {
-                Replacement { old_bytes: credential(user, *mechanism), new_bytes: 0 }
+                Replacement { old_bytes: stored_credential_bytes(user, *mechanism), new_bytes: 0 }
             }
             MetadataRecord::RemoveTopic { topic_id } => {
                 let old_bytes = image.topic_by_id(*topic_id).map_or(0, |topic| topic_bytes(topic));
@@ -96,11 +101,11 @@ impl Replacement {
                 (image.settings().configs(resource), ENTRY_BYTES + COPIES * owner.len())
             }
         };
-        let bytes = |value: &str| entry_bytes + COPIES * (name.len() + value.len());
-        let old = configs.and_then(|configs| configs.get(name));
+        let bytes_with = |value: &str| entry_bytes + COPIES * (name.len() + value.len());
+        let old_value = configs.and_then(|configs| configs.get(name)).map(String::as_str);
         Replacement {
-            old_bytes: old.map_or(0, |old| bytes(old)),
-            new_bytes: value.map_or(0, bytes),
+            old_bytes: old_value.map_or(0, bytes_with),
+            new_bytes: value.map_or(0, bytes_with),
         }
     }
 }
@@ -110,7 +115,7 @@ pub fn used_bytes(image: &Image) -> usize {
     image.settings_bytes() + acl_bytes(image.acls().count(), image.acls().text_bytes())
 }
 
-/// The memory of so many ACLs with so much text.
+/// The memory of `count` ACLs whose texts have `text_bytes` in all.
 pub fn acl_bytes(count: usize, text_bytes: usize) -> usize {
     ENTRY_BYTES * count + COPIES * text_bytes
 }
@@ -141,7 +146,7 @@ pub fn check_records(
     check_growth(image, sum.new_bytes.saturating_sub(sum.old_bytes), budget)
 }
 
-/// Checks whether so many more bytes fit.
+/// Checks whether `bytes` more fit into the metadata's portion of the budget, and into the process.
 ///
 /// # Errors
 /// POLICY_VIOLATION.
@@ -179,8 +184,8 @@ fn topic_bytes(topic: &Topic) -> usize {
 
 /// The memory of a quota.
 pub fn quota_bytes(entity: &QuotaEntity) -> usize {
-    let names: usize = entity.values().flatten().map(String::len).sum();
-    QUOTA_BYTES + COPIES * names
+    let name_bytes: usize = entity.values().flatten().map(String::len).sum();
+    QUOTA_BYTES + COPIES * name_bytes
 }
 
 /// The memory of a credential. The user's name is in the key and in the record.

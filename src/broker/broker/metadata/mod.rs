@@ -1,4 +1,4 @@
-//! What the broker knows: the image of topics and settings, and what a change of it means.
+//! The broker's metadata: the image of topics and settings, and the checks for changes to it.
 
 pub mod errors;
 

@@ -1,4 +1,5 @@
-//! What topic may be made: checks of a request against settings and image, in Kafka's order.
+//! Decides whether a topic may be created. A request is checked against the server's settings and
+//! the image, in Kafka's order.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -14,30 +15,31 @@ use crate::format::names::TopicName;
 use crate::units::{BrokerId, u64_of};
 use crate::wire::error::ErrorCode;
 
-/// A topic to be made, its settings checked already.
+/// A topic that is to be created. Its settings have been checked already.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Its configs.
+    /// The topic's configs.
     pub overrides: Overrides,
 }
 
-/// Most partitions of one topic: its records must fit one batch of the metadata log, so that a
-/// topic is made as a whole or not at all.
+/// The most partitions of one topic. The topic's records must fit one batch of the metadata log, so
+/// that it is created as a whole or not at all.
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
 
-/// Most partitions that one request makes (`ReplicationControlManager#MAX_PARTITIONS_PER_BATCH`),
-/// as bounds what is decided and written before the response.
+/// The most partitions that one request creates, which bounds the work before the response
+/// (`ReplicationControlManager#MAX_PARTITIONS_PER_BATCH`).
 pub const REQUEST_PARTITIONS_MAX: u64 = 10_000;
 
-/// The request's way to say "as the broker is configured".
+/// The number with which a request asks for the broker's default.
 const DEFAULT: i32 = -1;
 
-/// A topic that is made by the server's settings. Its declaration applies even if a client asks for
-/// it, because clients are served before the start has created the declared topics.
+/// A topic as the server's settings would create it. If the settings declare the topic, that
+/// declaration applies even when a client triggers the creation, because clients are served before
+/// the start has created the declared topics.
 pub fn automatic(name: TopicName, config: &ServerConfig) -> NewTopic {
     let declared = config.declared_topic(&name);
     let partitions =
@@ -49,46 +51,50 @@ pub fn automatic(name: TopicName, config: &ServerConfig) -> NewTopic {
 /// Checks one topic of a CreateTopics request by itself.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// The refusal of the first rule that the topic breaks.
 pub fn check(
-    wanted: &CreatableTopic,
+    topic: &CreatableTopic,
     config: &ServerConfig,
     broker: BrokerId,
 ) -> Result<NewTopic, Refusal> {
-    let name = check_name(wanted.name.as_str())?;
-    let partitions = if wanted.assignments.is_empty() {
-        check_replication(wanted.replication_factor)?;
-        check_partitions(wanted.num_partitions, config.partitions_default)?
+    let name = check_name(topic.name.as_str())?;
+    let partitions = if topic.assignments.is_empty() {
+        check_replication(topic.replication_factor)?;
+        check_partitions(topic.num_partitions, config.partitions_default)?
     } else {
-        check_left_open(wanted)?;
-        check_assignments(&wanted.assignments, broker)?
+        check_counts_unset(topic)?;
+        check_assignments(&topic.assignments, broker)?
     };
-    let overrides = check_configs(&wanted.configs, config)?;
+    let overrides = check_configs(&topic.configs, config)?;
     TopicConfigs::new(config)
         .validate_tiering(name.is_internal(), &Overrides::new(), &overrides)
         .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     Ok(NewTopic { name, partitions, overrides })
 }
 
-/// Checks how many partitions a CreateTopics request asks for in all, of topics that may be made or
-/// not, but for those named twice (`ReplicationControlManager#validateTotalNumberOfPartitions`).
+/// Checks the total number of partitions that a CreateTopics request asks for
+/// (`ReplicationControlManager#validateTotalNumberOfPartitions`). `topics` includes the topics that
+/// will be refused for other reasons, but not those that are named twice.
 ///
 /// # Errors
-/// POLICY_VIOLATION, for each of them.
+/// POLICY_VIOLATION, which applies to each of the topics.
 pub fn check_request<'a>(
     topics: impl Iterator<Item = &'a CreatableTopic>,
     partitions_default: u32,
 ) -> Result<(), Refusal> {
-    let partitions = |topic: &CreatableTopic| match (topic.assignments.len(), topic.num_partitions)
-    {
-        (0, DEFAULT) => u64::from(partitions_default),
-        (0, wanted) => u64::try_from(wanted).unwrap_or(0),
-        (assigned, _) => u64_of(assigned),
+    let partition_count = |topic: &CreatableTopic| {
+        if !topic.assignments.is_empty() {
+            u64_of(topic.assignments.len())
+        } else if topic.num_partitions == DEFAULT {
+            u64::from(partitions_default)
+        } else {
+            u64::try_from(topic.num_partitions).unwrap_or(0)
+        }
     };
-    check_at_once(topics.map(partitions).sum())
+    check_at_once(topics.map(partition_count).sum())
 }
 
-/// Checks how many partitions would be made at once.
+/// Checks the number of partitions that one request would create.
 ///
 /// # Errors
 /// POLICY_VIOLATION.
@@ -100,13 +106,14 @@ pub fn check_at_once(partitions: u64) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks a topic against those that are there; whoever makes one comes by here.
+/// Checks a new topic against the existing ones. Every way of creating a topic calls this.
 ///
 /// # Errors
-/// INVALID_REQUEST for the metadata log, which is no topic (`ControllerApis#createTopics`),
-/// TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION for a name that collides, INVALID_PARTITIONS when
-/// there would be more than
-/// `uringlog.partitions.max`, POLICY_VIOLATION for lack of memory.
+/// - INVALID_REQUEST for the metadata log, which is no topic (`ControllerApis#createTopics`).
+/// - TOPIC_ALREADY_EXISTS.
+/// - INVALID_TOPIC_EXCEPTION for a name that collides with another.
+/// - INVALID_PARTITIONS if the broker would exceed `uringlog.partitions.max`.
+/// - POLICY_VIOLATION for lack of memory.
 pub fn admit(new: &NewTopic, image: &Image, config: &ServerConfig) -> Result<(), Refusal> {
     let name = &new.name;
     if *name == TopicName::cluster_metadata() {
@@ -132,7 +139,7 @@ pub fn admit(new: &NewTopic, image: &Image, config: &ServerConfig) -> Result<(),
     memory::check_process(&config.memory)
 }
 
-/// Checks whether so many more partitions fit.
+/// Checks whether the broker has room for `more` partitions.
 ///
 /// # Errors
 /// INVALID_PARTITIONS.
@@ -149,27 +156,29 @@ pub fn check_total(image: &Image, more: u64, config: &ServerConfig) -> Result<()
     Ok(())
 }
 
-/// Checks the brokers that a request wants to hold one partition
+/// Checks the replicas that a request assigns to one partition against the registered brokers
 /// (`ReplicationControlManager#validateManualPartitionAssignment`).
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT.
-pub fn check_replicas(wanted: &[i32], ours: &[i32]) -> Result<(), Refusal> {
+pub fn check_replicas(replicas: &[i32], brokers: &[i32]) -> Result<(), Refusal> {
     let refused = |what: String| {
         let message = format!("The manual partition assignment includes {what}");
         Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
     };
-    if wanted.is_empty() {
+    if replicas.is_empty() {
         return refused("an empty replica list.".to_owned());
     }
-    if let Some(stranger) = wanted.iter().find(|id| !ours.contains(id)) {
-        return refused(format!("broker {stranger}, but no such broker is registered."));
+    if let Some(unknown) = replicas.iter().find(|id| !brokers.contains(id)) {
+        return refused(format!("broker {unknown}, but no such broker is registered."));
     }
-    let is_repeated = |id: &&i32| 1 < wanted.iter().filter(|other| other == id).count();
-    if let Some(twice) = wanted.iter().find(is_repeated) {
-        return refused(format!("the broker {twice} more than once."));
+    for id in replicas {
+        let occurrences = replicas.iter().filter(|&other| other == id).count();
+        if 1 < occurrences {
+            return refused(format!("the broker {id} more than once."));
+        }
     }
-    match wanted.len() {
+    match replicas.len() {
         1 => Ok(()),
         count => refused(format!(
             "a partition with {count} replica(s), but this is not consistent with previous \
@@ -178,11 +187,18 @@ pub fn check_replicas(wanted: &[i32], ours: &[i32]) -> Result<(), Refusal> {
     }
 }
 
-/// Names that stand in a request more than once; none of them is made.
+/// The names that occur in a request more than once. None of these topics is created.
 pub fn duplicates(topics: &[CreatableTopic]) -> HashSet<&str> {
-    let mut seen = HashSet::new();
-    let names = topics.iter().map(|topic| topic.name.as_str());
-    names.filter(|name| !seen.insert(*name)).collect()
+    let mut names = HashSet::new();
+    let mut duplicates = HashSet::new();
+    for topic in topics {
+        let name = topic.name.as_str();
+        let is_new = names.insert(name);
+        if !is_new {
+            duplicates.insert(name);
+        }
+    }
+    duplicates
 }
 
 fn check_name(name: &str) -> Result<TopicName, Refusal> {
@@ -207,40 +223,43 @@ fn check_replication(factor: i16) -> Result<(), Refusal> {
     }
 }
 
-fn check_partitions(wanted: i32, default: u32) -> Result<u32, Refusal> {
-    if wanted == DEFAULT {
+/// Checks a requested number of partitions, and returns the number that the topic gets.
+fn check_partitions(count: i32, default: u32) -> Result<u32, Refusal> {
+    if count == DEFAULT {
         return Ok(default);
     }
-    if wanted < 1 {
+    if count < 1 {
         let message = "Number of partitions was set to an invalid non-positive value.";
         return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     }
-    match u32::try_from(wanted) {
+    match u32::try_from(count) {
         Ok(partitions @ 1..=TOPIC_PARTITIONS_MAX) => Ok(partitions),
         _ => Err(Refusal::new(
             ErrorCode::InvalidPartitions,
-            format!("{wanted} partitions: use 1 to {TOPIC_PARTITIONS_MAX}, or -1 for the default"),
+            format!("{count} partitions: use 1 to {TOPIC_PARTITIONS_MAX}, or -1 for the default"),
         )),
     }
 }
 
-/// With a manual assignment, numbers of partitions and replicas follow from it.
-fn check_left_open(wanted: &CreatableTopic) -> Result<(), Refusal> {
+/// Checks that a topic with a manual assignment gives no numbers of partitions and replicas, which
+/// follow from the assignment.
+fn check_counts_unset(topic: &CreatableTopic) -> Result<(), Refusal> {
     let refused = |what: &str| {
         let message =
             format!("A manual partition assignment was specified, but {what} was not set to -1.");
         Err(Refusal::new(ErrorCode::InvalidRequest, message))
     };
-    if i32::from(wanted.replication_factor) != DEFAULT {
+    if i32::from(topic.replication_factor) != DEFAULT {
         return refused("replication factor");
     }
-    if wanted.num_partitions != DEFAULT {
+    if topic.num_partitions != DEFAULT {
         return refused("numPartitions");
     }
     Ok(())
 }
 
-/// A manual assignment must name every partition from 0 on once, with this broker.
+/// Checks that a manual assignment names every partition from 0 on exactly once, and assigns it to
+/// this broker. Returns the number of partitions.
 fn check_assignments(
     assignments: &[CreatableReplicaAssignment],
     broker: BrokerId,
@@ -249,7 +268,8 @@ fn check_assignments(
     let mut numbers = BTreeSet::new();
     for assignment in assignments {
         let partition = assignment.partition_index;
-        if !numbers.insert(partition) {
+        let is_new = numbers.insert(partition);
+        if !is_new {
             return Err(invalid(format!(
                 "Found multiple manual partition assignments for partition {partition}"
             )));
@@ -257,11 +277,13 @@ fn check_assignments(
         let replicas: Vec<i32> = assignment.broker_ids.iter().map(|id| id.0).collect();
         check_replicas(&replicas, &[broker.0])?;
     }
-    if !numbers.iter().copied().eq(0..i32::try_from(numbers.len()).unwrap_or(i32::MAX)) {
+    let count = i32::try_from(numbers.len()).unwrap_or(i32::MAX);
+    let are_consecutive = numbers.into_iter().eq(0..count);
+    if !are_consecutive {
         let message = "partitions should be a consecutive 0-based integer sequence";
         return Err(invalid(message.to_owned()));
     }
-    check_partitions(i32::try_from(u64_of(numbers.len())).unwrap_or(i32::MAX), 1)
+    check_partitions(count, 1)
 }
 
 fn check_configs(
@@ -276,8 +298,9 @@ fn check_configs(
         };
         overrides.insert(name.to_string(), value.to_string());
     }
-    let checked = TopicConfigs::new(config).validate(&overrides);
-    checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+    TopicConfigs::new(config)
+        .validate(&overrides)
+        .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     Ok(overrides)
 }
 

@@ -7,7 +7,7 @@ use crate::broker::metadata::image::ImageError;
 use crate::format::kraft::{BrokerChange, BrokerRegistration};
 use crate::units::BrokerId;
 
-/// A part of the image that its copies share.
+/// The cluster's nodes. They change rarely, so the copies of an image share this part.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Nodes {
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRegistration>>,
@@ -16,11 +16,16 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
+    /// Applies a change to a broker's registration, which must have the change's epoch.
     pub fn change_broker(&mut self, change: &BrokerChange) -> Result<(), ImageError> {
         let id = change.id;
         let epoch = change.epoch;
-        let known = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch);
-        Arc::make_mut(known.ok_or(ImageError::UnknownBroker { id, epoch })?).merge(change);
-        Ok(())
+        match self.brokers.get_mut(&id) {
+            Some(broker) if broker.epoch == epoch => {
+                Arc::make_mut(broker).merge(change);
+                Ok(())
+            }
+            _ => Err(ImageError::UnknownBroker { id, epoch }),
+        }
     }
 }

@@ -1,25 +1,27 @@
-//! Which shard a partition lives on: a pure function, so that every shard answers alike.
+//! Assigns partitions to shards. The assignment is a pure function, so all shards agree on it.
 
 use crate::units::{PartitionId, TopicId};
 
-/// Most shards of one broker.
+/// The most shards of one broker.
 pub const SHARDS_MAX: usize = 256;
 
-/// The shard that owns a partition. The partitions of one topic go round the shards, from a
-/// start that the topic's random id chooses, so that many small topics spread as well as one
-/// large one.
+/// The shard that owns a partition. The partitions of one topic are assigned round-robin. The
+/// topic's random id chooses the first shard, so that many small topics spread as well as one large
+/// one.
 ///
 /// # Panics
-/// When there is no shard.
+/// If `shards` is zero.
 pub fn shard_of(topic: TopicId, partition: PartitionId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");
     let count = u128::try_from(shards).expect("a count fits 128 bits");
     let start = u128::from_be_bytes(topic.0);
     let number = u128::from(partition.0);
-    // A fetch asks this for each partition, and a division of 128 bits is a slow library call.
-    let shard = match count.is_power_of_two() {
-        true => start.wrapping_add(number) & (count - 1),
-        false => (start % count + number) % count,
+    // A fetch calls this for each partition, and a division of 128 bits is a slow library call.
+    // For a power of two, a mask gives the same remainder.
+    let shard = if count.is_power_of_two() {
+        start.wrapping_add(number) & (count - 1)
+    } else {
+        (start % count + number) % count
     };
     usize::try_from(shard).expect("the remainder is below the number of shards")
 }

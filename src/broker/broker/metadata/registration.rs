@@ -7,32 +7,33 @@ use crate::format::properties::DirectoryId;
 use crate::replica::assignment::Election;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
-/// How many of the partitions before a new one are searched for equal lists of replicas.
+/// The number of preceding partitions that are searched for equal lists of replicas, which a new
+/// registration then shares.
 const NEIGHBOURS_MAX: usize = 8;
 
-/// What a broker is for a partition.
+/// A broker's role for a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It is the leader.
+    /// The broker is the leader.
     Leader,
-    /// It holds a replica; another broker leads, or none does.
+    /// The broker holds a replica. Another broker leads, or none does.
     Follower,
-    /// It holds no replica.
+    /// The broker holds no replica.
     None,
 }
 
 /// The state of a partition, as the last record about it left it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// The leader, -1 for none.
+    /// The leader's id, or -1 if there is no leader.
     pub leader: BrokerId,
-    /// Rises with each election.
+    /// This epoch rises with each election.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with each change.
+    /// This epoch rises with each change of the partition.
     pub partition_epoch: i32,
-    /// 1 while a leader that was elected uncleanly recovers.
+    /// The state is 1 while a leader that was elected uncleanly recovers.
     pub recovery_state: i8,
-    /// Shared with partitions that have the same, which on a standalone broker all do.
+    /// Partitions with equal lists share them. On a standalone broker all lists are equal.
     lists: Arc<Lists>,
 }
 
@@ -53,32 +54,32 @@ impl Registration {
         (0 <= self.leader.0).then_some(self.leader)
     }
 
-    /// The brokers that hold it, the preferred leader first.
+    /// The brokers that hold the partition, the preferred leader first.
     pub fn replicas(&self) -> &[BrokerId] {
         &self.lists.replicas
     }
 
-    /// Those of them that are in sync.
+    /// The replicas that are in sync.
     pub fn isr(&self) -> &[BrokerId] {
         &self.lists.isr
     }
 
-    /// Those that a reassignment removes.
+    /// The replicas that a reassignment removes.
     pub fn removing(&self) -> &[BrokerId] {
         &self.lists.removing
     }
 
-    /// Those that a reassignment adds.
+    /// The replicas that a reassignment adds.
     pub fn adding(&self) -> &[BrokerId] {
         &self.lists.adding
     }
 
-    /// Those that may lead without loss though they are not in sync (ELR).
+    /// The eligible leader replicas (ELR), which may lead without loss though they are not in sync.
     pub fn eligible(&self) -> &[BrokerId] {
         &self.lists.eligible
     }
 
-    /// The last known members of that set.
+    /// The last known eligible leader replicas.
     pub fn last_known_eligible(&self) -> &[BrokerId] {
         &self.lists.last_known_eligible
     }
@@ -94,22 +95,24 @@ impl Registration {
         }
     }
 
-    /// The directory that a broker's replica is assigned to; `None` if it holds no replica.
+    /// The directory that a broker's replica is assigned to, or `None` if it holds no replica.
     pub fn directory_of(&self, broker: BrokerId) -> Option<DirectoryId> {
-        let index = self.replicas().iter().position(|it| *it == broker)?;
+        let index = self.replicas().iter().position(|&replica| replica == broker)?;
         Some(self.lists.directories.get(index).copied().unwrap_or(DirectoryId::MIGRATING))
     }
 
-    /// What it makes of a broker.
+    /// The role that a broker has for this partition.
     pub fn role_of(&self, broker: BrokerId) -> Role {
-        match (self.replicas().contains(&broker), self.leader == broker) {
-            (true, true) => Role::Leader,
-            (true, false) => Role::Follower,
-            (false, _) => Role::None,
+        if !self.replicas().contains(&broker) {
+            Role::None
+        } else if self.leader == broker {
+            Role::Leader
+        } else {
+            Role::Follower
         }
     }
 
-    /// What a record says of the partition that follows those `before`.
+    /// Makes a registration from a record. `before` has the topic's partitions with lower numbers.
     pub(super) fn new(record: &PartitionRecord, before: &[Registration]) -> Registration {
         let lists = Lists {
             replicas: record.replicas.as_slice().into(),
@@ -120,26 +123,31 @@ impl Registration {
             last_known_eligible: record.last_known_eligible.as_deref().unwrap_or_default().into(),
             directories: record.directories.as_slice().into(),
         };
-        let equal = before.iter().rev().take(NEIGHBOURS_MAX).find(|it| *it.lists == lists);
+        let mut neighbours = before.iter().rev().take(NEIGHBOURS_MAX);
+        let lists = match neighbours.find(|neighbour| *neighbour.lists == lists) {
+            Some(neighbour) => Arc::clone(&neighbour.lists),
+            None => Arc::new(lists),
+        };
         Registration {
             leader: record.leader,
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
             recovery_state: record.recovery_state,
-            lists: equal.map_or_else(|| Arc::new(lists), |it| it.lists.clone()),
+            lists,
         }
     }
 
-    /// Its state after a change.
+    /// The partition's state after a change. `before` is as for [`Registration::new`].
     pub(super) fn merged(&self, change: &PartitionChange, before: &[Registration]) -> Registration {
         let mut record = self.record(change.topic_id, change.partition);
         record.merge(change);
         Registration::new(&record, before)
     }
 
-    /// The record that says the same.
+    /// The record that describes this state.
     pub fn record(&self, topic_id: TopicId, partition: PartitionId) -> PartitionRecord {
-        let or_null = |it: &[BrokerId]| (!it.is_empty()).then(|| it.to_vec());
+        let none_if_empty =
+            |ids: &[BrokerId]| if ids.is_empty() { None } else { Some(ids.to_vec()) };
         PartitionRecord {
             partition,
             topic_id,
@@ -152,8 +160,8 @@ impl Registration {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             directories: self.lists.directories.to_vec(),
-            eligible: or_null(self.eligible()),
-            last_known_eligible: or_null(self.last_known_eligible()),
+            eligible: none_if_empty(self.eligible()),
+            last_known_eligible: none_if_empty(self.last_known_eligible()),
         }
     }
 }

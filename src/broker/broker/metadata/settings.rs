@@ -1,4 +1,4 @@
-//! What the metadata log says besides topics: configs of everything else, quotas, credentials.
+//! The image's quotas, its credentials, and the configs of all resources other than topics.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_users::{QuotaEntity, QuotaRecord, ScramRecord};
 use crate::units::BrokerId;
 
-/// Most brokers, groups and subscriptions that have configs of their own.
+/// The most brokers, groups and subscriptions that have configs of their own.
 pub const RESOURCES_MAX: usize = 10_000;
 
-/// Most entities that have quotas.
+/// The most entities that have quotas.
 pub const QUOTAS_MAX: usize = 10_000;
 
-/// Most credentials of users.
+/// The most credentials of users.
 pub const CREDENTIALS_MAX: usize = 10_000;
 
-/// Quotas of one entity, by Kafka's name.
+/// The quotas of one entity, by Kafka's name of each quota.
 pub type Quotas = BTreeMap<String, f64>;
 
-/// A part of the image that changes rarely; the image's copies share it.
+/// The settings change rarely, so the copies of an image share them.
 #[derive(Clone, Default, Debug)]
 pub struct Settings {
     configs: BTreeMap<ConfigResource, Overrides>,
@@ -28,21 +28,25 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Configs of a broker, a group or a subscription.
+    /// The configs of a broker, a group or a subscription.
     pub fn configs(&self, resource: &ConfigResource) -> Option<&Overrides> {
         self.configs.get(resource)
     }
 
-    /// Everything but topics that has configs.
+    /// The brokers, groups and subscriptions that have configs.
     pub fn resources(&self) -> impl Iterator<Item = &ConfigResource> {
         self.configs.keys()
     }
 
-    /// What was set for all brokers, and for this one.
+    /// Returns the configs that were set for all brokers, and then those that were set for `node`.
     pub fn of_brokers(&self, node: BrokerId) -> (Overrides, Overrides) {
-        let of = |name: String| self.configs.get(&ConfigResource::Broker(name));
-        let copy = |name| of(name).cloned().unwrap_or_default();
-        (copy(String::new()), copy(node.0.to_string()))
+        let configs_of = |name: String| {
+            self.configs.get(&ConfigResource::Broker(name)).cloned().unwrap_or_default()
+        };
+        // The empty name stands for all brokers.
+        let for_all_brokers = configs_of(String::new());
+        let for_this_broker = configs_of(node.0.to_string());
+        (for_all_brokers, for_this_broker)
     }
 
     /// All quotas, by entity.
@@ -55,7 +59,7 @@ impl Settings {
         &self.credentials
     }
 
-    /// Takes a record of the metadata log, if it is about any of this.
+    /// Applies a record about a config, a quota or a credential, and ignores any other record.
     pub fn apply(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Config { resource, name, value } => {
@@ -142,7 +146,7 @@ mod tests {
         settings.apply(&config(Some("50000")));
         settings.apply(&quota(Some(5.0)));
         assert_eq!(settings.resources().count(), 1);
-        assert_eq!(settings.quotas().values().next().map(|it| it["x"]), Some(5.0));
+        assert_eq!(settings.quotas().values().next().map(|quotas| quotas["x"]), Some(5.0));
         settings.apply(&config(None));
         settings.apply(&config(None));
         settings.apply(&quota(None));

@@ -1,5 +1,6 @@
-//! The topics of an image, in persistent maps. A copy shares all that a later change leaves alone,
-//! and a list of the changes tells how two copies differ. So neither costs more with more topics.
+//! The topics of an image, in persistent maps. A copy shares everything that later changes leave
+//! alone, and a list of the changes tells how two copies differ. The cost of copying and of
+//! comparing therefore does not grow with the number of topics.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use crate::format::names::TopicName;
 use crate::sorting::DynSort;
 use crate::units::TopicId;
 
-/// The list of changes begins anew when it has more entries than this and than there are topics.
-/// That costs one comparison of all topics.
+/// The list of changes is emptied when its length exceeds both this number and the number of
+/// topics. The next comparison then has to look at all topics.
 const CHANGES_KEPT_MIN: usize = 1024;
 
 /// Topics by id and by name.
@@ -55,9 +56,9 @@ impl Topics {
     /// Finds a topic whose name is this one if `.` and `_` count as the same.
     pub fn colliding(&self, name: &TopicName) -> Option<&Arc<Topic>> {
         let Some(key) = collision_key(name) else { return self.by_name(name.as_str()) };
-        let first = (key, TopicId([0; 16]));
-        let (found, id) = self.by_collision_key.range(first.clone()..).next()?;
-        (*found == first.0).then(|| &self.by_id[id])
+        let lowest_entry = (key.clone(), TopicId([0; 16]));
+        let (next_key, id) = self.by_collision_key.range(lowest_entry..).next()?;
+        (*next_key == key).then(|| &self.by_id[id])
     }
 
     /// Adds a topic whose name and id are both new.
@@ -87,11 +88,14 @@ impl Topics {
         Some(topic)
     }
 
-    /// Compares with any other topics, which is quick if these were made from them.
+    /// Compares these topics with any others. That is quick if `self` was derived from `older`.
     pub fn changes_since<'a>(&'a self, older: &'a Topics) -> TopicChanges<'a> {
-        let all = || self.by_id.keys().chain(older.by_id.keys()).copied().collect();
+        let candidate_ids = match self.ids_changed_since(older) {
+            Some(ids) => ids,
+            None => self.by_id.keys().chain(older.by_id.keys()).copied().collect(),
+        };
         let mut changes = TopicChanges::default();
-        for id in self.ids_changed_since(older).unwrap_or_else(all) {
+        for id in candidate_ids {
             match (older.by_id(id), self.by_id(id)) {
                 (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {}
                 (_, Some(new)) => changes.changed.push(new),
@@ -100,17 +104,22 @@ impl Topics {
             }
         }
         for topics in [&mut changes.changed, &mut changes.deleted] {
-            topics.dyn_sort_by(|one, other| one.name.as_str().cmp(other.name.as_str()));
+            topics.dyn_sort_by(|left, right| left.name.as_str().cmp(right.name.as_str()));
         }
         changes
     }
 
-    /// Returns `None` unless the older list of changes is the tail of this one.
+    /// The ids of the topics that have changed since `older`. Returns `None` unless the older list
+    /// of changes is the tail of this one.
     fn ids_changed_since(&self, older: &Topics) -> Option<HashSet<TopicId>> {
-        let count = self.changes.len().checked_sub(older.changes.len())?;
+        let new_count = self.changes.len().checked_sub(older.changes.len())?;
         let mut changes = self.changes.iter();
-        let ids = changes.by_ref().take(count).copied().collect();
-        std::ptr::eq(changes.next()?, older.changes.first()?).then_some(ids)
+        let ids = changes.by_ref().take(new_count).copied().collect();
+
+        // The lists are persistent, so a shared tail begins with the very same entry in memory.
+        let tail_start = changes.next()?;
+        let is_shared_tail = std::ptr::eq(tail_start, older.changes.first()?);
+        is_shared_tail.then_some(ids)
     }
 
     fn note_change(&mut self, id: TopicId) {
@@ -152,14 +161,18 @@ mod tests {
 
     fn many(count: u128) -> Topics {
         let mut topics = Topics::default();
-        (0..count).for_each(|number| insert(&mut topics, number));
+        for number in 0..count {
+            insert(&mut topics, number);
+        }
         topics
     }
 
     fn check(newer: &Topics, older: &Topics, changed: &[&str], deleted: &[&str]) {
         let changes = newer.changes_since(older);
-        assert_eq!(Vec::from_iter(changes.changed.iter().map(|new| new.name.as_str())), changed);
-        assert_eq!(Vec::from_iter(changes.deleted.iter().map(|old| old.name.as_str())), deleted);
+        let changed_names: Vec<_> = changes.changed.iter().map(|new| new.name.as_str()).collect();
+        let deleted_names: Vec<_> = changes.deleted.iter().map(|old| old.name.as_str()).collect();
+        assert_eq!(changed_names, changed);
+        assert_eq!(deleted_names, deleted);
     }
 
     #[test]

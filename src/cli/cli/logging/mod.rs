@@ -18,7 +18,7 @@ use self::line::{Event, Style};
 use self::writer::{Losses, Writer};
 use super::output;
 use crate::broker::authorization::audit;
-use crate::broker::metadata::log_levels::LogLevels;
+use crate::broker::metadata::log_levels::{FilterError, LogLevels};
 use crate::monitor::dropped_lines;
 use crate::shard::RETENTION_TARGET;
 
@@ -52,9 +52,10 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     let base = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);
     tracing_subscriber::registry().with(Lines).with(filter).init();
-    let apply = move |filter: &str| {
-        let filter = EnvFilter::try_new(filter).map_err(|error| error.to_string())?;
-        handle.reload(filter).map_err(|error| error.to_string())
+    let apply = move |filter: &str| -> Result<(), FilterError> {
+        let filter = EnvFilter::try_new(filter)?;
+        handle.reload(filter)?;
+        Ok(())
     };
     LogLevels::new(base, Box::new(apply))
 }

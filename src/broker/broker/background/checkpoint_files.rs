@@ -19,8 +19,8 @@ pub(super) enum Rewrite {
     IfChanged,
 }
 
-/// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
-/// partitions would make them recover from the start.
+/// Writes the offsets of all partitions. Writes nothing and returns `None` if a shard has stopped,
+/// because files without that shard's partitions would make them recover from their beginning.
 pub fn write(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
@@ -28,13 +28,14 @@ pub fn write(
     update(shared, shards, Rewrite::Always)
 }
 
+/// Like [`write()`], but may skip files that are up to date.
 pub(super) fn update(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
     rewrite: Rewrite,
 ) -> Option<Result<(), DirectoryError>> {
     let log_dir = shared.log_dir();
-    let _alone = log_dir.root.checkpointing.lock();
+    let _checkpointing = log_dir.root.checkpointing.lock();
     log_dir.startup_state().checkpoints.covering_cuts(|| write_reports(shared, shards, rewrite))
 }
 
@@ -43,18 +44,20 @@ fn write_reports(
     shards: &[Mailbox<ShardCommand>],
     rewrite: Rewrite,
 ) -> Option<Result<(), DirectoryError>> {
-    let mut all = Vec::new();
+    let mut reports: Vec<PartitionReport> = Vec::new();
     for shard in shards {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         shard.send_blocking(ShardCommand::Report { response }).ok()?;
-        all.extend(answered.blocking_recv().ok()?);
+        let shard_reports = receiver.blocking_recv().ok()?;
+        reports.extend(shard_reports);
     }
-    all.dyn_sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
+    reports.dyn_sort_by(|left, right| left.key.cmp(&right.key));
+
     let root = &shared.log_dir().root;
-    if rewrite == Rewrite::IfChanged && root.has_checkpoints_of(&all) {
+    if rewrite == Rewrite::IfChanged && root.has_checkpoints_of(&reports) {
         return Some(Ok(()));
     }
-    Some(root.write_checkpoints(&all))
+    Some(root.write_checkpoints(&reports))
 }
 
 /// Writes the checkpoint files for a client that waits, with space from the reserve if needed.
@@ -63,17 +66,21 @@ pub fn write_with_reserve(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
-    let mut loan = shared.log_dir().reserve.loan(Need::Serving, "the checkpoint files");
+    let log_dir = shared.log_dir();
+    let mut loan = log_dir.reserve.loan(Need::Serving, "the checkpoint files");
     loop {
-        let written = write(shared, shards)?;
-        let lacks_space = match &written {
-            Ok(()) => {
-                shared.log_dir().root.copies.has_failed_write() && shared.log_dir().reserve.look()
-            }
+        let result = write(shared, shards)?;
+        let lacks_space = match &result {
+            // The failed write of a folder's copy returns no error, so the disk is asked.
+            Ok(()) => log_dir.root.copies.has_failed_write() && log_dir.reserve.look(),
             Err(error) => error.disk_error() == Some(DiskError::NoSpace),
         };
-        if !(lacks_space && loan.extend()) {
-            return Some(written);
+        if !lacks_space {
+            return Some(result);
+        }
+        let has_borrowed = loan.extend();
+        if !has_borrowed {
+            return Some(result);
         }
     }
 }

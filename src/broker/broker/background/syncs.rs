@@ -1,5 +1,5 @@
-//! Background syncs: a task on each shard that schedules them, and one that adds the recovery
-//! checkpoints that they reach to the file.
+//! Background syncs. Each shard has two tasks: one schedules the syncs, and the other adds the
+//! recovery checkpoints that the syncs have reached to the file `durable-points`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,51 +11,59 @@ use crate::internals::EngineInternals;
 use crate::log::Logs;
 use crate::shard::runtime;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The shard's task; ends with its engine.
+/// Runs the task that schedules a shard's syncs, until the shard's engine stops.
 pub async fn run(broker: Rc<BrokerShard>) {
-    let (Some(policy), core) = (broker.shared.config.sync, broker.engine.core()) else { return };
+    let core = broker.engine.core();
+    let Some(policy) = broker.shared.config.sync else { return };
     broker.served().await;
-    runtime::spawn(record(broker.clone()));
-    let mut counted = 0;
+    runtime::spawn(record_checkpoints(broker.clone()));
+
+    let mut plans_held_before = 0;
     while !core.is_stopped() {
-        let uptime_ms =
-            u64::try_from(broker.shared.started.elapsed().as_millis()).expect("an uptime");
-        // A short recovery has the cores and the device to itself.
-        let (opened, all) = broker.shared.progress.counts();
-        if opened == all || policy.interval_ms <= uptime_ms {
+        let uptime = broker.shared.started.elapsed();
+        let uptime_ms = u64::try_from(uptime.as_millis()).expect("an uptime");
+
+        // Syncs begin when all partitions are open, or after one interval. A short recovery thus
+        // has the cores and the device to itself.
+        let (opened_count, partition_count) = broker.shared.progress.counts();
+        if opened_count == partition_count || policy.interval_ms <= uptime_ms {
             core.schedule_syncs(policy, uptime_ms);
         }
-        let (tail, held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
-        core.stats.recovery_tail_bytes.set(tail.0);
+
+        let (tail_bytes, plans_held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
+        core.stats.recovery_tail_bytes.set(tail_bytes.0);
         let unsynced_ms = core.in_turn(|logs| logs.unsynced_ms(uptime_ms));
         core.prioritize_syncs(policy, uptime_ms);
         core.stats.unsynced_age_seconds.set(Duration::from_millis(unsynced_ms).as_secs());
-        core.stats.plans_held.add(held - std::mem::replace(&mut counted, held));
-        tokio::time::sleep(LOOK_EVERY).await;
+        core.stats.plans_held.add(plans_held - plans_held_before);
+        plans_held_before = plans_held;
+
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// A task of its own: the file's sync may take seconds, and held producers wait for the next look.
-async fn record(broker: Rc<BrokerShard>) {
+/// Runs the task that writes the recovery checkpoints. It is separate from [`run`] because the
+/// file's sync may take seconds, while throttled producers wait for the next scheduling of syncs.
+async fn record_checkpoints(broker: Rc<BrokerShard>) {
     let core = broker.engine.core();
     while !core.is_stopped() {
-        write_checkpoints(&broker, core.in_turn(Logs::take_checkpoints)).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        let frames = core.in_turn(Logs::take_checkpoints);
+        write_checkpoints(&broker, frames).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Adds points to the file, behind those that this shard has handed in before.
+/// Adds recovery checkpoints to the file, after all that this shard has submitted earlier.
 pub async fn write_checkpoints(broker: &BrokerShard, mut frames: Vec<Frame>) {
-    let _turn = broker.checkpoint_writes.lock().await;
-    let shared = broker.shared.clone();
+    let _write_lock = broker.checkpoint_writes.lock().await;
     let image = broker.image();
     frames.retain(|(name, _)| keeps_points(&image, *name));
-    if !frames.is_empty() {
-        broker
-            .engine
-            .spawn_blocking(move || shared.log_dir().startup_state().points.add(frames))
-            .await;
+    if frames.is_empty() {
+        return;
     }
+    let shared = broker.shared.clone();
+    let add_frames = move || shared.log_dir().startup_state().points.add(frames);
+    broker.engine.spawn_blocking(add_frames).await;
 }

@@ -1,7 +1,8 @@
-//! The control thread: checkpoint files, the reserve, and the directories of deleted partitions.
+//! The control thread, which writes the checkpoint files, holds the reserve for a full disk, and
+//! removes the folders of deleted partitions.
 //!
-//! Its own thread and plain blocking calls: none of this may make a shard wait, and nothing waits
-//! for it.
+//! This work has its own thread and uses plain blocking calls, because it must never make a shard
+//! wait. Nothing waits for the thread either.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
@@ -23,143 +24,161 @@ use crate::logger;
 use crate::shard::Mailbox;
 use crate::units::{ByteCount, u64_of};
 
-/// How often the thread looks whether something is due, at most.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
+/// The longest interval between two checks for due work.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// And at least.
-const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
+/// The shortest interval between two checks for due work.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// How often it looks whether the disk is full, and while it is, at everything.
-const FULL_DISK_EVERY: Duration = Duration::from_secs(1);
+/// The longest interval between two checks for a full disk. While the disk is full, each of those
+/// also checks for due work.
+const FULL_DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The running thread, and those of the scrubber, the cache budget and the monitor.
+/// The running threads: the control thread, the scrubber, the cache budget and the monitor.
 pub struct BackgroundTasks {
-    stops: Vec<mpsc::Sender<()>>,
+    /// Each thread ends when its sender is dropped.
+    stop_senders: Vec<mpsc::Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl BackgroundTasks {
-    /// Has the thread end when it is done with what it is at.
+    /// Asks each thread to end after its current piece of work.
     pub fn request_stop(&mut self) {
-        self.stops.clear();
+        self.stop_senders.clear();
     }
 
-    /// Ends the thread and waits for it.
+    /// Ends the threads and waits for them.
     pub fn stop(mut self) {
         self.request_stop();
-        // It ends by itself; a panic in it has been reported by then.
-        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+        for thread in self.threads {
+            // A thread's panic has been reported already.
+            let _ = thread.join();
+        }
     }
 
-    /// A further thread, which the server can do without.
+    /// Starts a further thread. The server can do without it, so a failure is only logged. `run`
+    /// must return when its channel is disconnected.
     pub fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
         let (stop, stopped) = mpsc::channel();
         match std::thread::Builder::new().name(name.to_owned()).spawn(move || run(stopped)) {
             Ok(thread) => self.threads.push(thread),
             Err(error) => logger::warn!("there is no thread for the {name}: {error}"),
         }
-        self.stops.push(stop);
+        self.stop_senders.push(stop);
     }
 }
 
-/// Starts the thread. The reserve is to cover `unwritten_max` bytes of the write caches.
+/// Starts the control thread, and the scrubber and the cache budget if they are configured. The
+/// reserve is to cover `unwritten_max` bytes of the write caches.
 pub fn start(
     shared: &Arc<Shared>,
     shards: Vec<Mailbox<ShardCommand>>,
     unwritten_max: ByteCount,
 ) -> BackgroundTasks {
     let config = &shared.config;
-    // All are written together: they are small, and agree with each other then.
-    let rewrite_ms = config.recovery_point_checkpoint_ms.min(config.log_start_checkpoint_ms);
-    let checkpoint_ms = rewrite_ms.min(config.high_watermark_checkpoint_ms);
+    // All checkpoint files are written together, at the shortest of their intervals. They are
+    // small, and this way they agree with each other.
+    let rewrite_interval_ms =
+        config.recovery_point_checkpoint_ms.min(config.log_start_checkpoint_ms);
+    let checkpoint_interval_ms = rewrite_interval_ms.min(config.high_watermark_checkpoint_ms);
+    let topic_defaults = TopicConfigs::new(config).resolve(&Overrides::new());
     let (stop, stopped) = mpsc::channel();
-    let mut worker = Worker {
+    let mut control = ControlThread {
         shared: shared.clone(),
         shards: shards.clone(),
-        checkpoint_ms,
-        delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
-        checkpointed_ms: 0,
-        rewrite_ms,
-        rewritten_ms: 0,
+        checkpoint_interval_ms,
+        last_checkpoint_ms: 0,
+        rewrite_interval_ms,
+        last_rewrite_ms: 0,
         holds_reserve: shared.log_dir().reserve.is_wanted(),
         unwritten_max,
-        covered: ByteCount(0),
+        unwritten_covered: ByteCount(0),
+        delete_delay_ms: topic_defaults.file_delete_delay_ms,
         sweep: Sweep::default(),
         stopped,
     };
-    let every = Duration::from_millis(checkpoint_ms).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
+    let check_interval =
+        Duration::from_millis(checkpoint_interval_ms).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
     let thread = std::thread::Builder::new()
         .name("control".to_owned())
-        .spawn(move || worker.run(every))
+        .spawn(move || control.run(check_interval))
         .expect("a broker that has its shards gets one thread more");
-    let mut background_tasks = BackgroundTasks { stops: vec![stop], threads: vec![thread] };
+
+    let mut tasks = BackgroundTasks { stop_senders: vec![stop], threads: vec![thread] };
     if 0 < config.scrub_bytes_per_second {
         let shared = shared.clone();
-        background_tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
+        tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
     }
     if 0 < config.cache_bytes_max.0 {
         let root = shared.log_dir().path().to_owned();
         let budget = config.cache_bytes_max;
-        background_tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
+        tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
-    background_tasks
+    tasks
 }
 
-struct Worker {
+/// The control thread's state. Its points in time are milliseconds since the thread's start.
+struct ControlThread {
     shared: Arc<Shared>,
     shards: Vec<Mailbox<ShardCommand>>,
-    checkpoint_ms: u64,
-    delete_delay_ms: u64,
-    checkpointed_ms: u64,
+    /// The interval at which the checkpoint files are written if their content has changed.
+    checkpoint_interval_ms: u64,
+    last_checkpoint_ms: u64,
     /// The interval at which the checkpoint files are written even if nothing has changed.
-    rewrite_ms: u64,
-    rewritten_ms: u64,
-    /// `false` once the file system has refused it.
+    rewrite_interval_ms: u64,
+    last_rewrite_ms: u64,
+    /// Whether a reserve is configured, and the file system has not refused it.
     holds_reserve: bool,
+    /// The bytes of the write caches that the reserve should cover.
     unwritten_max: ByteCount,
-    /// How much of that the reserve covers, as the shards were last told.
-    covered: ByteCount,
+    /// The part of `unwritten_max` that the reserve covers, as the shards were last told.
+    unwritten_covered: ByteCount,
+    delete_delay_ms: u64,
     sweep: Sweep,
-    /// Its sender goes when the thread is to end.
+    /// This channel is disconnected when the thread is to end.
     stopped: mpsc::Receiver<()>,
 }
 
-impl Worker {
-    fn run(&mut self, every: Duration) {
-        // Not by the wall clock, which may be set back.
+impl ControlThread {
+    fn run(&mut self, check_interval: Duration) {
+        // The wall clock is not used, because it may be set back.
         let started = Instant::now();
-        let mut looked = Instant::now();
+        let mut last_check = Instant::now();
         self.hold_reserve();
         // Only confirmed checkpoints let a start tell a tiered log's retention from a lost catalog.
         if self.shared.tier.is_some() {
             self.write_checkpoints(Rewrite::Always);
         }
-        let pause = every.min(FULL_DISK_EVERY);
-        while matches!(self.stopped.recv_timeout(pause), Err(RecvTimeoutError::Timeout)) {
-            if self.shared.log_dir().reserve.look() || every <= looked.elapsed() {
-                self.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
-                looked = Instant::now();
+
+        let pause = check_interval.min(FULL_DISK_INTERVAL);
+        while self.stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            let is_disk_full = self.shared.log_dir().reserve.look();
+            if is_disk_full || check_interval <= last_check.elapsed() {
+                let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                self.do_due_work(uptime_ms);
+                last_check = Instant::now();
             }
         }
     }
 
-    /// Does what is due, so long after the start. A failure is said and tried again the next time.
-    fn look(&mut self, uptime_ms: u64) {
+    /// Does the work that is due at `uptime_ms`. Work that fails is logged, and is tried again when
+    /// it is next due.
+    fn do_due_work(&mut self, uptime_ms: u64) {
         if let Err(error) = self.sweep_deleted(uptime_ms) {
             logger::warn!("removing deleted partitions: {error}");
         }
         self.hold_reserve();
-        if uptime_ms - self.checkpointed_ms < self.checkpoint_ms {
+
+        if uptime_ms - self.last_checkpoint_ms < self.checkpoint_interval_ms {
             return;
         }
-        self.checkpointed_ms = uptime_ms;
-        let rewrite = if self.rewrite_ms <= uptime_ms - self.rewritten_ms {
-            self.rewritten_ms = uptime_ms;
-            Rewrite::Always
+        self.last_checkpoint_ms = uptime_ms;
+        if self.rewrite_interval_ms <= uptime_ms - self.last_rewrite_ms {
+            self.last_rewrite_ms = uptime_ms;
+            self.write_checkpoints(Rewrite::Always);
         } else {
-            Rewrite::IfChanged
-        };
-        self.write_checkpoints(rewrite);
+            self.write_checkpoints(Rewrite::IfChanged);
+        }
     }
 
     fn write_checkpoints(&self, rewrite: Rewrite) {
@@ -168,12 +187,13 @@ impl Worker {
         }
     }
 
+    /// Brings the reserve to its size, and tells the shards if its cover for them has changed.
     fn hold_reserve(&mut self) {
         if !self.holds_reserve {
             return;
         }
         match self.shared.log_dir().reserve.hold(self.unwritten_max) {
-            Ok(covered) if covered == self.covered => {}
+            Ok(covered) if covered == self.unwritten_covered => {}
             Ok(covered) => self.limit_unwritten(covered),
             Err(error) => {
                 logger::info!("no space is held in reserve for a full disk: {error}");
@@ -183,28 +203,31 @@ impl Worker {
         }
     }
 
+    /// Limits each shard's unwritten bytes to an equal share of what the reserve covers.
     fn limit_unwritten(&mut self, covered: ByteCount) {
-        self.covered = covered;
+        self.unwritten_covered = covered;
         let share = ByteCount(covered.0 / u64_of(self.shards.len()));
         for shard in &self.shards {
-            let limit: Message = Box::new(move |broker| broker.engine.limit_unwritten(share));
+            let set_limit: Message = Box::new(move |broker| broker.engine.limit_unwritten(share));
             // A shard that has stopped needs no limit.
-            let _ = shard.send_blocking(ShardCommand::Look(limit));
+            let _ = shard.send_blocking(ShardCommand::Look(set_limit));
         }
     }
 
+    /// Removes the folders of deleted partitions after their delay, or at once on a full disk.
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {
         let log_dir = self.shared.log_dir();
         let is_disk_full = log_dir.reserve.is_disk_full();
-        let modified = fs::metadata(log_dir.path()).and_then(|it| it.modified()).ok();
+        let modified = fs::metadata(log_dir.path()).and_then(|metadata| metadata.modified()).ok();
         if !is_disk_full && self.sweep.is_idle(modified) {
             return Ok(());
         }
+
         let names = log_dir.root.deleted_partitions()?;
         self.sweep.note_listing(modified);
         let delay_ms = if is_disk_full { 0 } else { self.delete_delay_ms };
         for name in self.sweep.due(&names, uptime_ms, delay_ms) {
-            // A deleted topic may be large; what is left of it goes after the next start.
+            // A deleted topic may be large, so a stop leaves its other folders to the next run.
             if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
                 return Ok(());
             }

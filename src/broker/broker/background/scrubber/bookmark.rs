@@ -1,5 +1,5 @@
-//! `scrub-position`: topic, partition and offset at which an unfinished pass goes on. Without it a
-//! server that is restarted often would never read its last partitions.
+//! `scrub-position`: the topic, partition and offset at which an unfinished pass continues. Without
+//! this file, a server that is restarted often would never read its last partitions.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,52 +13,68 @@ use crate::units::{Offset, PartitionId};
 
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
-type Place = (PartitionKey, Offset);
+/// A point in the scrubber's pass.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Place {
+    pub partition: PartitionKey,
+    pub offset: Offset,
+}
 
+/// The scrubber's place, which is saved from time to time.
 pub struct Bookmark {
     path: PathBuf,
+    /// The current place, or `None` between two passes.
     place: Option<Place>,
-    on_file: Option<Place>,
-    saved: Instant,
+    /// The place that the file has.
+    saved_place: Option<Place>,
+    last_save: Instant,
 }
 
 impl Bookmark {
-    /// Without a file that makes sense, the pass begins anew.
+    /// Reads the file. If it is missing or invalid, the pass begins with the first partition.
     pub fn load(root: &Path) -> Bookmark {
         let path = root.join(root_files::SCRUB_POSITION);
-        let place = fs::read(&path).ok().and_then(|text| parse(str::from_utf8(&text).ok()?));
-        Bookmark { path, on_file: place.clone(), place, saved: Instant::now() }
+        let place = fs::read(&path).ok().and_then(|bytes| parse(&bytes));
+        Bookmark { path, saved_place: place.clone(), place, last_save: Instant::now() }
     }
 
     pub fn place(&self) -> Option<&Place> {
         self.place.as_ref()
     }
 
+    /// Moves the bookmark, and saves it if a save is due.
     pub fn set(&mut self, place: Option<Place>) {
         self.place = place;
-        if SAVE_EVERY <= self.saved.elapsed() {
+        if SAVE_EVERY <= self.last_save.elapsed() {
             self.save();
         }
     }
 
-    /// A failure costs only that some segments are read again.
+    /// Brings the file up to date. A failure is ignored, because it only makes the next run read
+    /// some segments again.
     pub fn save(&mut self) {
-        self.saved = Instant::now();
+        self.last_save = Instant::now();
+        if self.place == self.saved_place {
+            return;
+        }
         let is_saved = match &self.place {
-            same if *same == self.on_file => return,
-            None => fs::remove_file(&self.path).is_ok(),
-            Some(((topic, partition), offset)) => {
-                replace(&self.path, format!("{topic} {partition} {offset}\n").as_bytes()).is_ok()
+            Some(Place { partition: (topic, partition), offset }) => {
+                let text = format!("{topic} {partition} {offset}\n");
+                replace(&self.path, text.as_bytes()).is_ok()
             }
+            None => fs::remove_file(&self.path).is_ok(),
         };
         if is_saved {
-            self.on_file.clone_from(&self.place);
+            self.saved_place.clone_from(&self.place);
         }
     }
 }
 
-fn parse(text: &str) -> Option<Place> {
+fn parse(bytes: &[u8]) -> Option<Place> {
+    let text = str::from_utf8(bytes).ok()?;
     let mut words = text.trim_start_matches('\u{feff}').split_whitespace();
-    let key = (TopicName::new(words.next()?).ok()?, PartitionId(words.next()?.parse().ok()?));
-    Some((key, Offset(words.next()?.parse().ok()?)))
+    let topic = TopicName::new(words.next()?).ok()?;
+    let partition = PartitionId(words.next()?.parse().ok()?);
+    let offset = Offset(words.next()?.parse().ok()?);
+    Some(Place { partition: (topic, partition), offset })
 }

@@ -1,8 +1,8 @@
-//! The scrubber: a thread that slowly reads all segments from the device, pass after pass. Of an
-//! active one it reads what is synced.
+//! The scrubber: a thread that slowly reads all segments from the device, pass after pass, to find
+//! damage. Of an active segment it reads only the synced part.
 //!
-//! It opens their files by itself, for reading only. A shard is asked once for each segment, and
-//! hears of what is found.
+//! The thread opens the files by itself, for reading only. It asks a partition's shard for each
+//! segment, and reports its findings to that shard.
 
 mod bookmark;
 mod indexes;
@@ -19,25 +19,32 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
-use crate::disk::FileId;
+use crate::disk::{DiskError, FileId};
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::damage::Finding;
+use crate::log::recovery::Observer;
 use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::Mailbox;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
-use bookmark::Bookmark;
+use bookmark::{Bookmark, Place};
 
-/// A read counts as at least this much, so that the rate bounds seeks as well.
+/// A read counts as at least this many bytes, so that the rate limits seeks as well.
 const READ_BYTES_MIN: u64 = 64 << 10;
 
-/// How often it asks for a partition that is not open yet.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+/// The interval at which the scrubber asks for a partition that is not open yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-type Id = (TopicId, PartitionId);
+/// A partition, by its topic's id.
+#[derive(Clone, Copy)]
+struct PartitionRef {
+    topic: TopicId,
+    partition: PartitionId,
+}
 
 /// A segment to check.
 struct Target {
@@ -48,24 +55,25 @@ struct Target {
     active: Option<FileId>,
 }
 
-/// Its methods return `None` when the broker stops.
+/// The thread's state. Unless a method says otherwise, it returns `None` when the broker stops.
 struct Scrubber {
     shared: Arc<Shared>,
     shards: Vec<Mailbox<ShardCommand>>,
     stopped: Receiver<()>,
-    /// Bytes that the metrics have yet to count.
-    read: Cell<u64>,
+    /// The bytes that were read, and that the metrics have yet to count.
+    uncounted_bytes: Cell<u64>,
 }
 
-/// The thread; ends when the sender of `stopped` goes.
+/// Runs the thread until the sender of `stopped` is dropped.
 pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>, stopped: Receiver<()>) {
-    let scrubber = Scrubber { shared, shards, stopped, read: Cell::new(0) };
-    let config = &scrubber.shared.config;
-    if scrubber.pause(Duration::from_millis(config.first_task_delay_ms)).is_some() {
-        let mut bookmark = Bookmark::load(scrubber.shared.log_dir().path());
-        while scrubber.pass(&mut bookmark).is_some() {}
-        bookmark.save();
+    let scrubber = Scrubber { shared, shards, stopped, uncounted_bytes: Cell::new(0) };
+    let first_delay = Duration::from_millis(scrubber.shared.config.first_task_delay_ms);
+    if scrubber.pause(first_delay).is_none() {
+        return;
     }
+    let mut bookmark = Bookmark::load(scrubber.shared.log_dir().path());
+    while scrubber.pass(&mut bookmark).is_some() {}
+    bookmark.save();
 }
 
 /// Returns blocking work that finds the damage in a sealed segment, without a rate limit.
@@ -77,59 +85,92 @@ pub fn damage_finder(
     let is_compacted = log.is_or_was_compacted();
     move || {
         let target = Target { directory, segment, is_compacted, active: None };
+        let admit_all = |_| true;
+        let ignore_batches: Observer<'_> = &mut |_, _, _| {};
         let mut findings = Vec::new();
-        segment::check(&target, &|_| true, &mut |_, _, _| {}, &mut |it| findings.push(it));
+        segment::check(&target, &admit_all, ignore_batches, &mut |finding| findings.push(finding));
         findings
     }
 }
 
+/// Whether the log still has this sealed segment, which retention or the cleaner may have changed.
+fn is_unchanged(log: &PartitionLog, segment: SegmentInfo) -> bool {
+    log.resting_segment(segment.base).is_some_and(|current| current.is_still(segment))
+}
+
+/// Whether an error says nothing about the file, so that a later read may succeed.
+fn is_transient(error: DiskError) -> bool {
+    matches!(error, DiskError::Transient(_) | DiskError::TooManyFiles(_))
+}
+
 impl Scrubber {
-    /// From the bookmark to the last partition, and the pause behind that.
+    /// Checks all partitions from the bookmark on, and then waits until the next pass is due.
     fn pass(&self, bookmark: &mut Bookmark) -> Option<()> {
-        let began = Instant::now();
-        let first = bookmark.place().cloned();
-        for topic in self.ask(0, |broker| broker.image())?.topics() {
+        let started = Instant::now();
+        let resume_at = bookmark.place().cloned();
+        let image = self.on_shard(0, |broker| broker.image())?;
+        for topic in image.topics() {
             for partition in topic.partitions() {
                 let key = (topic.name.clone(), partition);
-                let id = (topic.id, partition);
-                let mut from = match &first {
-                    Some((marked, _)) if key < *marked => continue,
-                    Some((marked, offset)) if key == *marked => *offset,
+                let from = match &resume_at {
+                    Some(place) if key < place.partition => continue,
+                    Some(place) if key == place.partition => place.offset,
                     _ => Offset(0),
                 };
-                // A partition may grow faster than it is read.
-                let end = self.end_of(id)?;
-                while let Some(target) = self.next(id, from)?.filter(|it| it.segment.base < end) {
-                    bookmark.set(Some((key.clone(), from)));
-                    self.check(id, &target);
-                    self.pause(Duration::ZERO)?;
-                    from = target.segment.next_base;
-                }
-                self.check_active_indexes(id);
+                let id = PartitionRef { topic: topic.id, partition };
+                self.check_partition(id, &key, from, bookmark)?;
             }
         }
         bookmark.set(None);
         bookmark.save();
-        self.ask(0, |broker| broker.engine.core().stats.scrub_passes.add(1))?;
-        // Nothing says how long ago the part before a bookmark was read.
-        let interval_ms = if first.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
-        self.pause(Duration::from_millis(interval_ms).saturating_sub(began.elapsed()))
+        self.on_shard(0, |broker| broker.engine.core().stats.scrub_passes.add(1))?;
+
+        // After a resumed pass the next one begins at once, because nothing says how long ago the
+        // partitions before the bookmark were read.
+        let interval_ms =
+            if resume_at.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
+        self.pause(Duration::from_millis(interval_ms).saturating_sub(started.elapsed()))
     }
 
-    /// A segment's batches, and its indexes against them.
-    fn check(&self, id: Id, target: &Target) {
-        let admit = |bytes| self.admit(bytes);
+    /// Checks a partition's segments from the offset `from` on, and moves the bookmark along.
+    fn check_partition(
+        &self,
+        id: PartitionRef,
+        key: &PartitionKey,
+        mut from: Offset,
+        bookmark: &mut Bookmark,
+    ) -> Option<()> {
+        // The end is fixed beforehand, because a partition may grow faster than it is read.
+        let end = self.log_end_of(id)?;
+        while let Some(target) = self.next_target(id, from)?
+            && target.segment.base < end
+        {
+            bookmark.set(Some(Place { partition: key.clone(), offset: from }));
+            self.check_segment(id, &target);
+            if self.is_stopping() {
+                return None;
+            }
+            from = target.segment.next_base;
+        }
+        self.check_active_indexes(id);
+        Some(())
+    }
+
+    /// Checks a segment's batches, and compares its indexes with them.
+    fn check_segment(&self, id: PartitionRef, target: &Target) {
         let mut indexes = self.read_indexes(id, target);
         let mut tracker = transactions::tracker(target);
-        segment::check(
-            target,
-            &admit,
-            &mut |at, header, kind| {
-                indexes.iter_mut().for_each(|it| it.take(at, header));
-                tracker.iter_mut().for_each(|it| it.take(header, kind));
-            },
-            &mut |it| _ = self.tell(id, target, it),
-        );
+        let observer: Observer<'_> = &mut |at, header, kind| {
+            if let Some(indexes) = &mut indexes {
+                indexes.take(at, header);
+            }
+            if let Some(tracker) = &mut tracker {
+                tracker.take(header, kind);
+            }
+        };
+        let admit = |bytes| self.admit(bytes);
+        segment::check(target, &admit, observer, &mut |finding| self.report(id, target, finding));
+
         if let Some(indexes) = indexes {
             self.judge_indexes(id, target, &indexes);
         }
@@ -138,79 +179,112 @@ impl Scrubber {
         }
     }
 
-    /// Where a partition ends, once somebody else has opened it.
-    fn end_of(&self, id @ (topic, number): Id) -> Option<Offset> {
+    /// Waits until a partition's opening is over, and returns its log end. The scrubber opens no
+    /// partition by itself, and the end of one that is not open counts as 0.
+    fn log_end_of(&self, id: PartitionRef) -> Option<Offset> {
         loop {
-            let end = self.ask(self.shard_of(id), move |broker| {
-                let end = broker.open_partition(topic, number).map(|it| it.cursors().log_end);
-                (!broker.is_pending(topic, number)).then(|| end.unwrap_or_default())
+            let log_end = self.on_shard_of(id, move |broker| {
+                let partition = broker.open_partition(id.topic, id.partition);
+                let log_end = partition.map_or(Offset(0), |partition| partition.cursors().log_end);
+                if broker.is_pending(id.topic, id.partition) { None } else { Some(log_end) }
             })?;
-            match end {
-                Some(end) => return Some(end),
-                None => self.pause(ASK_EVERY)?,
+            match log_end {
+                Some(log_end) => return Some(log_end),
+                None => self.pause(POLL_INTERVAL)?,
             }
         }
     }
 
-    fn next(&self, id: Id, from: Offset) -> Option<Option<Target>> {
-        let read = self.read.take();
-        self.ask(self.shard_of(id), move |broker| {
-            broker.engine.core().stats.scrub_bytes.add(read);
-            let partition = broker.open_partition(id.0, id.1)?;
+    /// Asks for the first segment that begins at or after `from`. The inner `None` says that there
+    /// is no such segment. The request also adds the bytes read so far to the shard's metrics.
+    fn next_target(&self, id: PartitionRef, from: Offset) -> Option<Option<Target>> {
+        let read_bytes = self.uncounted_bytes.take();
+        self.on_shard_of(id, move |broker| {
+            broker.engine.core().stats.scrub_bytes.add(read_bytes);
+            let partition = broker.open_partition(id.topic, id.partition)?;
             let log = partition.cell().log();
             let (segment, active) = match log.resting_segment(from) {
                 Some(sealed) => (sealed, None),
-                None => log.synced_part().map(|(part, file)| (part, Some(file)))?,
+                None => {
+                    let (synced_part, file) = log.synced_part()?;
+                    (synced_part, Some(file))
+                }
             };
-            (from <= segment.base).then(|| Target {
-                directory: log.directory().clone(),
-                segment,
-                active,
-                is_compacted: log.is_or_was_compacted(),
-            })
+            if segment.base < from {
+                return None;
+            }
+            let directory = log.directory().clone();
+            Some(Target { directory, segment, is_compacted: log.is_or_was_compacted(), active })
         })
     }
 
-    /// Hides and reports a finding, unless retention or the cleaner has been at the segment.
-    fn tell(&self, id: Id, target: &Target, finding: Finding) -> Option<()> {
-        // A read that the stop has cancelled shows nothing.
-        self.pause(Duration::ZERO)?;
-        let Target { segment, active, .. } = *target;
-        let reported = self.ask(self.shard_of(id), move |broker| {
-            let partition = broker.open_partition(id.0, id.1)?;
-            let is_same = match active {
+    /// Has the shard hide and report a damaged range, and waits for that. Nothing happens if
+    /// retention or the cleaner has changed the segment.
+    fn report(&self, id: PartitionRef, target: &Target, finding: Finding) {
+        // A stop cancels reads, and a cancelled read is no evidence of damage.
+        if self.is_stopping() {
+            return;
+        }
+        let segment = target.segment;
+        let active = target.active;
+        let completion = self.on_shard_of(id, move |broker| {
+            let partition = broker.open_partition(id.topic, id.partition)?;
+            let is_same_segment = match active {
                 Some(file) => partition.cell().log().is_named(segment.base, file),
-                None => partition.cell().log().resting_segment(segment.base)?.is_still(segment),
+                None => is_unchanged(&partition.cell().log(), segment),
             };
-            is_same.then(|| partition.report(finding))
-        })??;
-        reported.blocking_recv().ok()
+            if !is_same_segment {
+                return None;
+            }
+            Some(partition.report(finding))
+        });
+        if let Some(completion) = completion.flatten() {
+            let _ = completion.blocking_recv();
+        }
     }
 
-    /// Waits as long as a read may take of the rate.
+    /// Waits for the time that a read of `bytes` takes at the configured rate. Returns whether the
+    /// read may go ahead, which it may unless the broker stops.
     fn admit(&self, bytes: ByteCount) -> bool {
-        self.read.set(self.read.get() + bytes.0);
-        let rate = self.shared.config.scrub_bytes_per_second;
-        self.pause(Duration::from_micros(bytes.0.max(READ_BYTES_MIN) * 1_000_000 / rate)).is_some()
+        self.uncounted_bytes.set(self.uncounted_bytes.get() + bytes.0);
+        let charged_bytes = bytes.0.max(READ_BYTES_MIN);
+        let micros = charged_bytes * 1_000_000 / self.shared.config.scrub_bytes_per_second;
+        self.pause(Duration::from_micros(micros)).is_some()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.pause(Duration::ZERO).is_none()
     }
 
     fn pause(&self, time: Duration) -> Option<()> {
-        let is_over = self.stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
-        (is_over && !self.shared.is_stopping.load(Ordering::Relaxed)).then_some(())
+        let has_elapsed = self.stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+        if !has_elapsed || self.shared.is_stopping.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(())
     }
 
-    fn shard_of(&self, (topic, partition): Id) -> usize {
-        shard_of(topic, partition, self.shards.len())
+    /// Runs `work` on the shard that owns a partition, and waits for the result.
+    fn on_shard_of<T: Send + 'static>(
+        &self,
+        id: PartitionRef,
+        work: impl FnOnce(&Rc<BrokerShard>) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.on_shard(shard_of(id.topic, id.partition, self.shards.len()), work)
     }
 
-    fn ask<T: Send + 'static>(
+    /// Runs `work` on a shard, and waits for the result.
+    fn on_shard<T: Send + 'static>(
         &self,
         shard: usize,
-        look: impl FnOnce(&Rc<BrokerShard>) -> T + Send + 'static,
+        work: impl FnOnce(&Rc<BrokerShard>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (response, answered) = oneshot::channel();
-        let order = ShardCommand::Look(Box::new(move |broker| drop(response.send(look(broker)))));
-        self.shards[shard].send_blocking(order).ok()?;
-        answered.blocking_recv().ok()
+        let (sender, receiver) = oneshot::channel();
+        let command = ShardCommand::Look(Box::new(move |broker| {
+            let result = work(broker);
+            let _ = sender.send(result);
+        }));
+        self.shards[shard].send_blocking(command).ok()?;
+        receiver.blocking_recv().ok()
     }
 }

@@ -1,7 +1,6 @@
-//! What is wrong with one segment's `.log`.
+//! Finds the damage in one segment's `.log`.
 
-use super::Target;
-use crate::disk::DiskError;
+use super::{Target, is_transient};
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{FileKind, SegmentFile};
@@ -12,76 +11,92 @@ use crate::log::recovery::{Observer, Scrub};
 use crate::log::{OpenError, SegmentInfo};
 use crate::units::{ByteCount, Position};
 
-/// How far it skips after a read error; twice as far after each further one.
+/// The bytes that are skipped after a read error. The distance doubles with each further error.
 const SKIP_BYTES: u64 = 256 << 10;
 
-/// Reads the segment and tells of each finding at once. A passing error ends the check.
+/// Reads the segment, and passes each finding to `report` at once. A transient error ends the
+/// check.
+///
+/// `admit` is called before each read and may delay or cancel it. `observer` gets the good batches.
 pub fn check(
     target: &Target,
     admit: &dyn Fn(ByteCount) -> bool,
     observer: Observer<'_>,
-    tell: &mut dyn FnMut(Finding),
+    report: &mut dyn FnMut(Finding),
 ) {
-    let SegmentInfo { base: segment, size, next_base, .. } = target.segment;
-    let start = Boundary { at: Position(0), offset: segment };
+    let SegmentInfo { base, size, next_base, .. } = target.segment;
+    let start = Boundary { at: Position(0), offset: base };
     let end = Boundary { at: Position(size.0), offset: next_base };
-    let path = target.directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
+    let path = target.directory.join(SegmentFile::new(base, FileKind::Log).to_string());
     let opened = Uncached::open(&path, admit);
-    let segment_bytes = opened.as_ref().ok().map(|it| it.1).filter(|_| target.active.is_none());
-    let mut found = |kind, from: Boundary, to: Boundary| {
-        let corrupt_range = CorruptRange { segment, from, to };
-        // One bad reading may be the fault of a cable or of memory.
+
+    let sealed_length = match &opened {
+        Ok((_, length)) if target.active.is_none() => Some(*length),
+        _ => None,
+    };
+    let mut report_range = |kind, from: Boundary, to: Boundary| {
+        let corrupt_range = CorruptRange { segment: base, from, to };
+        // One bad reading may be the fault of a cable or of memory, so damage is read again.
         if kind == LossKind::Missing || !is_whole(&target.directory, corrupt_range, admit) {
-            tell(Finding::new(kind, corrupt_range, segment_bytes));
+            report(Finding::new(kind, corrupt_range, sealed_length));
         }
     };
     let (mut file, length) = match opened {
         Ok(opened) => opened,
-        Err(error) if is_passing(error) => return,
-        Err(_) => return found(LossKind::Unreadable, start, end),
+        Err(error) if is_transient(error) => return,
+        Err(_) => {
+            report_range(LossKind::Unreadable, start, end);
+            return;
+        }
     };
+
     let file_end = Position(length.min(size).0);
-    let index = || read_index(&target.directory, segment);
+    let load_index = || read_index(&target.directory, base);
     let scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
-    let mut scrub = scrub.with_index(segment, &index);
+    let mut scrub = scrub.with_index(base, &load_index);
     scrub.observer = Some(observer);
-    for count in 1..=CORRUPT_RANGES_MAX {
-        let passed = scrub.pass_good();
-        let from = scrub.reached;
-        if passed == Ok(true) && file_end == end.at {
+
+    // Each round passes over a run of good batches, and then over the bad range after it.
+    for range_count in 1..=CORRUPT_RANGES_MAX {
+        let has_reached_file_end = scrub.pass_good();
+        if has_reached_file_end == Ok(true) && file_end == end.at {
             break;
         }
-        let outcome = passed.and_then(|_| scrub.pass_bad());
-        let Some(kind) = pass_errors(outcome, &mut scrub) else { return };
-        if count == CORRUPT_RANGES_MAX || scrub.reached.at == file_end {
-            return found(kind, from, end);
+        let range_start = scrub.reached;
+        let outcome = match has_reached_file_end {
+            Ok(_) => scrub.pass_bad(),
+            Err(error) => Err(error),
+        };
+        let Some(kind) = skip_unreadable(outcome, &mut scrub) else { return };
+        if range_count == CORRUPT_RANGES_MAX || scrub.reached.at == file_end {
+            report_range(kind, range_start, end);
+            return;
         }
-        found(kind, from, scrub.reached);
+        report_range(kind, range_start, scrub.reached);
     }
-    // Gaps elsewhere, or nothing left at all, show a topic that was compacted once.
+
+    // Offsets that are absent at the end are a loss only if the segment was never compacted. Gaps
+    // elsewhere, or an empty segment, show that the topic was compacted once.
     let is_dense = !target.is_compacted && !scrub.has_gaps && 0 < size.0;
     if is_dense && scrub.reached.offset < next_base {
-        found(LossKind::Missing, scrub.reached, end);
+        report_range(LossKind::Missing, scrub.reached, end);
     }
 }
 
-/// Goes on behind what can't be read, and says what the scrub has passed.
-fn pass_errors(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Option<LossKind> {
+/// Moves the scrub past the bytes that can't be read, if `outcome` is an error. Returns the kind of
+/// the bad range that the scrub has passed, or `None` after a transient error.
+fn skip_unreadable(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Option<LossKind> {
     let mut kind = LossKind::Damaged;
-    let mut skip = SKIP_BYTES;
+    let mut skip_bytes = SKIP_BYTES;
     while let Err(error) = outcome {
-        if matches!(error, OpenError::Disk { error, .. } if is_passing(error)) {
+        if matches!(error, OpenError::Disk { error, .. } if is_transient(error)) {
             return None;
         }
-        outcome = scrub.search_from(scrub.reached.at + ByteCount(skip));
+        outcome = scrub.search_from(scrub.reached.at + ByteCount(skip_bytes));
         kind = LossKind::Unreadable;
-        skip = 2 * skip;
+        skip_bytes *= 2;
     }
     Some(kind)
-}
-
-fn is_passing(error: DiskError) -> bool {
-    matches!(error, DiskError::Transient(_) | DiskError::TooManyFiles(_))
 }
 
 #[cfg(test)]
@@ -91,7 +106,7 @@ mod tests {
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::units::{Offset, Timestamp, byte_count, u64_of};
 
-    /// Two records.
+    /// A batch with two records.
     fn batch(base: u64, value: &[u8]) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(&NewRecord::value(Timestamp(1), value));
@@ -136,8 +151,12 @@ mod tests {
         for at in 0..size {
             let first = u64_of(at / batch_bytes * 2);
             assert_eq!(findings(&whole[..at], size), [(LossKind::Damaged, first, 8)], "{at}");
-            // Nothing tells a wrong leader epoch.
-            for bit in (0..8).filter(|_| !(12..16).contains(&(at % batch_bytes))) {
+            // Nothing reveals a wrong leader epoch.
+            let is_in_leader_epoch = (12..16).contains(&(at % batch_bytes));
+            if is_in_leader_epoch {
+                continue;
+            }
+            for bit in 0..8 {
                 let mut bytes = whole.clone();
                 bytes[at] ^= 1 << bit;
                 let found = findings(&bytes, size);

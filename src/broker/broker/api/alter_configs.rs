@@ -65,7 +65,7 @@ pub async fn respond(
 }
 
 fn alteration(resource: AlterConfigsResource) -> Result<Alteration, Refusal> {
-    if alterations::repeated(resource.configs.iter().map(|config| config.name.as_str())) {
+    if alterations::has_duplicates(resource.configs.iter().map(|config| config.name.as_str())) {
         return Err(repeated_keys());
     }
 

@@ -39,7 +39,7 @@ pub(super) async fn keep(
     let offsets = start..partition.stored_end();
     let epoch = partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
     let root = driver.broker.shared.log_dir().path();
-    let path = truncated::path_of(root, (&key, topic_id), &offsets, epoch);
+    let path = truncated::path_of(root, &key, topic_id, &offsets, epoch);
 
     // The file exists already if a crash has come between the copy and the truncation.
     let file = path.clone();

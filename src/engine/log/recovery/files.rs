@@ -14,16 +14,20 @@ use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, 
 use crate::log::housekeeping::replace_steps;
 use crate::units::{ByteCount, Position, usize_of};
 
+/// The most bytes that [`Files::copy`] reads and writes at a time.
+const COPY_BYTES: u64 = 1 << 20;
+
 /// The files of one partition directory.
 pub(in crate::log) struct Files<'a> {
     pub disk: &'a mut dyn Disk,
     pub directory: Arc<Path>,
+    /// The number that sets these files and plans apart from those of other users of the disk.
     pub owner: u32,
-    /// How many [`FileId`]s have been assigned.
+    /// The number of [`FileId`]s that have been assigned.
     pub count: u32,
-    /// Files that are open, to be closed when recovery fails.
+    /// The open files, which [`Files::abandon`] closes when recovery fails.
     pub open: Vec<FileId>,
-    /// Whether a sync has failed: what the page cache holds may never reach the device.
+    /// Whether a sync has failed. Data in the page cache may then never reach the device.
     pub has_failed_sync: bool,
     /// The transaction coordinator's log, which is asked about lost markers.
     pub coordinator: Option<&'a CoordinatorLog>,
@@ -31,30 +35,33 @@ pub(in crate::log) struct Files<'a> {
     pub report_doubts: Option<ReportDoubts>,
     /// The damage at which the recovery of a replica has failed.
     pub damage: Option<Cut>,
-    /// The number of plans of [`Files::start`] in flight, and the outcomes of the finished ones.
-    started: (usize, Vec<Finished>),
+    /// The number of plans of [`Files::start`] that are in flight.
+    started_in_flight: usize,
+    /// The outcomes of the plans of [`Files::start`] that have finished.
+    started_outcomes: Vec<Finished>,
 }
 
 impl<'a> Files<'a> {
     /// Gives access to a directory, with no file open yet. `owner` must be unique on this disk.
     pub fn new(disk: &'a mut dyn Disk, directory: Arc<Path>, owner: u32) -> Files<'a> {
-        let open = Vec::new();
         Files {
             disk,
             directory,
             owner,
             count: 0,
-            open,
+            open: Vec::new(),
             has_failed_sync: false,
             coordinator: None,
             report_doubts: None,
             damage: None,
-            started: (0, Vec::new()),
+            started_in_flight: 0,
+            started_outcomes: Vec::new(),
         }
     }
 }
 
 impl Files<'_> {
+    /// Assigns the id for a file that a step is going to open.
     pub fn new_file(&mut self) -> FileId {
         let number = self.count;
         self.count = number.checked_add(1).expect("a log opens fewer than 2^32 files");
@@ -65,18 +72,25 @@ impl Files<'_> {
         Place { directory: self.directory.clone(), name: name.into() }
     }
 
-    /// Runs the steps as one plan and waits for it.
+    /// Runs the steps as one plan and waits for it. Returns the plan, whose buffers hold the bytes
+    /// that were read.
     pub fn run(&mut self, steps: Steps) -> Result<Plan, OpenError> {
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number: 0 };
-        let finished = self.run_while_others_in_flight(Plan { tag, steps });
-        let done = finished.result.map_or_else(|it| it.step, |()| finished.plan.steps.len());
-        for step in &finished.plan.steps[..done] {
+        let finished = self.submit_and_wait(Plan { tag, steps });
+
+        // Even a failed plan may have opened or closed files.
+        let completed_steps = match finished.result {
+            Ok(()) => finished.plan.steps.len(),
+            Err(failure) => failure.step,
+        };
+        for step in &finished.plan.steps[..completed_steps] {
             match step {
                 Step::Create { file, .. } | Step::Open { file, .. } => self.open.push(*file),
-                Step::Close { file } => self.open.retain(|it| it != file),
+                Step::Close { file } => self.open.retain(|open_file| open_file != file),
                 _ => {}
             }
         }
+
         match finished.result {
             Ok(()) => Ok(finished.plan),
             Err(failure) => {
@@ -94,19 +108,24 @@ impl Files<'_> {
         assert!(number != 0, "that is the number of the plans that are waited for");
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number };
         self.disk.submit(Plan { tag, steps: Steps::from_iter([step]) });
-        self.started.0 += 1;
+        self.started_in_flight += 1;
     }
 
     /// Waits for all steps of [`Files::start`] and returns their outcomes.
     pub fn finish_started(&mut self) -> Vec<Finished> {
-        let (in_flight, mut over) = std::mem::take(&mut self.started);
+        let in_flight = std::mem::take(&mut self.started_in_flight);
+        let mut outcomes = std::mem::take(&mut self.started_outcomes);
         self.disk.enter();
-        over.extend((0..in_flight).map(|_| self.disk.reap(true).expect("each has a plan")));
-        over
+        for _ in 0..in_flight {
+            let finished = self.disk.reap(true).expect("each has a plan");
+            outcomes.push(finished);
+        }
+        outcomes
     }
 
-    fn run_while_others_in_flight(&mut self, plan: Plan) -> Finished {
-        if self.started.0 == 0 {
+    /// Runs a plan to its end. Keeps the outcomes of the started plans that finish meanwhile.
+    fn submit_and_wait(&mut self, plan: Plan) -> Finished {
+        if self.started_in_flight == 0 {
             return self.disk.run(plan);
         }
         let tag = plan.tag;
@@ -117,29 +136,33 @@ impl Files<'_> {
             if finished.plan.tag == tag {
                 return finished;
             }
-            self.started.0 -= 1;
-            self.started.1.push(finished);
+            self.started_in_flight -= 1;
+            self.started_outcomes.push(finished);
         }
     }
 
+    /// Runs a single step and waits for it.
     pub fn step(&mut self, step: Step) -> Result<(), OpenError> {
-        self.run(Steps::from_iter([step])).map(drop)
+        self.run(Steps::from_iter([step]))?;
+        Ok(())
     }
 
+    /// Lists the directory, sorted by name.
     pub fn list(&mut self) -> Result<Vec<Listed>, OpenError> {
-        self.disk.list(&self.directory).map_err(|error| self.unlisted(error))
+        self.disk.list(&self.directory).map_err(|error| self.listing_error(error))
     }
 
-    /// Lists the journals, the file with their count, and leftovers of both. It does not examine
-    /// the partitions' folders.
+    /// Lists the commit journals, the file with their count, and leftovers of both. The partitions'
+    /// directories are not examined.
     pub fn list_journals(&mut self) -> Result<Vec<Listed>, OpenError> {
-        self.disk.list_with(&self.directory, "journal").map_err(|error| self.unlisted(error))
+        self.disk.list_with(&self.directory, "journal").map_err(|error| self.listing_error(error))
     }
 
-    fn unlisted(&self, error: DiskError) -> OpenError {
+    fn listing_error(&self, error: DiskError) -> OpenError {
         OpenError::Disk { what: format!("list {}", self.directory.display()), error }
     }
 
+    /// Opens an existing file.
     pub fn open(&mut self, name: &str) -> Result<FileId, OpenError> {
         let file = self.new_file();
         let place = self.place(name);
@@ -147,6 +170,7 @@ impl Files<'_> {
         Ok(file)
     }
 
+    /// Opens a file for writing, and creates it if it is missing. An existing file keeps its bytes.
     pub fn create(&mut self, name: &str) -> Result<FileId, OpenError> {
         let file = self.new_file();
         let place = self.place(name);
@@ -198,56 +222,65 @@ impl Files<'_> {
         self.step(Step::Write { file, at, parts: Parts::from_iter([bytes]) })
     }
 
-    /// Syncs a file and drops it from the page cache from `from` on, so that later reads show what
-    /// the device has. After a failed sync the page cache has data that the device lacks, and
-    /// another sync succeeds because it finds nothing to write.
+    /// Syncs a file, and evicts its bytes at and after `from` from the page cache, so that later
+    /// reads show what the device has. After a failed sync the page cache has data that the device
+    /// lacks, and another sync succeeds because it finds nothing to write.
     ///
     /// The file's length is set again too. No read shows that a failed sync has lost a truncation,
     /// and the removed bytes would return after a power cut.
     ///
-    /// Direct reads would not depend on what the kernel drops, but not every file system has them,
+    /// Direct reads would not depend on what the kernel evicts, but not every file system has them,
     /// and all reads here would need aligned buffers.
-    pub fn forget(
+    pub fn sync_and_evict(
         &mut self,
         name: &str,
         from: Position,
         length: ByteCount,
     ) -> Result<(), OpenError> {
-        let file = self.new_file();
+        let mut file = self.new_file();
         let place = self.place(name);
-        let opened = [Step::Create { file, place }, Step::Truncate { file, length }];
-        // A read-only file can have had no failed write by this server.
-        let file =
-            if self.is_permitted(Steps::from_iter(opened))? { file } else { self.open(name)? };
-        // The sync comes first, because the kernel does not drop dirty pages.
-        let forget = (from.0 < length.0).then_some(Step::Forget { file, from });
-        let steps = [Step::Sync { file }].into_iter().chain(forget).chain([Step::Close { file }]);
-        self.run(Steps::from_iter(steps)).map(drop)
+        let set_length = [Step::Create { file, place }, Step::Truncate { file, length }];
+        let is_writable = self.run_if_permitted(Steps::from_iter(set_length))?;
+        if !is_writable {
+            // This server cannot have had a failed write to a read-only file.
+            file = self.open(name)?;
+        }
+
+        // The sync comes first, because the kernel does not evict dirty pages.
+        let mut steps = Steps::from_iter([Step::Sync { file }]);
+        if from.0 < length.0 {
+            steps.push(Step::Forget { file, from });
+        }
+        steps.push(Step::Close { file });
+        self.run(steps)?;
+        Ok(())
     }
 
-    /// Whether all of these files, which exist, may be written.
+    /// Whether all of these files may be written. The files must exist.
     pub fn are_writable(&mut self, names: &[String]) -> Result<bool, OpenError> {
-        let steps = names.iter().flat_map(|name| {
+        let mut steps = Steps::new();
+        for name in names {
             let file = self.new_file();
             let place = self.place(name);
-            [Step::Create { file, place }, Step::Close { file }]
-        });
-        let steps = steps.collect();
-        self.is_permitted(steps)
+            steps.push(Step::Create { file, place });
+            steps.push(Step::Close { file });
+        }
+        self.run_if_permitted(steps)
     }
 
-    /// Sets a file's modification time. Returns `false` if that is denied: only its owner may do
-    /// so.
-    pub fn date(&mut self, name: &str, modified_ms: i64) -> Result<bool, OpenError> {
+    /// Sets a file's modification time. Returns `false` if permission is denied, because only the
+    /// file's owner may set the time.
+    pub fn set_modified(&mut self, name: &str, modified_ms: i64) -> Result<bool, OpenError> {
         let place = self.place(name);
-        self.is_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))
+        self.run_if_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))
     }
 
-    /// Runs the steps. Returns `false` if permission for one is denied.
-    pub fn is_permitted(&mut self, steps: Steps) -> Result<bool, OpenError> {
+    /// Runs the steps. Returns `false` if permission for one of them is denied.
+    fn run_if_permitted(&mut self, steps: Steps) -> Result<bool, OpenError> {
         match self.run(steps) {
+            Ok(_) => Ok(true),
             Err(OpenError::Disk { error: DiskError::Denied(_), .. }) => Ok(false),
-            ran => ran.map(|_| true),
+            Err(error) => Err(error),
         }
     }
 
@@ -263,7 +296,8 @@ impl Files<'_> {
     pub fn replace(&mut self, name: &str, text: Vec<u8>) -> Result<(), OpenError> {
         let file = self.new_file();
         let steps = replace_steps(file, &self.directory.clone(), name, text);
-        self.run(steps).map(drop)
+        self.run(steps)?;
+        Ok(())
     }
 
     pub fn remove(&mut self, name: &str) -> Result<(), OpenError> {
@@ -285,7 +319,8 @@ impl Files<'_> {
     /// Truncates an open file and syncs it.
     pub fn truncate(&mut self, file: FileId, length: ByteCount) -> Result<(), OpenError> {
         let steps = [Step::Truncate { file, length }, Step::Sync { file }];
-        self.run(Steps::from_iter(steps)).map(drop)
+        self.run(Steps::from_iter(steps))?;
+        Ok(())
     }
 
     /// Copies `[from, to)` of an open file to the file `name`, overwriting it. Syncs the copy, but
@@ -303,16 +338,18 @@ impl Files<'_> {
         while at < to {
             let length = (to - at).0.min(COPY_BYTES);
             let bytes = self.read(source, at, BytesMut::zeroed(usize_of(length)))?;
-            self.write(target, Position((at - from).0), bytes.freeze())?;
+            let target_at = Position((at - from).0);
+            self.write(target, target_at, bytes.freeze())?;
             at += ByteCount(length);
         }
-        self.run(Steps::from_iter([Step::Sync { file: target }, Step::Close { file: target }]))
-            .map(drop)
+
+        let steps = [Step::Sync { file: target }, Step::Close { file: target }];
+        self.run(Steps::from_iter(steps))?;
+        Ok(())
     }
 }
 
-const COPY_BYTES: u64 = 1 << 20;
-
+/// Names a step for an error message.
 fn describe(step: &Step) -> String {
     match step {
         Step::CreateDirectory { place } => format!("create directory {}", place.name),

@@ -1,6 +1,6 @@
 //! Opens a log, and recovers it from whatever a clean stop, a kill or a power cut has left.
 //!
-//! This is blocking code over the [`Disk`] trait, since it must read before it can decide. The
+//! Recovery is blocking code over the [`Disk`] trait, since it must read before it can decide. The
 //! power may fail again at any step, and every step can be repeated.
 //!
 //! Each segment is either *trusted* (sealed, and synced before the recovery point) or *walked*. A
@@ -9,16 +9,18 @@
 //! the headers after it. A *durable point* ([`RecoveryCheckpoint`]) records the log's state at a
 //! sync; if one matches the files, only the batches after it are read.
 //!
-//! - A torn tail, with no valid batch after it, is truncated. All other bytes that are removed are
-//!   copied first.
+//! Recovery treats faults as follows:
+//!
+//! - A *torn tail* is the remains of an interrupted write, with no valid batch after it. It is
+//!   truncated. All other bytes that are removed are copied first.
 //! - A file that has a segment's name but is not a segment keeps the log from opening, and is not
 //!   changed.
 //! - Valid batches after damage are kept, and become a new segment. The damaged bytes are
 //!   *quarantined*: copied to `NNNNNNNNNNNNNNNNNNNN.log.quarantine`, which is named by the first
 //!   lost offset and which Kafka ignores. Kafka would delete everything after the damage.
 //! - The exception is a hole in the unsynced part of the last segment, in the device mode. The
-//!   batches after it were never acknowledged, so they are quarantined and the log ends at the
-//!   hole.
+//!   batches after the hole were never acknowledged, so they are quarantined and the log ends at
+//!   the hole.
 //! - Transaction markers that were lost to damage are written again.
 
 mod directory;
@@ -102,17 +104,18 @@ use super::roll;
 use super::segment::{
     ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
 };
-use crate::disk::{Disk, DiskError, Listed, Step, errors};
+use crate::disk::plan::Steps;
+use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Plan, Step, errors};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId};
-use checkpoint_validation::Proven;
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
+use checkpoint_validation::ValidatedPoint;
 use directory::Directory;
 use files::Files;
-use producers::{Rebuild, Recovered, Span};
-use segments::{Examination, Examined};
+use producers::{KafkaRecovery, ProducerRebuild, Span};
+use segments::{Examination, ExaminedSegments, LastSegment};
 use walk::Rebuilt;
 
 /// The most bytes that are read of `partition.metadata` or `leader-epoch-checkpoint`.
@@ -128,15 +131,16 @@ pub struct OpenOptions<'a> {
     /// Whether, in the page-cache mode, an unsynced tail may be left to a background sync.
     pub may_defer_sync: bool,
     /// The offset up to which the log was once synced. A hole before it counts as damage, and not
-    /// as a write that a crash lost. Unlike a recovery point, it does not skip any check.
+    /// as a write that a crash lost. Unlike a recovery point, this offset skips no check.
     pub synced: Offset,
-    /// The source of a standalone log's lost transaction markers. A replica does not use it.
+    /// The source of a standalone log's lost transaction markers. A replica has no such source.
     pub coordinator: Option<MarkerSource<'a>>,
     /// The state of a replica; `None` for a standalone log. A replica is truncated at its first
     /// damage or hole ([`RecoveryReport::cut_at_damage`]), and its leader epochs are checked.
     pub replica: Option<ReplicaOpening>,
     /// Whether a standalone log forgets its producers, except those with an open transaction. The
-    /// caller must checkpoint the recovery point, or a later recovery would find them again.
+    /// caller must checkpoint the recovery point, or a later recovery would find the producers
+    /// again.
     pub forgets_producers: bool,
 }
 
@@ -176,7 +180,7 @@ pub struct MarkerSource<'a> {
     pub report_doubts: ReportDoubts,
 }
 
-/// The state of a log that is recorded outside its own directory, and the policy for losses.
+/// The facts about a log that are recorded outside its own directory, and the policy for losses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Opening {
     /// Whether the log directory has a clean-shutdown marker.
@@ -197,31 +201,31 @@ impl Opening {
 
 /// The parameters of one run of recovery, beyond its [`Opening`].
 #[derive(Clone, Copy)]
-struct Start {
-    /// How many file numbers the log has already assigned.
-    files: u32,
-    /// The offset from which on all records are discarded.
+struct Parameters {
+    /// The number of file ids that the log has already assigned.
+    file_count: u32,
+    /// All records at and after this offset are discarded.
     limit: Offset,
     /// Whether a tail may be left to a sync in the background.
-    may_defer: bool,
+    may_defer_sync: bool,
     /// The offset up to which the log is known to have been synced; see [`OpenOptions::synced`].
     synced: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
-    is_id_damaged: bool,
-    /// Whether the folder has a catalog of segments in a bucket.
+    is_topic_id_damaged: bool,
+    /// Whether the directory has a catalog of segments in a bucket.
     is_tiered: bool,
     /// The state of a replica; `None` for a standalone log.
     replica: Option<ReplicaOpening>,
 }
 
-impl Start {
+impl Parameters {
     /// The parameters that recover all of a standalone log from its [`Opening`] alone.
-    const PLAIN: Start = Start {
-        files: 0,
+    const DEFAULT: Parameters = Parameters {
+        file_count: 0,
         limit: Offset::MAX,
-        may_defer: false,
+        may_defer_sync: false,
         synced: Offset(0),
-        is_id_damaged: false,
+        is_topic_id_damaged: false,
         is_tiered: false,
         replica: None,
     };
@@ -241,14 +245,17 @@ impl PartitionLog {
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let OpenOptions { opening, points, may_defer_sync, synced, replica, .. } = options;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        let start = Start { may_defer: may_defer_sync, synced, replica, ..Start::PLAIN };
-        let recovery = Recovery { spec, how: opening, now, start, points };
+        let parameters = Parameters { may_defer_sync, synced, replica, ..Parameters::DEFAULT };
+        let recovery = Recovery { spec, opening, now, parameters, points };
         if let Some(replica) = replica {
             return recovery.run_replica(&mut files, replica);
         }
-        files.coordinator = options.coordinator.map(|it| it.log);
-        files.report_doubts = options.coordinator.map(|it| it.report_doubts);
-        let (mut log, report) = recovery.run_deferring(&mut files)?;
+
+        if let Some(source) = options.coordinator {
+            files.coordinator = Some(source.log);
+            files.report_doubts = Some(source.report_doubts);
+        }
+        let (mut log, report) = recovery.run_deferring_sync(&mut files)?;
         if options.forgets_producers && !log.producers.is_empty() {
             log = log.without_producers(files.disk, recovery.spec, now)?;
         }
@@ -257,14 +264,14 @@ impl PartitionLog {
 
     /// Brings a read-only log back into service once the disk may have room again. Truncates the
     /// unacknowledged bytes after the log end, and rebuilds the state in memory from the files. A
-    /// failed sync, or damage in a replica, takes the log offline. Other failures leave it
+    /// failed sync, or damage in a replica, takes the log offline. Other failures leave the log
     /// read-only.
     ///
     /// # Errors
     /// [`OpenError`]; with [`DiskError::NoSpace`] there is still no room.
     ///
     /// # Panics
-    /// When the log isn't read-only, and while a plan of it is in flight.
+    /// If the log is not read-only, or if one of its plans is in flight.
     pub fn resume(
         &mut self,
         disk: &mut dyn Disk,
@@ -273,69 +280,76 @@ impl PartitionLog {
         assert!(matches!(self.state, LogState::ReadOnly(_)), "there is nothing to resume");
         assert!(!self.is_in_flight(), "a plan is still under way");
         assert!(!self.awaits_abort(), "the journal would bring back what failed");
-        let what = || "write the cached records".to_owned();
-        self.write_out_now(disk).map_err(|error| OpenError::Disk { what: what(), error })?;
+        if let Err(error) = self.write_out_now(disk) {
+            return Err(OpenError::Disk { what: "write the cached records".to_owned(), error });
+        }
+
         let cursors = self.cursors;
-        let how = Opening {
+        let opening = Opening {
             clean: false,
             // Later syncs do not count: the indexes of segments sealed since then are not flushed.
             recovery_point: Some(cursors.recovery_point),
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
         };
-        let start = Start {
-            files: self.files,
+        let replica = if self.is_replica() {
+            Some(ReplicaOpening::in_service(cursors.high_watermark, self.first_dirty()))
+        } else {
+            None
+        };
+        let parameters = Parameters {
+            file_count: self.files,
             limit: cursors.log_end,
             synced: cursors.log_end,
-            replica: self
-                .is_replica()
-                .then(|| ReplicaOpening::in_service(cursors.high_watermark, self.first_dirty())),
-            ..Start::PLAIN
+            replica,
+            ..Parameters::DEFAULT
         };
         let points = self.checkpoints.last.as_slice();
-        let recovery = Recovery { spec: self.spec(), how, now, start, points };
+        let recovery = Recovery { spec: self.spec(), opening, now, parameters, points };
+
         let mut files = Files::new(disk, self.directory.clone(), self.number);
-        let (log, report) = match recovery.run(&mut files) {
+        let (new_log, report) = match recovery.run(&mut files) {
             Ok(opened) => opened,
             Err(error) => {
-                if let (OpenError::Disk { error, .. }, true) = (&error, files.has_failed_sync) {
-                    let file = FileName::Other;
-                    let error = *error;
-                    self.state = LogState::Offline(Cause::Sync { file, error });
-                } else if let Some(cut) = files.damage {
-                    // A replica is cut at its damage only when it is opened anew.
-                    let file = FileName::Segment(cut.segment);
-                    let error = errors::input_output();
-                    self.state = LogState::Offline(Cause::Write { file, error });
+                if let Some(cause) = offline_cause(&error, &files) {
+                    self.state = LogState::Offline(cause);
                 }
                 return Err(error);
             }
         };
-        let before = std::mem::replace(self, log);
-        for file in before.open_files() {
+
+        let old_log = std::mem::replace(self, new_log);
+        for file in old_log.open_files() {
             // A failure to close is harmless: the new log has opened these files itself.
-            let tag = self.tag(crate::disk::Lane::Housekeeping, 0);
-            let steps = crate::disk::plan::Steps::from_iter([Step::Close { file }]);
-            disk.run(crate::disk::Plan { tag, steps });
+            let tag = self.tag(Lane::Housekeeping, 0);
+            let steps = Steps::from_iter([Step::Close { file }]);
+            disk.run(Plan { tag, steps });
         }
-        self.inherit_record(&before);
-        self.cache.is_write_through = before.cache.is_write_through;
-        self.inherit_corrupt_ranges(&before);
-        self.inherit_index_trust(&before);
-        self.inherit_txn_indexes(&before);
-        self.inherit_mismatches(&before);
-        self.set_remote_use(before.remote_use());
-        self.set_first_dirty(before.first_dirty());
-        self.inherit_leadership(&before);
-        self.epochs = before.epochs;
-        self.epochs.truncate_from_end(self.cursors.log_end);
-        if self.leadership().is_some() {
-            self.become_leader(before.leader_epoch, now);
-        }
-        self.housekeeping.has_new_epochs = true;
+        self.take_over_from(old_log, now);
         Ok(report)
     }
 
+    /// Gives a resumed log the state of its predecessor that the files do not record.
+    fn take_over_from(&mut self, old_log: PartitionLog, now: Timestamp) {
+        self.inherit_record(&old_log);
+        self.cache.is_write_through = old_log.cache.is_write_through;
+        self.inherit_corrupt_ranges(&old_log);
+        self.inherit_index_trust(&old_log);
+        self.inherit_txn_indexes(&old_log);
+        self.inherit_mismatches(&old_log);
+        self.set_remote_use(old_log.remote_use());
+        self.set_first_dirty(old_log.first_dirty());
+        self.inherit_leadership(&old_log);
+
+        self.epochs = old_log.epochs;
+        self.epochs.truncate_from_end(self.cursors.log_end);
+        if self.leadership().is_some() {
+            self.become_leader(old_log.leader_epoch, now);
+        }
+        self.housekeeping.has_new_epochs = true;
+    }
+
+    /// Returns the identity and the settings with which this log is opened again.
     pub(super) fn spec(&self) -> LogSpec {
         LogSpec {
             number: self.number,
@@ -348,49 +362,64 @@ impl PartitionLog {
     }
 }
 
+/// Returns why a failed resume takes the log offline, or `None` if the log stays read-only.
+fn offline_cause(error: &OpenError, files: &Files<'_>) -> Option<Cause> {
+    if files.has_failed_sync
+        && let OpenError::Disk { error: disk_error, .. } = error
+    {
+        return Some(Cause::Sync { file: FileName::Other, error: *disk_error });
+    }
+    // A replica is truncated at its damage only when it is opened anew.
+    let damage = files.damage?;
+    Some(Cause::Write { file: FileName::Segment(damage.segment), error: errors::input_output() })
+}
+
+/// One run of recovery over one log.
 struct Recovery<'a> {
+    /// The log's durable points, in the order in which they are tried.
     points: &'a [Arc<RecoveryCheckpoint>],
     spec: LogSpec,
-    how: Opening,
+    opening: Opening,
     now: Timestamp,
-    start: Start,
+    parameters: Parameters,
 }
 
 impl Recovery<'_> {
     /// Runs the recovery. If the options allow it, a tail in the page-cache mode is left to a
     /// background sync.
-    fn run_deferring(
+    fn run_deferring_sync(
         &self,
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let may_defer = self.start.may_defer
-            && !self.how.clean
+        let may_defer_sync = self.parameters.may_defer_sync
+            && !self.opening.clean
             && self.spec.config.durability() == Durability::PageCache;
-        let mut open = |may_defer| {
-            let start = Start { files: files.count, may_defer, ..self.start };
-            let opened = Recovery { spec: self.spec.clone(), start, ..*self }.run(files);
-            (opened, files.has_failed_sync)
-        };
-        match open(may_defer) {
-            // Rewriting the tail needs free space on a copy-on-write file system.
-            (Err(OpenError::Disk { error: DiskError::NoSpace, .. }), false) if may_defer => {
-                open(false).0
-            }
-            (opened, _) => opened,
+        let parameters = Parameters { file_count: files.count, may_defer_sync, ..self.parameters };
+        let outcome = self.with_parameters(parameters).run(files);
+
+        // Deferring rewrites the tail, which needs free space on a copy-on-write file system. A
+        // recovery that syncs at once may succeed without that space.
+        let lacks_space = matches!(outcome, Err(OpenError::Disk { error: DiskError::NoSpace, .. }));
+        if may_defer_sync && lacks_space && !files.has_failed_sync {
+            let without_deferring =
+                Parameters { file_count: files.count, may_defer_sync: false, ..self.parameters };
+            return self.with_parameters(without_deferring).run(files);
         }
+        outcome
     }
 
+    fn with_parameters(&self, parameters: Parameters) -> Self {
+        Recovery { spec: self.spec.clone(), parameters, ..*self }
+    }
+
+    /// Runs the recovery once. After a failure, no file is left open.
     fn run(self, files: &mut Files<'_>) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        files.count = self.start.files;
-        let high_watermark = self.start.replica.map(|it| it.high_watermark);
-        let opened = self.recover(files).and_then(|(mut log, report)| {
-            high_watermark.map_or(Ok(()), |offset| log.replicate_from(files, offset))?;
-            Ok((log, report))
-        });
-        if opened.is_err() {
+        files.count = self.parameters.file_count;
+        let outcome = self.recover(files);
+        if outcome.is_err() {
             files.abandon();
         }
-        opened
+        outcome
     }
 
     fn recover(
@@ -398,137 +427,170 @@ impl Recovery<'_> {
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
-        let mut listed = files.list()?;
-        report.strangers = strangers::among(&listed)?;
-        let has_id = self.has_topic_id(files, &listed)?;
-        let catalog = self.read_catalog(files, &mut listed)?;
-        let directory = Directory::tidy(files, &listed, &mut report)?;
-        let epochs = read_epochs(files, &directory)?;
-        let noted = epochs.as_ref().and_then(|it| Some(it.entries().first()?.start));
-        self.start.is_tiered = catalog.is_some();
-        let (mut log, mut report) = self.recover_local(files, directory, epochs, has_id, report)?;
+        let mut listing = files.list()?;
+        report.strangers = strangers::among(&listing)?;
+        let has_topic_id = self.check_topic_id(files, &listing)?;
+        let catalog = self.read_catalog(files, &mut listing)?;
+        self.parameters.is_tiered = catalog.is_some();
+        let directory = Directory::tidy(files, &listing, &mut report)?;
+        let recorded_epochs = read_epochs(files, &directory)?;
+        let first_epoch = recorded_epochs.as_ref().and_then(|epochs| epochs.entries().first());
+        let first_epoch_start = first_epoch.map(|entry| entry.start);
+
+        let replica = self.parameters.replica;
+        let mut log =
+            self.recover_local(files, directory, recorded_epochs, has_topic_id, &mut report)?;
         if let Some(catalog) = catalog {
-            log.attach_catalog(files, catalog, noted)?;
+            log.attach_catalog(files, catalog, first_epoch_start)?;
             report.log_start = log.cursors.log_start;
+        }
+        if let Some(replica) = replica {
+            log.replicate_from(files, replica.high_watermark)?;
         }
         Ok((log, report))
     }
 
+    /// Recovers the segments in the directory, without those in a bucket. `recorded_epochs` are the
+    /// contents of `leader-epoch-checkpoint`, if that file is usable.
     fn recover_local(
         mut self,
         files: &mut Files<'_>,
         directory: Directory,
-        on_disk: Option<LeaderEpochs>,
-        has_id: bool,
-        mut report: RecoveryReport,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        report.epochs_rebuilt = on_disk.is_none();
-        let mut rebuilt = Rebuilt::new(on_disk.clone().unwrap_or_default());
+        recorded_epochs: Option<LeaderEpochs>,
+        has_topic_id: bool,
+        report: &mut RecoveryReport,
+    ) -> Result<PartitionLog, OpenError> {
+        report.epochs_rebuilt = recorded_epochs.is_none();
+        let mut rebuilt = Rebuilt::new(recorded_epochs.clone().unwrap_or_default());
         let snapshots = directory.snapshots.clone();
         let mut txn_indexes = directory.txn_indexes();
-        let proven = self.prove(files, &directory, on_disk.as_ref())?;
+
+        // Find out how much of the log is known to be durable.
+        let validated = self.find_valid_point(files, &directory, recorded_epochs.as_ref())?;
+        let validated = validated.as_ref();
         self.raise_synced(files, &directory)?;
-        let proven = proven.as_ref();
-        let recovered = self.recovered(&directory);
-        let deferred = self.deferred_tail(files, &directory, proven)?;
-        let mut examined =
-            self.examine(files, directory, proven, deferred.is_some(), &mut report, &mut rebuilt)?;
+        let kafka_recovery = self.kafka_recovery(&directory);
+        let deferred_tail = self.deferred_tail(files, &directory, validated)?;
+        let is_sync_deferred = deferred_tail.is_some();
+
+        // Examine and repair the segments.
+        let mut segments =
+            self.examine(files, directory, validated, is_sync_deferred, report, &mut rebuilt)?;
         txn_indexes.extend(rebuilt.split_txn_indexes);
-        if !has_id {
+        if !has_topic_id {
             write_topic_id(files, self.spec.topic_id)?;
         }
-        let start = self.how.log_start.unwrap_or(Offset(0));
-        let (base, found, log_end) = self.last_segment(files, &mut report, &mut examined, start)?;
-        let log_start = start.max(examined.sealed.first().map_or(base, |first| first.base));
-        let mut spans: Vec<Span> = examined.sealed.iter().map(Span::of).collect();
-        spans.push(Span { base, end: log_end, bytes: found.size });
-        let rebuild = Rebuild {
+        let checkpointed_start = self.opening.log_start.unwrap_or(Offset(0));
+        let mut last = self.take_last_segment(files, report, &mut segments, checkpointed_start)?;
+        let first_base = segments.sealed.first().map_or(last.base, |first| first.base);
+        let log_start = checkpointed_start.max(first_base);
+        let log_end = last.end;
+
+        // Rebuild the producer state, and with it the snapshots and the `.txnindex` files.
+        let mut spans: Vec<Span> = segments.sealed.iter().map(Span::of).collect();
+        spans.push(Span { base: last.base, end: log_end, bytes: last.contents.size });
+        let rebuild = ProducerRebuild {
             files,
-            report: &mut report,
+            report,
             spans: &spans,
             log_start,
-            is_tiered: self.start.is_tiered,
-            recovered,
-            proven,
-            is_deferred: deferred.is_some(),
-            first_dirty: self.start.replica.and_then(|it| it.first_dirty),
+            is_tiered: self.parameters.is_tiered,
+            kafka_recovery,
+            validated,
+            is_sync_deferred,
+            first_dirty: self.parameters.replica.and_then(|replica| replica.first_dirty),
             now: self.now,
             config: &self.spec.config,
         };
-        let known = rebuild.run_confirmed(snapshots, &txn_indexes, rebuilt.has_transactions)?;
-        examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
-        let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
-        let found = RecoveredSegment { extras: known.extras(base), txn_index, ..found };
-        let active = self.open_active(files, base, found, proven)?;
-        // In the other cases the directory is already durable, or the deferred sync covers it.
-        if !(self.how.clean || deferred.is_some()) || !report.is_uneventful() {
+        let producer_state = rebuild.run(snapshots, &txn_indexes, rebuilt.has_transactions)?;
+        for sealed in &mut segments.sealed {
+            sealed.extras = producer_state.extras(sealed.base);
+        }
+        last.contents.extras = producer_state.extras(last.base);
+        last.contents.txn_index =
+            producer_state.aborted_files.get(&last.base).copied().unwrap_or_default();
+
+        let active = self.open_active(files, last.base, last.contents, validated)?;
+        // After a clean stop the directory is already durable, and a deferred sync covers it too.
+        // Neither holds for the changes of a repair.
+        let may_skip_sync = (self.opening.clean || is_sync_deferred) && report.is_uneventful();
+        if !may_skip_sync {
             files.sync_directory()?;
         }
-        report.segments = examined.sealed.len() + 1;
+
+        report.segments = segments.sealed.len() + 1;
         report.log_start = log_start;
-        report.active = base;
+        report.active = last.base;
         report.log_end = log_end;
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka does, use the checkpointed log start and not the base of the first segment.
-        rebuilt.epochs.truncate_from_start(start);
+        rebuilt.epochs.truncate_from_start(checkpointed_start);
+
         let parts = LogParts {
-            cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
-            sealed: VecDeque::from(examined.sealed),
+            cursors: Cursors::recovered(log_start, log_end, self.new_recovery_point(report)),
+            sealed: VecDeque::from(segments.sealed),
             end: end_of(&active, log_end),
             active,
-            producers: known.producers,
-            aborted: known.aborted,
-            snapshot: known.snapshots.last().copied(),
+            producers: producer_state.producers,
+            aborted: producer_state.aborted,
+            snapshot: producer_state.snapshots.last().copied(),
             epochs: rebuilt.epochs,
             files: files.count,
             now: self.now,
         };
-        let mut log = self.assemble(parts, proven, deferred, &report);
-        log.housekeeping.has_new_epochs = on_disk.as_ref() != Some(&log.epochs);
-        rebuilt.mismatches.into_iter().for_each(|it| log.note_mismatch(it));
-        Ok((log, report))
+        let mut log = self.assemble(parts, validated, deferred_tail, report);
+        log.housekeeping.has_new_epochs = recorded_epochs.as_ref() != Some(&log.epochs);
+        for mismatch in rebuilt.mismatches {
+            log.note_mismatch(mismatch);
+        }
+        Ok(log)
     }
 
+    /// Builds the log from its parts, and passes the findings of recovery on to the log.
     fn assemble(
         self,
         parts: LogParts,
-        proven: Option<&Proven>,
-        deferred: Option<Target>,
+        validated: Option<&ValidatedPoint>,
+        deferred_tail: Option<Target>,
         report: &RecoveryReport,
     ) -> PartitionLog {
         let mut log = PartitionLog::assemble(self.spec, parts);
-        if let Some(proven) = proven {
-            log.opened_at(proven.point.clone());
+        if let Some(validated) = validated {
+            log.opened_at(validated.point.clone());
         }
-        if let Some(from) = deferred {
-            log.has_only_synced(from);
+        if let Some(tail_start) = deferred_tail {
+            log.has_only_synced(tail_start);
         }
-        if self.start.is_id_damaged {
+        if self.parameters.is_topic_id_damaged {
             let finding = "had a wrong byte, and is written anew".to_owned();
             log.note_mismatch(Mismatch { file: partition_metadata::FILE_NAME.to_owned(), finding });
         }
-        report.txn_indexes_rebuilt.iter().for_each(|base| log.note_txn_index(*base, Ok(())));
-        if self.how.leader_epoch_bump && report.is_lossy() {
+        for base in &report.txn_indexes_rebuilt {
+            log.note_txn_index(*base, Ok(()));
+        }
+        if self.opening.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }
         log
     }
 
-    /// Whether `partition.metadata` exists and has exactly the expected topic id. Fails if the file
-    /// has another topic's id or cannot be parsed, unless a single wrong byte explains that.
-    fn has_topic_id(
+    /// Returns whether `partition.metadata` exists and has exactly the expected topic id. Fails if
+    /// the file has another topic's id or cannot be parsed, unless a single wrong byte explains the
+    /// fault.
+    fn check_topic_id(
         &mut self,
         files: &mut Files<'_>,
-        listed: &[Listed],
+        listing: &[Listed],
     ) -> Result<bool, OpenError> {
         let name = partition_metadata::FILE_NAME;
-        let expected = self.spec.topic_id;
-        let Some(entry) = listed.iter().find(|entry| entry.name == name) else { return Ok(false) };
+        let Some(entry) = listing.iter().find(|entry| entry.name == name) else { return Ok(false) };
         let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
+
+        let expected = self.spec.topic_id;
         match partition_metadata::parse(&bytes) {
             Ok(found) if found == expected => Ok(true),
             _ if partition_metadata::is_nearly(&bytes, expected) => {
-                self.start.is_id_damaged = true;
+                self.parameters.is_topic_id_damaged = true;
                 Ok(false)
             }
             Ok(found) => Err(OpenError::TopicId { expected, found }),
@@ -536,82 +598,87 @@ impl Recovery<'_> {
         }
     }
 
-    fn recovered(&self, directory: &Directory) -> Recovered {
-        let point = self.how.recovery_point.unwrap_or(Offset(0));
-        let recovery_point = (!self.how.clean).then_some(point);
-        Recovered { recovery_point, unindexed: directory.unindexed() }
+    /// Describes the segments that Kafka would recover in this directory.
+    fn kafka_recovery(&self, directory: &Directory) -> KafkaRecovery {
+        let recovery_point = if self.opening.clean {
+            None
+        } else {
+            Some(self.opening.recovery_point.unwrap_or(Offset(0)))
+        };
+        KafkaRecovery { recovery_point, unindexed: directory.unindexed() }
     }
 
-    /// Returns the base offset, contents and end offset of the segment that becomes active. If all
-    /// segments lie before the log start, removes them and returns an empty segment.
-    fn last_segment(
+    /// Takes the segment that becomes active out of `segments`. If all segments lie before the log
+    /// start, removes them and returns an empty segment.
+    fn take_last_segment(
         &self,
         files: &mut Files<'_>,
         report: &mut RecoveryReport,
-        examined: &mut Examined,
+        segments: &mut ExaminedSegments,
         log_start: Offset,
-    ) -> Result<(Offset, RecoveredSegment, Offset), OpenError> {
-        match examined.last.take() {
-            Some(last) if log_start <= last.2 => Ok(last),
-            last => {
-                let bases = examined.sealed.drain(..).map(|segment| segment.base);
-                let bases: Vec<Offset> = bases.chain(last.map(|last| last.0)).collect();
-                remove_segments(files, report, &bases)?;
-                Ok((log_start, RecoveredSegment::nothing(log_start, self.now), log_start))
-            }
+    ) -> Result<LastSegment, OpenError> {
+        if let Some(last) = segments.last.take_if(|last| log_start <= last.end) {
+            return Ok(last);
         }
+
+        let mut bases: Vec<Offset> = segments.sealed.drain(..).map(|sealed| sealed.base).collect();
+        if let Some(last) = segments.last.take() {
+            bases.push(last.base);
+        }
+        remove_segments(files, report, &bases)?;
+        Ok(LastSegment::empty(log_start, self.now))
     }
 
+    /// Checks and repairs the directory's segments, and returns those that remain.
     fn examine(
         &self,
         files: &mut Files<'_>,
         directory: Directory,
-        proven: Option<&Proven>,
-        is_deferred: bool,
+        validated: Option<&ValidatedPoint>,
+        is_sync_deferred: bool,
         report: &mut RecoveryReport,
         rebuilt: &mut Rebuilt,
-    ) -> Result<Examined, OpenError> {
-        let others = directory.others.into_keys();
-        let quarantines = others.filter(|name| name.ends_with(QUARANTINE_SUFFIX)).collect();
+    ) -> Result<ExaminedSegments, OpenError> {
+        let other_names = directory.other_files.into_keys();
+        let quarantines = other_names.filter(|name| name.ends_with(QUARANTINE_SUFFIX)).collect();
         report.quarantines.clone_from(&quarantines);
-        let walks_all = report.epochs_rebuilt;
-        let log_start = self.how.log_start.unwrap_or(Offset(0));
+
+        let clean = self.opening.clean;
+        let log_start = self.opening.log_start.unwrap_or(Offset(0));
         let first_base = directory.segments.keys().next();
-        let recovery_point = self.how.recovery_point.unwrap_or(Offset(0));
-        Examination {
+        let recovery_point = self.opening.recovery_point.unwrap_or(Offset(0));
+        let synced = if clean { Offset::MAX } else { recovery_point.max(self.parameters.synced) };
+        let must_walk_all = report.epochs_rebuilt;
+        let mut examination = Examination {
             files,
             config: &self.spec.config,
             report,
             rebuilt,
-            proven,
+            validated,
             points: self.points,
-            is_deferred,
-            clean: self.how.clean,
+            is_sync_deferred,
+            clean,
             recovery_point,
-            synced: if self.how.clean {
-                Offset::MAX
-            } else {
-                recovery_point.max(self.start.synced)
-            },
+            synced,
             log_start,
-            first_offset: first_base.map_or(log_start, |it| log_start.max(*it)),
-            limit: self.start.limit,
-            replica: self.start.replica,
+            first_offset: first_base.map_or(log_start, |base| log_start.max(*base)),
+            limit: self.parameters.limit,
+            replica: self.parameters.replica,
             quarantines,
-            walks_all,
+            must_walk_all,
             now: self.now,
-        }
-        .run(directory.segments)
+        };
+        examination.run(directory.segments)
     }
 
     /// Returns the recovery point as Kafka sets it: the log end after a clean stop, and otherwise
     /// the previous value, which recovery does not advance.
-    fn recovery_point(&self, report: &RecoveryReport) -> Offset {
-        let RecoveryReport { log_start, log_end, .. } = *report;
-        if self.how.clean {
-            return log_end;
+    fn new_recovery_point(&self, report: &RecoveryReport) -> Offset {
+        if self.opening.clean {
+            return report.log_end;
         }
-        self.how.recovery_point.unwrap_or(Offset(0)).max(log_start).min(log_end)
+        let previous = self.opening.recovery_point.unwrap_or(Offset(0));
+        previous.max(report.log_start).min(report.log_end)
     }
 
     /// Opens the files of the last segment and gives its indexes their full length.
@@ -619,42 +686,56 @@ impl Recovery<'_> {
         &self,
         files: &mut Files<'_>,
         base: Offset,
-        found: RecoveredSegment,
-        proven: Option<&Proven>,
+        contents: RecoveredSegment,
+        validated: Option<&ValidatedPoint>,
     ) -> Result<ActiveSegment, OpenError> {
         let name = |kind: FileKind| SegmentFile::new(base, kind).to_string();
         let log = files.create(&name(FileKind::Log))?;
         let index = files.create(&name(FileKind::Index))?;
         let time_index = files.create(&name(FileKind::TimeIndex))?;
-        let IndexBytes { offsets, times } = found.index.clone();
+
+        let IndexBytes { offsets, times } = contents.index.clone();
         let jitter_ms = roll::jitter_ms(&self.spec.config, self.spec.jitter_seed, base);
         let segment_files = SegmentFiles { log, index, time_index };
         let beginning = Beginning { base, files: segment_files, now: self.now, jitter_ms };
-        let active = ActiveSegment::reopened(beginning, &self.spec.config, found);
+        let active = ActiveSegment::reopened(beginning, &self.spec.config, contents);
+
         let (index_length, time_index_length) = active.index_lengths();
-        // The entries that a durable point covers are never truncated. After a kill they are still
-        // written again, since a failed sync may have left them only in the page cache.
-        let point = proven.map(|it| &it.point).filter(|it| it.segment == base);
-        let kept = point.map(|it| it.indexes).unwrap_or_default();
-        for (file, bytes, length, kept) in [
-            (index, offsets, index_length, kept[0]),
-            (time_index, times, time_index_length, kept[1]),
-        ] {
-            let length = length.max(ByteCount(crate::units::u64_of(bytes.len())));
-            files.step(Step::Truncate { file, length: kept.length })?;
-            if !self.how.clean || kept.length.0 < crate::units::u64_of(bytes.len()) {
-                files.write(file, Position(0), bytes.into())?;
-            }
-            files.step(Step::Allocate { file, length })?;
-        }
+        let [index_prefix, time_index_prefix, _txn_index_prefix] = match validated {
+            Some(validated) if validated.point.segment == base => validated.point.indexes,
+            _ => [Prefix::default(); 3],
+        };
+        self.write_active_index(files, index, offsets, index_prefix, index_length)?;
+        self.write_active_index(files, time_index, times, time_index_prefix, time_index_length)?;
         Ok(active)
+    }
+
+    /// Makes an index file of the active segment hold `entries`, and extends it to `full_length`.
+    ///
+    /// `covered` is the part of the file that a durable point covers, which is never truncated.
+    /// After a kill that part is still written again, since a failed sync may have left it only in
+    /// the page cache.
+    fn write_active_index(
+        &self,
+        files: &mut Files<'_>,
+        file: FileId,
+        entries: Vec<u8>,
+        covered: Prefix,
+        full_length: ByteCount,
+    ) -> Result<(), OpenError> {
+        let entries_length = byte_count(entries.len());
+        files.step(Step::Truncate { file, length: covered.length })?;
+        if !self.opening.clean || covered.length < entries_length {
+            files.write(file, Position(0), entries.into())?;
+        }
+        files.step(Step::Allocate { file, length: full_length.max(entries_length) })
     }
 }
 
-impl RecoveredSegment {
+impl LastSegment {
     /// Describes a new, empty segment.
-    fn nothing(base: Offset, now: Timestamp) -> RecoveredSegment {
-        RecoveredSegment {
+    fn empty(base: Offset, now: Timestamp) -> LastSegment {
+        let contents = RecoveredSegment {
             size: ByteCount(0),
             index: IndexBytes::default(),
             largest: Largest::none(base),
@@ -663,7 +744,8 @@ impl RecoveredSegment {
             extras: Extras::default(),
             last_batch: None,
             txn_index: Prefix::default(),
-        }
+        };
+        LastSegment { base, end: base, contents }
     }
 }
 
@@ -671,8 +753,10 @@ fn write_topic_id(files: &mut Files<'_>, id: TopicId) -> Result<(), OpenError> {
     files.replace(partition_metadata::FILE_NAME, partition_metadata::print(id).into_bytes())
 }
 
-fn end_of(active: &ActiveSegment, next: Offset) -> Target {
-    Target { next, segment: active.base, at: Position(active.size.0), largest: active.largest }
+/// Returns the place after the active segment's last batch.
+fn end_of(active: &ActiveSegment, log_end: Offset) -> Target {
+    let at = Position(active.size.0);
+    Target { next: log_end, segment: active.base, at, largest: active.largest }
 }
 
 /// Reads `leader-epoch-checkpoint`. Returns `None` if the file is absent, empty or invalid; the
@@ -681,7 +765,7 @@ fn read_epochs(
     files: &mut Files<'_>,
     directory: &Directory,
 ) -> Result<Option<LeaderEpochs>, OpenError> {
-    let Some(length) = directory.others.get(EPOCHS_NAME) else { return Ok(None) };
+    let Some(length) = directory.other_files.get(EPOCHS_NAME) else { return Ok(None) };
     let bytes = files.read_range(EPOCHS_NAME, 0, length.0.min(SMALL_FILE_BYTES_MAX))?;
     if bytes.is_empty() {
         return Ok(None);
@@ -695,14 +779,15 @@ fn remove_segments(
     report: &mut RecoveryReport,
     bases: &[Offset],
 ) -> Result<(), OpenError> {
+    let kinds = [
+        FileKind::Index,
+        FileKind::TimeIndex,
+        FileKind::TxnIndex,
+        FileKind::Snapshot,
+        FileKind::Log,
+    ];
     for base in bases {
-        for kind in [
-            FileKind::Index,
-            FileKind::TimeIndex,
-            FileKind::TxnIndex,
-            FileKind::Snapshot,
-            FileKind::Log,
-        ] {
+        for kind in kinds {
             let name = SegmentFile::new(*base, kind).to_string();
             files.remove(&name)?;
             report.removed.push(name);

@@ -1,5 +1,6 @@
 //! Decides which of two batches with overlapping offsets has a damaged base offset, a field that no
-//! checksum covers. In a log without gaps only one answer fits; after compaction both may.
+//! checksum covers. In a log without gaps, only one of the batches can have been elsewhere. After
+//! compaction, there may be room for either.
 
 use std::ops::Range;
 
@@ -7,7 +8,7 @@ use crate::format::index;
 use crate::units::{Offset, Position};
 
 /// The position of a batch, and the offsets that its header claims.
-pub(super) struct Claimed {
+pub(super) struct ClaimedRange {
     pub at: Position,
     pub offsets: Range<Offset>,
 }
@@ -15,36 +16,52 @@ pub(super) struct Claimed {
 /// Two consecutive batches with overlapping offsets, of which the first would fit at a lower
 /// offset.
 pub(super) struct Overlap {
-    pub first: Claimed,
-    pub second: Claimed,
+    pub first: ClaimedRange,
+    pub second: ClaimedRange,
     /// The offsets available to both: from the end of the batch before them to the next batch.
     pub room: Range<Offset>,
 }
 
 impl Overlap {
     /// Whether the first batch has the damaged offset. An `.index` entry for either batch decides.
-    /// Without one the answer is yes, unless a single flipped bit explains only the second batch.
+    /// Without an entry the first batch is blamed, unless a single flipped bit explains only the
+    /// second batch's offset.
     pub fn is_first_wrong(&self, segment: Offset, index: &[u8]) -> bool {
         let Overlap { first, second, room } = self;
-        let index = &index[..index::offset_index_used(index)];
-        let is_indexed_alike = |batch: &Claimed| {
-            let at = u32::try_from(batch.at.0).ok()?;
-            let entry = index::floor_by_position(index, at).filter(|it| it.position == at)?;
-            Some(entry.offset(segment) + 1 == batch.offsets.end)
-        };
-        is_indexed_alike(second).or(is_indexed_alike(first).map(|it| !it)).unwrap_or_else(|| {
-            first.is_a_bit_from(room.start..second.offsets.start)
-                || !second.is_a_bit_from(first.offsets.end..room.end)
-        })
+        let entries = &index[..index::offset_index_used(index)];
+        if let Some(is_second_right) = second.matches_index_entry(segment, entries) {
+            return is_second_right;
+        }
+        if let Some(is_first_right) = first.matches_index_entry(segment, entries) {
+            return !is_first_right;
+        }
+
+        let room_for_first = room.start..second.offsets.start;
+        let room_for_second = first.offsets.end..room.end;
+        first.fits_after_bit_flip(room_for_first) || !second.fits_after_bit_flip(room_for_second)
     }
 }
 
-impl Claimed {
+impl ClaimedRange {
+    /// Whether the batch's entry in the offset index has the last offset that the header claims.
+    /// Returns `None` if the index has no entry for the batch's position.
+    fn matches_index_entry(&self, segment: Offset, index: &[u8]) -> Option<bool> {
+        let position = u32::try_from(self.at.0).ok()?;
+        let entry = index::floor_by_position(index, position)?;
+        if entry.position != position {
+            return None;
+        }
+        Some(entry.offset(segment) + 1 == self.offsets.end)
+    }
+
     /// Whether flipping one bit of the batch's base offset would put the batch within `room`.
-    fn is_a_bit_from(&self, room: Range<Offset>) -> bool {
-        let count = self.offsets.end - self.offsets.start;
-        let mut starts = (0..u64::BITS - 1).map(|bit| Offset(self.offsets.start.0 ^ (1 << bit)));
-        starts.any(|start| room.contains(&start) && count <= room.end - start)
+    fn fits_after_bit_flip(&self, room: Range<Offset>) -> bool {
+        let offset_count = self.offsets.end - self.offsets.start;
+        // The highest bit is the sign, which no valid offset has.
+        (0..u64::BITS - 1).any(|bit| {
+            let base = Offset(self.offsets.start.0 ^ (1 << bit));
+            room.contains(&base) && offset_count <= room.end - base
+        })
     }
 }
 
@@ -56,12 +73,17 @@ mod tests {
     /// Decides between two batches of two records, at positions 100 and 200, with room up to offset
     /// 16.
     fn is_first_wrong([before, first, second]: [u64; 3], entry: Option<(u32, u32)>) -> bool {
-        let batch =
-            |at, start| Claimed { at: Position(at), offsets: Offset(start)..Offset(start + 2) };
+        let batch = |at, start| ClaimedRange {
+            at: Position(at),
+            offsets: Offset(start)..Offset(start + 2),
+        };
         let room = Offset(before)..Offset(16);
-        let index =
-            entry.map(|(position, relative_offset)| OffsetEntry { relative_offset, position });
-        let index = index.map_or(Vec::new(), |it| it.encode().to_vec());
+        let index = match entry {
+            Some((position, relative_offset)) => {
+                OffsetEntry { relative_offset, position }.encode().to_vec()
+            }
+            None => Vec::new(),
+        };
         Overlap { first: batch(100, first), second: batch(200, second), room }
             .is_first_wrong(Offset(0), &index)
     }

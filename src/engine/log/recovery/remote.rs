@@ -1,4 +1,5 @@
-//! Joins a recovered log with its catalog. The rest of recovery sees only the local segments.
+//! Joins a recovered log with its *catalog*, the file that lists the log's segments in a bucket.
+//! The rest of recovery sees only the local segments.
 
 use std::sync::Arc;
 
@@ -15,104 +16,133 @@ use crate::units::{ByteCount, Offset};
 
 impl Recovery<'_> {
     /// Reads the catalog, if there is one, and makes its log start and the checkpointed one agree.
+    /// Also replaces a lost last segment or first snapshot, and then updates `listing`.
     pub(super) fn read_catalog(
         &mut self,
         files: &mut Files<'_>,
-        listed: &mut Vec<Listed>,
+        listing: &mut Vec<Listed>,
     ) -> Result<Option<Catalog>, OpenError> {
-        let Some(entry) = listed.iter().find(|it| it.name == CATALOG_NAME) else { return Ok(None) };
+        let Some(entry) = listing.iter().find(|entry| entry.name == CATALOG_NAME) else {
+            return Ok(None);
+        };
         let bytes = files.read_range(CATALOG_NAME, 0, entry.length.0.min(CATALOG_BYTES_MAX))?;
         let mut catalog = Catalog::decode(&bytes)?;
-        let name = self.spec.directory.file_name().and_then(|it| it.to_str());
-        let folder = name.and_then(|it| PartitionDirectory::parse(it).ok());
-        if catalog.partition.topic_id != self.spec.topic_id
-            || folder.is_some_and(|it| it.partition != catalog.partition.partition)
-        {
+        if self.is_foreign(&catalog) {
             return Err(CatalogError::Foreign.into());
         }
-        catalog.advance_log_start(self.how.log_start.unwrap_or_default());
-        self.how.log_start = Some(catalog.log_start);
-        if self.start.replica.is_none() && lacks_last_segment(&catalog, listed) {
+        catalog.advance_log_start(self.opening.log_start.unwrap_or_default());
+        self.opening.log_start = Some(catalog.log_start);
+
+        if self.parameters.replica.is_none() && lacks_last_segment(&catalog, listing) {
             let base = catalog.end.max(catalog.log_start);
             let file = files.create(&SegmentFile::new(base, FileKind::Log).to_string())?;
             files.close(file)?;
-            *listed = files.list()?;
+            *listing = files.list()?;
         }
-        let first = logs(listed).next().filter(|(base, _)| catalog.log_start < *base);
-        if let Some((base, _)) = first
-            && replace_lost_snapshot(files, base, self.now)?
+
+        let first_local = local_segments(listing).next();
+        if let Some(first) = first_local
+            && catalog.log_start < first.base
         {
-            *listed = files.list()?;
+            let has_new_snapshot = replace_lost_snapshot(files, first.base, self.now)?;
+            if has_new_snapshot {
+                *listing = files.list()?;
+            }
         }
         Ok(Some(catalog))
     }
+
+    /// Whether a catalog belongs to another topic, or to another partition than the one in the
+    /// directory's name.
+    fn is_foreign(&self, catalog: &Catalog) -> bool {
+        let name = self.spec.directory.file_name().and_then(|name| name.to_str());
+        let directory = name.and_then(|name| PartitionDirectory::parse(name).ok());
+        catalog.partition.topic_id != self.spec.topic_id
+            || directory.is_some_and(|directory| directory.partition != catalog.partition.partition)
+    }
 }
 
-/// Whether the segment after the uploaded ones is lost. The log then continues after those, and
-/// does not give their offsets to other records.
-fn lacks_last_segment(catalog: &Catalog, listed: &[Listed]) -> bool {
-    logs(listed).next_back().is_none_or(|(base, size)| {
-        let copy = catalog.spans_from(base).next();
-        copy.is_some_and(|it| {
-            (it.segment.base, it.segment.end) == (base, it.end) && size <= it.segment.size
-        })
-    })
+/// Whether the segment after the uploaded ones is lost: there is no local segment, or the last one
+/// is already in the bucket. The log then continues after the uploaded segments, and does not give
+/// their offsets to other records.
+fn lacks_last_segment(catalog: &Catalog, listing: &[Listed]) -> bool {
+    let Some(last_local) = local_segments(listing).next_back() else { return true };
+    let Some(span) = catalog.spans_from(last_local.base).next() else { return false };
+    let copy = span.segment;
+    let is_whole_copy_in_log = copy.end == span.end;
+    copy.base == last_local.base && is_whole_copy_in_log && last_local.size <= copy.size
 }
 
-/// The base offset and the size of each `.log`.
-fn logs(listed: &[Listed]) -> impl DoubleEndedIterator<Item = (Offset, ByteCount)> {
-    listed.iter().filter_map(|it| {
-        let file = SegmentFile::parse(&it.name)?;
-        (file == SegmentFile::new(file.base, FileKind::Log)).then_some((file.base, it.length))
+/// Whether a sealed segment has fewer batches than its copy in the bucket.
+fn is_shorter_than_copy(local: &SealedSegment, catalog: &Catalog) -> bool {
+    let Some(span) = catalog.spans_from(local.base).next() else { return false };
+    let copy = span.segment;
+    let is_uploaded = copy.base == local.base && local.next_base <= catalog.end;
+    let is_identical = copy.end == local.next_base && copy.size == local.size;
+    is_uploaded && copy.end <= local.next_base && local.size <= copy.size && !is_identical
+}
+
+/// The base offset and the size of a `.log` in the directory.
+struct LocalSegment {
+    base: Offset,
+    size: ByteCount,
+}
+
+/// Returns the segments in a listing, oldest first.
+fn local_segments(listing: &[Listed]) -> impl DoubleEndedIterator<Item = LocalSegment> {
+    listing.iter().filter_map(|entry| {
+        let file = SegmentFile::parse(&entry.name)?;
+        let is_log = file == SegmentFile::new(file.base, FileKind::Log);
+        is_log.then_some(LocalSegment { base: file.base, size: entry.length })
     })
 }
 
 impl PartitionLog {
-    /// Lowers the log start to the catalog's. `noted` is where the file of epochs began, which
-    /// shows how far Kafka's retention has come if Kafka has had the folder.
+    /// Adds the catalog's segments to the log, and lowers the log start to the catalog's.
+    ///
+    /// `first_epoch_start` is the first offset in `leader-epoch-checkpoint`. If Kafka has run on
+    /// the directory, that offset shows how much Kafka's retention has deleted.
     pub(super) fn attach_catalog(
         &mut self,
         files: &mut Files<'_>,
         mut catalog: Catalog,
-        noted: Option<Offset>,
+        first_epoch_start: Option<Offset>,
     ) -> Result<(), OpenError> {
         let local_start = self.cursors.log_start;
-        let listed_end = catalog.end;
-        if catalog.end < local_start && Some(local_start) <= noted {
+        let end_in_file = catalog.end;
+        let were_earlier_offsets_deleted =
+            first_epoch_start.is_some_and(|offset| local_start <= offset);
+        if catalog.end < local_start && were_earlier_offsets_deleted {
             catalog.advance_log_start(local_start);
         }
-        let covered = catalog.end.max(catalog.log_start);
-        if covered < local_start {
-            return Err(CatalogError::Gap(covered, local_start).into());
+        let remote_end = catalog.end.max(catalog.log_start);
+        if remote_end < local_start {
+            return Err(CatalogError::Gap(remote_end, local_start).into());
         }
+
         // The offsets after the log end will be given to other records.
         catalog.truncate(self.cursors.log_end);
         if catalog.segments.is_empty() {
-            self.housekeeping.has_new_epochs |= self.epochs.truncate_from_start(local_start);
+            let have_epochs_changed = self.epochs.truncate_from_start(local_start);
+            self.housekeeping.has_new_epochs |= have_epochs_changed;
             files.remove(CATALOG_NAME)?;
             return files.sync_directory();
         }
-        if catalog.end < listed_end {
+        if catalog.end < end_in_file {
             files.replace(CATALOG_NAME, catalog.encode())?;
         } else {
             // A kill may have come between the file's rename and the sync of its name.
             files.sync_directory()?;
         }
         self.files = files.count;
+
         self.cursors = self.cursors.starting_at(catalog.log_start);
-        let lacks_batches = |local: &&SealedSegment| {
-            let copy = catalog.spans_from(local.base).next().map(|it| it.segment);
-            copy.filter(|it| it.base == local.base && local.next_base <= catalog.end).is_some_and(
-                |it| {
-                    let is_same = (it.end, it.size) == (local.next_base, local.size);
-                    it.end <= local.next_base && local.size <= it.size && !is_same
-                },
-            )
-        };
-        let incomplete = self.sealed.iter().rfind(lacks_batches);
-        self.remote.incomplete_end = incomplete.map_or(Offset(0), |it| it.next_base);
+        let last_incomplete =
+            self.sealed.iter().rfind(|local| is_shorter_than_copy(local, &catalog));
+        self.remote.incomplete_end = last_incomplete.map_or(Offset(0), |local| local.next_base);
         self.remote.listed_end = catalog.end;
         self.remote.catalog = Some(Arc::new(catalog));
+
         let epochs = self.with_remote_epochs(self.epochs.clone());
         self.housekeeping.has_new_epochs |= epochs != self.epochs;
         self.epochs = epochs;
@@ -121,15 +151,20 @@ impl PartitionLog {
 
     /// Replaces the epochs before the local start with the catalog's, which have a checksum.
     pub(super) fn with_remote_epochs(&self, mut local: LeaderEpochs) -> LeaderEpochs {
-        let start = self.local_start();
-        let mut all = LeaderEpochs::default();
-        local.truncate_from_start(start);
-        let remote = self.catalog().into_iter().flat_map(|it| &it.epochs);
-        for entry in remote.filter(|it| it.start < start).chain(local.entries()) {
-            all.assign(entry.epoch, entry.start);
+        let local_start = self.local_start();
+        let mut merged = LeaderEpochs::default();
+        if let Some(catalog) = self.catalog() {
+            for entry in catalog.epochs.iter().filter(|entry| entry.start < local_start) {
+                merged.assign(entry.epoch, entry.start);
+            }
         }
-        all.truncate_from_start(self.cursors.log_start);
-        all
+
+        local.truncate_from_start(local_start);
+        for entry in local.entries() {
+            merged.assign(entry.epoch, entry.start);
+        }
+        merged.truncate_from_start(self.cursors.log_start);
+        merged
     }
 
     /// Stores a rebuilt `.snapshot` at the base of a segment. `owner` is a number that no log has.
@@ -143,15 +178,18 @@ impl PartitionLog {
         base: Offset,
         bytes: Vec<u8>,
     ) -> Result<(), OpenError> {
-        let extras = match self.sealed.iter_mut().find(|it| it.base == base) {
+        let extras = match self.sealed.iter_mut().find(|sealed| sealed.base == base) {
             Some(sealed) => &mut sealed.extras,
             None if self.active.base == base => &mut self.active.extras,
             None => return Ok(()),
         };
+
         let mut files = Files::new(disk, self.directory.clone(), owner);
-        let written = files.replace(&SegmentFile::new(base, FileKind::Snapshot).to_string(), bytes);
+        let outcome = files.replace(&SegmentFile::new(base, FileKind::Snapshot).to_string(), bytes);
         files.abandon();
-        extras.snapshot |= written.is_ok();
-        written
+        if outcome.is_ok() {
+            extras.snapshot = true;
+        }
+        outcome
     }
 }

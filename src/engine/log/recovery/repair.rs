@@ -1,38 +1,53 @@
-//! Handles the bytes after the last valid batch of a walk: truncates them, quarantines them, or
-//! moves them to a new segment.
+//! Handles the bytes after a segment's last valid batch: truncates them, quarantines them, or moves
+//! them to a new segment.
+//!
+//! A *walk* has read the segment's batches up to those bytes. To *quarantine* bytes is to copy them
+//! to a file beside the segment. A *misfit* is an intact batch whose offsets do not continue the
+//! segment. The parameter `pending` always has the segments that are not yet examined.
 
 use std::collections::BTreeMap;
 
-use super::directory::{CUT_SIGN_MS, Seen};
+use super::directory::{ListedSegment, TRUNCATION_MTIME_MS};
 use super::formats;
 use super::report::{Damage, OpenError, Truncated};
-use super::search::{Following, Search, is_lost_write};
+use super::search::{Search, SearchResult, is_lost_write};
 use super::segments::Examination;
-use super::walk::{WINDOW_BYTES, Walked, Window};
+use super::walk::{WINDOW_BYTES, Walked, WholeBatch, Window};
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::Durability;
 use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
-/// Suffix of a file that keeps damaged bytes. Kafka ignores it.
+/// The suffix of a file that keeps damaged bytes. Kafka ignores such a file.
 pub const QUARANTINE_SUFFIX: &str = ".log.quarantine";
 
 /// A walked segment that may have more bytes after its last valid batch.
 pub(super) struct Broken<'a> {
     pub base: Offset,
+    /// The base offset of the next segment; `None` for the last segment.
     pub next_base: Option<Offset>,
+    /// The offset before which a batch must end to belong to the segment.
     pub limit: Offset,
-    pub segment: Seen,
+    pub segment: ListedSegment,
     pub walked: &'a Walked,
 }
 
-/// The part of a segment that remains after a repair.
-pub(super) enum Left<T = ()> {
-    Batches(T),
-    Nothing,
+/// The state of a segment after a repair.
+pub(super) enum RepairOutcome {
+    /// The segment stays, with the batches that the walk has read.
+    Kept,
+    /// Damage has taken all of the segment's batches.
+    Emptied,
     /// The file has new contents and must be walked again.
     Replaced,
+}
+
+impl RepairOutcome {
+    /// Returns the outcome for a segment that was truncated because of damage at `end`.
+    pub fn after_truncation_at(end: Position) -> RepairOutcome {
+        if end > Position(0) { RepairOutcome::Kept } else { RepairOutcome::Emptied }
+    }
 }
 
 impl Examination<'_, '_> {
@@ -41,21 +56,66 @@ impl Examination<'_, '_> {
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
-        seen: &mut BTreeMap<Offset, Seen>,
-    ) -> Result<Left, OpenError> {
-        let Broken { base, limit, segment, walked, .. } = *broken;
-        let from = walked.end;
-        let end = Position(segment.log_bytes.0);
-        if self.repair_markers(broken, window, seen)? {
-            return Ok(Left::Replaced);
+        pending: &mut BTreeMap<Offset, ListedSegment>,
+    ) -> Result<RepairOutcome, OpenError> {
+        let Broken { base, next_base, limit, segment, walked } = *broken;
+        let valid_end = walked.end;
+        if self.repair_markers(broken, window, pending)? {
+            return Ok(RepairOutcome::Replaced);
         }
-        if from == end {
-            return Ok(Left::Batches(()));
+        if valid_end == Position(segment.log_bytes.0) {
+            return Ok(RepairOutcome::Kept);
         }
-        let name = SegmentFile::new(base, FileKind::Log).to_string();
-        if walked.next != self.limit
-            && self.overlaps(broken, window)?
-            && !self.is_repeated(from, window, seen)?
+
+        self.check_repair_is_allowed(broken, window, pending)?;
+        self.announce_truncation(base, segment)?;
+
+        // Records from the limit on were never acknowledged.
+        if walked.next == self.limit {
+            return self.truncate_segment(base, valid_end, window);
+        }
+        // If the next segment continues the offsets, the remaining bytes hold none of the log's.
+        if next_base == Some(walked.next) {
+            let has_misfit = window.whole_batch(self.files, valid_end)?.is_some();
+            return self.truncate_tail(broken, window, has_misfit);
+        }
+
+        // A valid batch may be too far from the segment's base for an index entry. Old cleaners
+        // wrote such segments, and Kafka splits them too (`LogSegmentOffsetOverflowException`).
+        if let Some(batch) = self.valid_batch_after_walk(broken, window)?
+            && relative(base, batch.last).is_none()
+        {
+            // An earlier start was interrupted between the two steps of a split.
+            if next_base == Some(batch.first) {
+                self.report.split.push(batch.first);
+                return self.truncate_segment(base, valid_end, window);
+            }
+            if batch.last < limit {
+                self.report.split.push(batch.first);
+                return self.split(broken, window, valid_end, batch.first, pending);
+            }
+        }
+
+        let unpacked_max = self.config.decompressed_bytes_max;
+        let search = Search { base, next: walked.next, limit, from: valid_end, unpacked_max };
+        let following = search.run(self.files, window)?;
+        if valid_end == Position(0) {
+            self.check_file_is_segment(base, window, &following)?;
+        }
+        self.remove_invalid_bytes(broken, window, &following, pending)
+    }
+
+    /// Fails if only the operator can repair the segment, or if its `.log` is read-only.
+    fn check_repair_is_allowed(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        pending: &BTreeMap<Offset, ListedSegment>,
+    ) -> Result<(), OpenError> {
+        let name = SegmentFile::new(broken.base, FileKind::Log).to_string();
+        if broken.walked.next != self.limit
+            && self.overlaps_next_segment(broken, window)?
+            && !self.is_repeated_in_next_segment(broken.walked.end, window, pending)?
         {
             let why = "has offsets of the next segment, which an older backup may have left";
             return Err(OpenError::Unusable { name, why });
@@ -64,74 +124,74 @@ impl Examination<'_, '_> {
             let why = "has bytes that are no batch, and permission to write it is denied";
             return Err(OpenError::Unusable { name, why });
         }
-        self.announce_cut(base, segment)?;
-        // Records from the limit on were never acknowledged.
-        if walked.next == self.limit {
-            return self.cut(base, from, window);
+        Ok(())
+    }
+
+    /// Fails if a `.log` that does not begin with a valid batch is a misnamed segment, or is no
+    /// segment at all.
+    fn check_file_is_segment(
+        &mut self,
+        base: Offset,
+        window: &mut Window,
+        following: &SearchResult,
+    ) -> Result<(), OpenError> {
+        let name = SegmentFile::new(base, FileKind::Log).to_string();
+        if formats::is_misnamed(self.files, window, base)? {
+            let why = "has records from before the offset that its name says";
+            return Err(OpenError::Unusable { name, why });
         }
-        if broken.next_base == Some(walked.next) {
-            let has_misfit = window.whole_batch(self.files, from)?.is_some();
-            return self.cut_tail(broken, window, has_misfit);
+        if following.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
+            let why = "has no batches: it is compressed, encrypted, or no segment";
+            return Err(OpenError::Unusable { name, why });
         }
-        if let Some((first, last)) = self.goes_on(broken, window)? {
-            // An earlier start was interrupted between the two steps of a split.
-            if broken.next_base == Some(first) && relative(base, last).is_none() {
-                self.report.split.push(first);
-                return self.cut(base, from, window);
-            }
-            if last < limit && relative(base, last).is_none() {
-                self.report.split.push(first);
-                return self.split(broken, window, from, first, seen);
-            }
-        }
-        let unpacked_max = self.config.decompressed_bytes_max;
-        let search = Search { base, next: walked.next, limit, from, unpacked_max };
-        let following = search.run(self.files, window)?;
-        if from == Position(0) {
-            if formats::is_misnamed(self.files, window, base)? {
-                let why = "has records from before the offset that its name says";
-                return Err(OpenError::Unusable { name, why });
-            }
-            if following.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
-                let why = "has no batches: it is compressed, encrypted, or no segment";
-                return Err(OpenError::Unusable { name, why });
-            }
-        }
-        self.set_aside(broken, window, &following, seen)
+        Ok(())
     }
 
     /// Whether valid batches continue beyond the next segment's base offset. One of the two files
-    /// is then stale or misnamed, and only the operator can tell which. An offset that jumps ahead
-    /// may be damaged, so it counts only if the batch after it continues from there.
-    fn overlaps(&mut self, broken: &Broken<'_>, window: &mut Window) -> Result<bool, OpenError> {
-        let Walked { end: at, next, .. } = *broken.walked;
+    /// is then stale or misnamed, and only the operator can tell which.
+    fn overlaps_next_segment(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+    ) -> Result<bool, OpenError> {
         let Some(next_base) = broken.next_base else { return Ok(false) };
-        let Some((first, last, following)) = window.whole_batch(self.files, at)? else {
+        let Some(batch) = window.whole_batch(self.files, broken.walked.end)? else {
             return Ok(false);
         };
-        let is_followed = window.whole_batch(self.files, following)?.is_some_and(|it| last < it.0);
-        let is_borne_out = first == next || (next < first && is_followed);
+        let successor = window.whole_batch(self.files, batch.end)?;
+        let has_higher_successor = successor.is_some_and(|successor| batch.last < successor.first);
+
+        // An offset that jumps ahead may be damaged. It counts only if the batch after it continues
+        // from there.
+        let expected = broken.walked.next;
+        let is_offset_credible =
+            batch.first == expected || (batch.first > expected && has_higher_successor);
         // An interrupted split also leaves an overlap, but of offsets that no index can hold.
-        Ok(is_borne_out && next_base <= last && relative(broken.base, last).is_some())
+        let fits_index = relative(broken.base, batch.last).is_some();
+        Ok(is_offset_credible && next_base <= batch.last && fits_index)
     }
 
-    /// Whether the next segment begins with a copy of all bytes from `from` on, so that truncating
-    /// there loses nothing. This happens when a file that recovery has split is restored from a
-    /// backup.
-    fn is_repeated(
+    /// Whether the next segment begins with a copy of all bytes at and after `from`, so that
+    /// truncating there loses nothing. This happens when a file that recovery has split is restored
+    /// from a backup.
+    fn is_repeated_in_next_segment(
         &mut self,
         from: Position,
         window: &mut Window,
-        seen: &BTreeMap<Offset, Seen>,
+        pending: &BTreeMap<Offset, ListedSegment>,
     ) -> Result<bool, OpenError> {
-        let next = seen.first_key_value().filter(|(_, it)| window.length - from <= it.log_bytes);
-        let Some((base, _)) = next else { return Ok(false) };
-        let name = SegmentFile::new(*base, FileKind::Log).to_string();
+        let Some((next_base, next_segment)) = pending.first_key_value() else { return Ok(false) };
+        if next_segment.log_bytes < window.length - from {
+            return Ok(false);
+        }
+
+        let next_name = SegmentFile::new(*next_base, FileKind::Log).to_string();
         let mut at = from;
         while at < window.length {
-            let own = window.get(self.files, at, WINDOW_BYTES, WINDOW_BYTES)?;
-            let length = byte_count(own.len());
-            if self.files.read_range(&name, (at - from).0, length.0)? != own {
+            let original = window.get(self.files, at, WINDOW_BYTES, WINDOW_BYTES)?;
+            let length = byte_count(original.len());
+            let copy = self.files.read_range(&next_name, (at - from).0, length.0)?;
+            if copy != original {
                 return Ok(false);
             }
             at += length;
@@ -139,173 +199,197 @@ impl Examination<'_, '_> {
         Ok(true)
     }
 
-    /// Sets the cut sign ([`CUT_SIGN_MS`]) before a truncation in or after a segment, so that no
-    /// start defers its sync. The sign needs no disk space, and the next write to the index clears
-    /// it.
-    pub(super) fn announce_cut(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
-        if segment.index_bytes.is_none() {
-            return Ok(());
+    /// Sets the truncation sign ([`TRUNCATION_MTIME_MS`]) before a truncation in or after a
+    /// segment, so that no start defers its sync. The sign needs no disk space, and the next write
+    /// to the index clears it.
+    pub(super) fn announce_truncation(
+        &mut self,
+        base: Offset,
+        segment: ListedSegment,
+    ) -> Result<(), OpenError> {
+        if segment.index_bytes.is_some() {
+            let index_name = SegmentFile::new(base, FileKind::Index).to_string();
+            self.files.set_modified(&index_name, TRUNCATION_MTIME_MS)?;
         }
-        self.files.date(&SegmentFile::new(base, FileKind::Index).to_string(), CUT_SIGN_MS).map(drop)
+        Ok(())
     }
 
-    /// Removes invalid bytes from a segment, after restoring any markers that were among them.
-    fn set_aside(
+    /// Removes invalid bytes from a segment, after restoring any transaction markers that were
+    /// among them. `following` is the result of the search for a valid batch after those bytes.
+    fn remove_invalid_bytes(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
-        following: &Following,
-        seen: &mut BTreeMap<Offset, Seen>,
-    ) -> Result<Left, OpenError> {
-        if self.restore_markers(broken, window, following.batch, seen)? {
-            return Ok(Left::Replaced);
+        following: &SearchResult,
+        pending: &mut BTreeMap<Offset, ListedSegment>,
+    ) -> Result<RepairOutcome, OpenError> {
+        if self.restore_markers(broken, window, following.batch, pending)? {
+            return Ok(RepairOutcome::Replaced);
+        }
+
+        match (following.batch, broken.next_base) {
+            // The invalid bytes reach to the end of the log.
+            (None, None) => self.repair_log_end(broken, window, following.has_misfit, pending),
+            // The invalid bytes reach to the end of a sealed segment.
+            (None, Some(next_base)) => {
+                self.quarantine_and_truncate(broken, window, Some(next_base))?;
+                Ok(RepairOutcome::after_truncation_at(broken.walked.end))
+            }
+            // Valid batches follow, but they were never acknowledged.
+            (Some((batch_at, _)), None) if self.is_unsynced_hole(broken, window, batch_at)? => {
+                self.quarantine_and_truncate(broken, window, None)?;
+                Ok(RepairOutcome::Kept)
+            }
+            // Valid batches follow, and stay in the log.
+            (Some((batch_at, batch_base)), _) => {
+                self.quarantine(broken, window, batch_at, Some(batch_base))?;
+                self.split(broken, window, batch_at, batch_base, pending)
+            }
+        }
+    }
+
+    /// Removes invalid bytes at the end of the last segment.
+    fn repair_log_end(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        has_misfit: bool,
+        pending: &mut BTreeMap<Offset, ListedSegment>,
+    ) -> Result<RepairOutcome, OpenError> {
+        if let Some(log_end) = self.end_of_damaged_last_batch(broken, window)? {
+            return self.preserve_log_end(broken, window, log_end, pending);
         }
         let walked = broken.walked;
-        let from = walked.end;
-        let end = window.length;
-        if (following.batch, broken.next_base) == (None, None)
-            && let Some(log_end) = self.end_of_damaged(broken, window)?
+        if let Some(lost_to) = formats::end_of_unknown_format(self.files, window, walked.end)?
+            && walked.next < lost_to
         {
-            return self.keep_end(broken, window, log_end, seen);
+            self.quarantine_and_truncate(broken, window, Some(lost_to))?;
+            return Ok(RepairOutcome::Kept);
         }
-        match (following.batch, broken.next_base) {
-            (None, None) => match formats::unknown(self.files, window, from)? {
-                Some(lost_to) if walked.next < lost_to => {
-                    self.quarantine(broken, window, end, Some(lost_to))?;
-                    self.files.truncate(window.file, ByteCount(from.0))?;
-                    Ok(Left::Batches(()))
-                }
-                Some(_) | None => self.cut_tail(broken, window, following.has_misfit),
-            },
-            (None, Some(next_base)) => {
-                self.quarantine(broken, window, end, Some(next_base))?;
-                self.files.truncate(window.file, ByteCount(from.0))?;
-                Ok(if from > Position(0) { Left::Batches(()) } else { Left::Nothing })
-            }
-            (Some((to, _)), None) if self.is_unsynced(broken, window, to)? => {
-                self.quarantine(broken, window, end, None)?;
-                self.files.truncate(window.file, ByteCount(from.0))?;
-                Ok(Left::Batches(()))
-            }
-            (Some((to, new_base)), _) => {
-                self.quarantine(broken, window, to, Some(new_base))?;
-                self.split(broken, window, to, new_base, seen)
-            }
-        }
+        self.truncate_tail(broken, window, has_misfit)
     }
 
-    /// Returns the first and last offset of the batch at which the walk stopped, if it is valid.
-    /// Such a batch may be too far from the segment's base for an index entry. Old cleaners wrote
-    /// such segments, and Kafka splits them too (`LogSegmentOffsetOverflowException`). No checksum
-    /// covers offsets, so a higher batch or the end of a sealed segment must follow.
-    fn goes_on(
+    /// Returns the batch at which the walk stopped, if that batch is valid. No checksum covers its
+    /// offsets, so a batch with higher offsets or the end of a sealed segment must follow it.
+    fn valid_batch_after_walk(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
-    ) -> Result<Option<(Offset, Offset)>, OpenError> {
-        let Walked { end: at, next, .. } = *broken.walked;
-        let found = window.whole_batch(self.files, at)?.filter(|it| next <= it.0);
-        let Some((first, last, following)) = found else { return Ok(None) };
-        let is_followed = match window.whole_batch(self.files, following)? {
-            Some((after, ..)) => last < after,
-            None => following == window.length && broken.next_base.is_some(),
+    ) -> Result<Option<WholeBatch>, OpenError> {
+        let Some(batch) = window.whole_batch(self.files, broken.walked.end)? else {
+            return Ok(None);
         };
-        Ok(is_followed.then_some((first, last)))
+        if batch.first < broken.walked.next {
+            return Ok(None);
+        }
+        let is_confirmed = match window.whole_batch(self.files, batch.end)? {
+            Some(successor) => batch.last < successor.first,
+            None => batch.end == window.length && broken.next_base.is_some(),
+        };
+        Ok(is_confirmed.then_some(batch))
     }
 
     /// Truncates bytes that no batch of the segment follows, and quarantines them unless they are
     /// provably a torn tail. A torn tail holds no valid batch, and was unsynced at a crash, is an
     /// incomplete batch, or is all zeros.
-    pub(super) fn cut_tail(
+    pub(super) fn truncate_tail(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
         has_misfit: bool,
-    ) -> Result<Left, OpenError> {
-        let Walked { end: at, next, .. } = *broken.walked;
-        let was_unsynced = self.synced <= next;
+    ) -> Result<RepairOutcome, OpenError> {
+        let valid_end = broken.walked.end;
+        let was_unsynced = self.synced <= broken.walked.next;
         let is_torn = !has_misfit
             && (was_unsynced
-                || formats::is_cut_short(self.files, window, at)?
-                || window.is_empty_from(self.files, at)?);
+                || formats::is_cut_short(self.files, window, valid_end)?
+                || window.is_empty_from(self.files, valid_end)?);
+
         if !is_torn {
-            let kept = self.keep(broken, window, window.length)?;
-            self.report.kept.push(kept);
+            let quarantine = self.copy_to_quarantine(broken, window, window.length)?;
+            self.report.kept.push(quarantine);
         } else if broken.next_base.is_none() && self.config.durability() == Durability::PageCache {
             self.report.has_unfinished_write = self.is_unfinished_write(broken, window)?;
         }
-        self.cut(broken.base, at, window)
+        self.truncate_segment(broken.base, valid_end, window)
     }
 
-    /// Whether a tail comes from a write that a full disk or a kill has interrupted. An index entry
-    /// is written after its batch, so an entry for the tail shows that the batch was once complete.
+    /// Whether a tail comes from a write that a full disk or a kill has interrupted.
     fn is_unfinished_write(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
     ) -> Result<bool, OpenError> {
-        let at = broken.walked.end;
-        let is_partial = formats::is_cut_short(self.files, window, at)?
-            || (self.config.preallocate && formats::ends_in_room(self.files, window, at)?);
-        if !is_partial {
+        let tail_at = broken.walked.end;
+        let is_partial_batch = formats::is_cut_short(self.files, window, tail_at)?
+            || (self.config.preallocate
+                && formats::ends_in_preallocated_space(self.files, window, tail_at)?);
+        if !is_partial_batch {
             return Ok(false);
         }
-        let existing = self.existing(broken.base, broken.segment)?;
-        let last = index::offset_entries(&existing.offsets).next_back();
-        Ok(last.is_none_or(|it| u64::from(it.position) < at.0))
+
+        // An index entry is written after its batch, so an entry for the tail shows that the batch
+        // was once complete.
+        let indexes = self.read_indexes(broken.base, broken.segment)?;
+        let last_entry = index::offset_entries(&indexes.offsets).next_back();
+        Ok(last_entry.is_none_or(|entry| u64::from(entry.position) < tail_at.0))
     }
 
-    /// Copies the bytes between the last valid batch and `to` to a new quarantine file. Returns its
-    /// name.
-    fn keep(
+    /// Copies the bytes between the last valid batch and `to` to a new quarantine file. Returns the
+    /// file's name. No file is created if there are no such bytes.
+    fn copy_to_quarantine(
         &mut self,
         broken: &Broken<'_>,
         window: &Window,
         to: Position,
     ) -> Result<String, OpenError> {
-        let Walked { end: at, next, .. } = *broken.walked;
-        let name = free_quarantine_name(next, |name| self.quarantines.iter().any(|it| it == name));
-        if at < to {
-            self.files.copy(window.file, at, to, &name)?;
+        let is_taken = |name: &str| self.quarantines.iter().any(|existing| existing == name);
+        let name = free_quarantine_name(broken.walked.next, is_taken);
+        let from = broken.walked.end;
+        if from < to {
+            self.files.copy(window.file, from, to, &name)?;
             self.files.sync_directory()?;
             self.quarantines.push(name.clone());
         }
         Ok(name)
     }
 
-    pub(super) fn cut(
+    /// Truncates the `.log` of the segment at `base`, and reports the removed bytes.
+    pub(super) fn truncate_segment(
         &mut self,
-        segment: Offset,
+        base: Offset,
         at: Position,
         window: &mut Window,
-    ) -> Result<Left, OpenError> {
+    ) -> Result<RepairOutcome, OpenError> {
         // Preallocated space that was never written is not a loss.
-        let is_room = self.config.preallocate && window.is_empty_from(self.files, at)?;
+        let is_unused_space = self.config.preallocate && window.is_empty_from(self.files, at)?;
         self.files.truncate(window.file, ByteCount(at.0))?;
-        if is_room {
-            return Ok(Left::Batches(()));
+        if !is_unused_space {
+            let bytes = window.length - at;
+            self.report.truncated.push(Truncated { segment: base, at, bytes });
         }
-        let bytes = window.length - at;
-        self.report.truncated.push(Truncated { segment, at, bytes });
-        Ok(Left::Batches(()))
+        Ok(RepairOutcome::Kept)
     }
 
     /// Whether the invalid bytes up to `to` are a hole left by an unsynced write, in the device
     /// mode. That mode syncs before it acknowledges, so no batch after such a hole was
     /// acknowledged.
-    pub(super) fn is_unsynced(
+    pub(super) fn is_unsynced_hole(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
         to: Position,
     ) -> Result<bool, OpenError> {
-        let Walked { end, next, .. } = *broken.walked;
-        let is_possible = self.config.durability() == Durability::Device && self.synced <= next;
-        Ok(is_possible && is_lost_write(self.files, window, end, to)?)
+        let is_device_mode = self.config.durability() == Durability::Device;
+        let was_unsynced = self.synced <= broken.walked.next;
+        if !is_device_mode || !was_unsynced {
+            return Ok(false);
+        }
+        is_lost_write(self.files, window, broken.walked.end, to)
     }
 
     /// Quarantines the bytes between the last valid batch and `to`, and reports the damage.
-    /// `lost_to` is the first offset after them, or `None` if they were never synced.
+    /// `lost_to` is the first offset after those bytes, or `None` if they were never synced.
     pub(super) fn quarantine(
         &mut self,
         broken: &Broken<'_>,
@@ -313,49 +397,65 @@ impl Examination<'_, '_> {
         to: Position,
         lost_to: Option<Offset>,
     ) -> Result<(), OpenError> {
-        let Walked { end: at, next: lost_from, .. } = *broken.walked;
-        let quarantine = self.keep(broken, window, to)?;
-        let was_unsynced = lost_to.is_none();
-        let lost_to = lost_to.unwrap_or(lost_from);
-        let segment = broken.base;
-        let bytes = to - at;
+        let quarantine = self.copy_to_quarantine(broken, window, to)?;
+        let walked = broken.walked;
         self.report.damages.push(Damage {
-            segment,
-            at,
-            bytes,
+            segment: broken.base,
+            at: walked.end,
+            bytes: to - walked.end,
             quarantine,
-            lost_from,
-            lost_to,
-            was_unsynced,
+            lost_from: walked.next,
+            lost_to: lost_to.unwrap_or(walked.next),
+            was_unsynced: lost_to.is_none(),
         });
         Ok(())
     }
 
-    /// Copies the valid batches after the damage to a new segment, then truncates the old one. A
-    /// crash in between leaves both, and the next start sees the copy as the next segment.
+    /// Moves all bytes after the last valid batch to a quarantine file. `lost_to` is as in
+    /// [`Examination::quarantine`].
+    fn quarantine_and_truncate(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        lost_to: Option<Offset>,
+    ) -> Result<(), OpenError> {
+        self.quarantine(broken, window, window.length, lost_to)?;
+        self.files.truncate(window.file, ByteCount(broken.walked.end.0))
+    }
+
+    /// Copies the bytes at and after `from` to a new segment, then truncates the old segment after
+    /// its last valid batch. A crash between the two steps leaves both files, and the next start
+    /// sees the copy as the next segment.
     fn split(
         &mut self,
         broken: &Broken<'_>,
         window: &Window,
         from: Position,
         new_base: Offset,
-        seen: &mut BTreeMap<Offset, Seen>,
-    ) -> Result<Left, OpenError> {
-        let file = SegmentFile::new(new_base, FileKind::Log);
-        let cleaned = file.with(Suffix::Cleaned).to_string();
-        self.files.copy(window.file, from, window.length, &cleaned)?;
+        pending: &mut BTreeMap<Offset, ListedSegment>,
+    ) -> Result<RepairOutcome, OpenError> {
+        let new_log = SegmentFile::new(new_base, FileKind::Log);
+        let temporary_name = new_log.with(Suffix::Cleaned).to_string();
+        self.files.copy(window.file, from, window.length, &temporary_name)?;
         let txn_index_bytes = self.split_txn_index(broken, new_base)?;
-        self.files.rename(&cleaned, &file.to_string())?;
+        self.files.rename(&temporary_name, &new_log.to_string())?;
         self.files.sync_directory()?;
-        let log_bytes = window.length - from;
-        let modified_ms = broken.segment.modified_ms;
-        seen.insert(new_base, Seen { log_bytes, modified_ms, txn_index_bytes, ..Seen::default() });
+        let new_segment = ListedSegment {
+            log_bytes: window.length - from,
+            modified_ms: broken.segment.modified_ms,
+            txn_index_bytes,
+            ..ListedSegment::default()
+        };
+        pending.insert(new_base, new_segment);
+
         if new_base == broken.base {
-            // Garbage in front of the first batch: the copy has taken the segment's name.
-            return Ok(Left::Replaced);
+            // The invalid bytes came before the segment's first offset, so the copy has taken the
+            // old segment's name.
+            return Ok(RepairOutcome::Replaced);
         }
-        self.files.truncate(window.file, ByteCount(broken.walked.end.0))?;
-        Ok(if broken.walked.end > Position(0) { Left::Batches(()) } else { Left::Nothing })
+        let valid_end = broken.walked.end;
+        self.files.truncate(window.file, ByteCount(valid_end.0))?;
+        Ok(RepairOutcome::after_truncation_at(valid_end))
     }
 }
 
@@ -364,11 +464,16 @@ pub(in crate::log) fn free_quarantine_name(
     from: Offset,
     is_taken: impl Fn(&str) -> bool,
 ) -> String {
-    let further = (2_u64..).map(|number| format!("{:020}-{number}{QUARANTINE_SUFFIX}", from.0));
-    let mut names = std::iter::once(quarantine_name(from)).chain(further);
-    names.find(|it| !is_taken(it)).expect("numbers don't end")
+    let mut name = quarantine_name(from);
+    let mut number: u64 = 2;
+    while is_taken(&name) {
+        name = format!("{:020}-{number}{QUARANTINE_SUFFIX}", from.0);
+        number += 1;
+    }
+    name
 }
 
+/// Returns the name of the first quarantine file whose lost offsets begin at `lost_from`.
 pub(super) fn quarantine_name(lost_from: Offset) -> String {
     format!("{:020}{QUARANTINE_SUFFIX}", lost_from.0)
 }

@@ -8,21 +8,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::cut::Cut;
-use super::directory::Seen;
+use super::directory::ListedSegment;
 use super::files::Files;
-use super::repair::{Broken, Left};
+use super::repair::{Broken, RepairOutcome};
 use super::report::{OpenError, RecoveryReport, Truncated};
 use super::search::Search;
 use super::segments::Examination;
 use super::walk::{HEADER_WINDOW_BYTES, Window};
 use super::{Opening, Recovery};
-use crate::format::index::{self, OFFSET_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::Boundary;
 use crate::log::partition::PartitionLog;
 use crate::log::segment::relative;
-use crate::units::{Offset, Position, u64_of};
+use crate::units::{Offset, Position};
 
 /// The state of a replica that its recovery needs in addition to an [`Opening`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +33,8 @@ pub struct ReplicaOpening {
     pub is_last_copy: bool,
     /// Whether this process has served the log before, so that responses may still use its files.
     pub has_readers: bool,
-    /// How far the cleaner has come. Gaps before that are harmless, whatever the policy is now.
+    /// The offset up to which the cleaner has compacted the log. Gaps before that offset are
+    /// harmless, whatever the cleanup policy is now.
     pub first_dirty: Option<Offset>,
 }
 
@@ -51,7 +51,7 @@ impl ReplicaOpening {
     }
 
     /// Returns the state for a resume or a truncation. The replica may be in the ISR, so recovery
-    /// must not drop records from it.
+    /// must not drop any of its records.
     pub(super) fn in_service(
         high_watermark: Offset,
         first_dirty: Option<Offset>,
@@ -61,53 +61,67 @@ impl ReplicaOpening {
 }
 
 impl Recovery<'_> {
-    /// Recovers a replica, truncating it at damage until none is left. Fails with
+    /// Recovers a replica, truncating it at damage until no damage is left. Fails with
     /// [`OpenError::Unusable`] instead if the replica is the last copy.
     pub(super) fn run_replica(
         self,
         files: &mut Files<'_>,
         replica: ReplicaOpening,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let Recovery { spec, mut how, now, start, points } = self;
+        let Recovery { spec, mut opening, now, parameters, points } = self;
+        opening.leader_epoch_bump = false;
         let mut points = points.to_vec();
-        let mut removed = None::<Truncated>;
-        how.leader_epoch_bump = false;
+        // This has the place of the latest truncation, and the bytes that all of them removed.
+        let mut cut_at_damage: Option<Truncated> = None;
+
         let (mut log, report) = loop {
-            let recovery = Recovery { spec: spec.clone(), how, now, start, points: &points };
-            let opened = recovery.run_deferring(files);
-            let Some(cut) = files.damage.take().filter(|_| !replica.is_last_copy) else {
-                break opened?;
+            let recovery =
+                Recovery { spec: spec.clone(), opening, now, parameters, points: &points };
+            let outcome = recovery.run_deferring_sync(files);
+            let cut = match files.damage.take() {
+                Some(cut) if !replica.is_last_copy => cut,
+                _ => break outcome?,
             };
-            let cut_off = cut.apply(files, replica.has_readers);
-            let cut_off = cut_off.inspect_err(|_| files.abandon())?;
-            let bytes = cut_off.bytes + removed.map(|it| it.bytes).unwrap_or_default();
-            removed = Some(Truncated { bytes, ..cut_off });
-            points.retain(|it| it.next <= cut.end.offset);
-            how = how.before(cut.end.offset);
+
+            let mut truncated = match cut.apply(files, replica.has_readers) {
+                Ok(truncated) => truncated,
+                Err(error) => {
+                    files.abandon();
+                    return Err(error);
+                }
+            };
+            if let Some(earlier) = cut_at_damage {
+                truncated.bytes += earlier.bytes;
+            }
+            cut_at_damage = Some(truncated);
+            points.retain(|point| point.next <= cut.end.offset);
+            opening = opening.after_truncation_at(cut.end.offset);
         };
+
         // Appends do not wait for the epochs' file, so a crash may leave it stale (KAFKA-16541).
         log.confirm_epochs(files.disk);
-        Ok((log, RecoveryReport { cut_at_damage: removed, ..report }))
+        Ok((log, RecoveryReport { cut_at_damage, ..report }))
     }
 }
 
 impl Opening {
     /// Returns the state that holds after the log was truncated at `end`.
-    fn before(self, end: Offset) -> Opening {
-        let durable = if self.clean { Some(end) } else { self.recovery_point };
-        Opening { clean: false, recovery_point: durable.map(|it| it.min(end)), ..self }
+    fn after_truncation_at(self, end: Offset) -> Opening {
+        let recovery_point =
+            if self.clean { Some(end) } else { self.recovery_point.map(|point| point.min(end)) };
+        Opening { clean: false, recovery_point, ..self }
     }
 }
 
 impl Examination<'_, '_> {
     /// Removes the segments before the log start. They may never have been flushed, and damage in
     /// them must not truncate the rest of the log.
-    pub(super) fn remove_unreadable(
+    pub(super) fn remove_before_log_start(
         &mut self,
-        seen: &mut BTreeMap<Offset, Seen>,
+        pending: &mut BTreeMap<Offset, ListedSegment>,
     ) -> Result<(), OpenError> {
-        while seen.keys().nth(1).is_some_and(|next_base| *next_base <= self.log_start) {
-            let (base, segment) = seen.pop_first().expect("there are two");
+        while pending.keys().nth(1).is_some_and(|second_base| *second_base <= self.log_start) {
+            let (base, segment) = pending.pop_first().expect("there are two");
             self.remove_segment(base, segment)?;
         }
         Ok(())
@@ -115,32 +129,31 @@ impl Examination<'_, '_> {
 
     /// Whether the batches of an otherwise trusted segment reach the next segment. Unless a durable
     /// point covers the segment, the headers from its last index entry on are read.
-    pub(super) fn is_continued(
+    pub(super) fn reaches_next_segment(
         &mut self,
         base: Offset,
         next_base: Offset,
-        segment: Seen,
+        segment: ListedSegment,
     ) -> Result<bool, OpenError> {
-        if self.is_covered(base) {
+        if self.is_covered_by_point(base) {
             return Ok(true);
         }
-        let name = |kind| SegmentFile::new(base, kind).to_string();
-        let indexed = segment.index_bytes.map_or(0, |it| it.0);
-        let length = indexed.min(u64_of(OFFSET_ENTRY_BYTES));
-        let entry = self.files.read_range(&name(FileKind::Index), indexed - length, length)?;
-        let at = index::offset_entries(&entry).last().map_or(0, |it| u64::from(it.position));
-        let mut window = Window::new(self.files.open(&name(FileKind::Log))?, segment.log_bytes);
-        let (mut at, mut next) = (Position(at), (at == 0).then_some(base));
+        let mut at = self.last_indexed_position(base, segment)?;
+        let mut end_offset = if at == Position(0) { Some(base) } else { None };
+        let file = self.files.open(&SegmentFile::new(base, FileKind::Log).to_string())?;
+        let mut window = Window::new(file, segment.log_bytes);
         while at < window.length
             && let Some(header) = window.header_at(self.files, at, HEADER_WINDOW_BYTES)?
         {
-            at = at + header.size;
-            next = header.last_offset().map(|last| Offset(last.0 + 1));
+            at += header.size;
+            end_offset = header.last_offset().map(|last| Offset(last.0 + 1));
         }
-        self.files.close(window.file)?;
-        let is_compacted = self.is_compacted_before(next_base);
-        let follows = |next| next == next_base || (is_compacted && next < next_base);
-        Ok(at == window.length && next.is_some_and(follows))
+        self.files.close(file)?;
+
+        let may_have_gap = self.is_compacted_before(next_base);
+        let reaches_next_base =
+            end_offset.is_some_and(|end| end == next_base || (may_have_gap && end < next_base));
+        Ok(at == window.length && reaches_next_base)
     }
 
     /// Replaces [`Examination::repair`] for a replica. Truncates only a torn tail, or bytes that
@@ -150,66 +163,92 @@ impl Examination<'_, '_> {
         broken: &Broken<'_>,
         window: &mut Window,
         replica: ReplicaOpening,
-    ) -> Result<Left, OpenError> {
+    ) -> Result<RepairOutcome, OpenError> {
         let Broken { base, next_base, segment, walked, .. } = *broken;
         let cut = Cut { segment: base, end: Boundary { at: walked.end, offset: walked.next } };
-        let is_complete = walked.next == self.limit || next_base == Some(walked.next);
+        let has_all_offsets = walked.next == self.limit || next_base == Some(walked.next);
+
+        // If all bytes are valid, records may still be missing before the next segment.
         if walked.end == window.length {
-            let is_hole =
-                !is_complete && next_base.is_some_and(|it| self.is_hole(walked.next..it, broken));
-            return if is_hole { Err(self.damaged(cut)) } else { Ok(Left::Batches(())) };
+            let is_hole = !has_all_offsets
+                && next_base.is_some_and(|next_base| self.is_hole(walked.next..next_base, broken));
+            if is_hole {
+                return Err(self.fail_at_damage(cut));
+            }
+            return Ok(RepairOutcome::Kept);
         }
-        if !is_complete && (next_base.is_some() || !self.is_tail(broken, window, replica)?) {
-            return Err(self.damaged(cut));
+
+        if has_all_offsets {
+            self.announce_truncation(base, segment)?;
+            return self.truncate_segment(base, walked.end, window);
         }
-        self.announce_cut(base, segment)?;
-        match is_complete {
-            true => self.cut(base, walked.end, window),
-            false => self.cut_tail(broken, window, false),
+
+        let is_sealed = next_base.is_some();
+        if is_sealed || !self.is_torn_tail(broken, window, replica)? {
+            return Err(self.fail_at_damage(cut));
         }
+        self.announce_truncation(base, segment)?;
+        // `is_torn_tail` accepts an intact batch with wrong offsets only if it was never synced.
+        let has_misfit = false;
+        self.truncate_tail(broken, window, has_misfit)
     }
 
-    /// Whether the offsets that are missing before the next segment are lost records. Compaction
-    /// leaves harmless gaps, but in the page-cache mode a power cut leaves gaps too. An append
-    /// leaves one only where the leader's log has a gap that no index can span.
+    /// Whether the offsets that are missing before the next segment are lost records.
     fn is_hole(&self, gap: Range<Offset>, broken: &Broken<'_>) -> bool {
-        let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;
+        if broken.segment.is_emptied() {
+            return true;
+        }
+
         // A replica that has copied a compacted log has gaps, although its cleaner never ran.
-        let is_copy =
-            broken.walked.has_gaps && self.replica.is_some_and(|it| it.first_dirty.is_none());
-        let is_cleaned = (self.is_compacted_before(gap.end) || is_copy) && is_durable;
-        broken.segment.is_emptied() || !(is_cleaned || relative(gap.start, gap.end).is_none())
+        let has_cleaner_never_run = self.replica.is_some_and(|state| state.first_dirty.is_none());
+        let is_copy_of_compacted = broken.walked.has_gaps && has_cleaner_never_run;
+        let is_compacted = self.is_compacted_before(gap.end) || is_copy_of_compacted;
+        // Compaction leaves harmless gaps, but in the page-cache mode a power cut leaves gaps too.
+        let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;
+        if is_compacted && is_durable {
+            return false;
+        }
+
+        // An append leaves a gap only where the leader's log has one that no index can span.
+        relative(gap.start, gap.end).is_some()
     }
 
+    /// Whether compaction may have removed records before `offset`.
     fn is_compacted_before(&self, offset: Offset) -> bool {
-        let first_dirty = self.replica.and_then(|it| it.first_dirty);
-        self.config.cleanup_policy.compact || Some(offset) <= first_dirty
+        let first_dirty = self.replica.and_then(|replica| replica.first_dirty);
+        self.config.cleanup_policy.compact || first_dirty.is_some_and(|dirty| offset <= dirty)
     }
 
     /// Whether the rest of the last segment is a torn tail that may be truncated in place.
-    fn is_tail(
+    fn is_torn_tail(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
         replica: ReplicaOpening,
     ) -> Result<bool, OpenError> {
-        let from = broken.walked.end;
-        let next = broken.walked.next;
+        let walked = broken.walked;
         if replica.has_readers {
-            return window.is_empty_from(self.files, from);
+            return window.is_empty_from(self.files, walked.end);
         }
-        let unpacked_max = self.config.decompressed_bytes_max;
-        let search = Search { base: broken.base, next, limit: broken.limit, from, unpacked_max };
-        let after = search.run(self.files, window)?;
-        match after.batch {
-            Some((to, _)) => self.is_unsynced(broken, window, to),
-            None => Ok(!after.has_misfit || self.synced <= next),
+
+        let search = Search {
+            base: broken.base,
+            next: walked.next,
+            limit: broken.limit,
+            from: walked.end,
+            unpacked_max: self.config.decompressed_bytes_max,
+        };
+        let following = search.run(self.files, window)?;
+        if let Some((batch_at, _)) = following.batch {
+            return self.is_unsynced_hole(broken, window, batch_at);
         }
+        let was_unsynced = self.synced <= walked.next;
+        Ok(!following.has_misfit || was_unsynced)
     }
 
     /// Records where [`Recovery::run_replica`] must truncate, and returns the error that ends the
     /// examination.
-    fn damaged(&mut self, cut: Cut) -> OpenError {
+    fn fail_at_damage(&mut self, cut: Cut) -> OpenError {
         self.files.damage = Some(cut);
         let name = SegmentFile::new(cut.segment, FileKind::Log).to_string();
         let why = "is damaged or lacks records, and no other replica is known to have what follows";

@@ -58,19 +58,20 @@ pub enum OpenError {
 /// Bytes that recovery removed from the end of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Truncated {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
     /// The position at which the segment now ends.
     pub at: Position,
-    /// How many bytes were removed.
+    /// The number of bytes that were removed.
     pub bytes: ByteCount,
 }
 
-/// A range of invalid bytes that is not a torn tail, and was copied to a quarantine file. Valid
-/// batches after it stay in the log unless `was_unsynced` is set.
+/// A range of invalid bytes that is not a torn tail (the remains of an interrupted write at a
+/// segment's end). Recovery has copied the bytes to a *quarantine file*. Valid batches after the
+/// range stay in the log unless `was_unsynced` is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
     /// The position of the damaged bytes in the segment.
     pub at: Position,
@@ -78,19 +79,19 @@ pub struct Damage {
     pub bytes: ByteCount,
     /// The name of the quarantine file in the partition's directory.
     pub quarantine: String,
-    /// First offset that can't be read any more.
+    /// The first offset that can't be read any more.
     pub lost_from: Offset,
     /// The first readable offset after the damage.
     pub lost_to: Offset,
-    /// Whether the damage is a hole left by an unsynced write. The batches after it were never
-    /// acknowledged, and are quarantined with it.
+    /// Whether the damage is a hole left by an unsynced write. The batches after such a hole were
+    /// never acknowledged, and are quarantined with the hole.
     pub was_unsynced: bool,
 }
 
-/// Offsets missing between two segments.
+/// A range of offsets that is missing between two segments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// First offset that is missing.
+    /// The first offset that is missing.
     pub from: Offset,
     /// The first offset after the gap.
     pub to: Offset,
@@ -101,7 +102,7 @@ pub struct Gap {
 pub struct RecoveryReport {
     /// The number of segments in the log.
     pub segments: usize,
-    /// The number of segments whose batch headers were read.
+    /// The number of segments that were *walked*: their batch headers were read and checked.
     pub walked: usize,
     /// The number of batch headers that were read in the walked segments.
     pub batches: u64,
@@ -126,22 +127,22 @@ pub struct RecoveryReport {
     /// The base offsets of segments that were split off because their offsets were too far from the
     /// old segment's base for an index entry.
     pub split: Vec<Offset>,
-    /// Base offsets of segments whose indexes were missing or wrong.
+    /// The base offsets of segments whose indexes were missing or wrong.
     pub indexes_rebuilt: Vec<Offset>,
     /// The base offsets of segments whose `.txnindex` was wrong in a way that no crash explains.
     pub txn_indexes_rebuilt: Vec<Offset>,
-    /// Transaction markers that were damaged or gone.
+    /// The transaction markers that were damaged or missing.
     pub lost_markers: Vec<LostMarker>,
     /// Whether the damage at the log's end was a single data batch, and so held no marker.
     pub has_torn_records: bool,
     /// Whether the torn tail is the beginning of a batch; set only in the page-cache mode. An
     /// interrupted write leaves such a tail, but so does a power cut after the acknowledgement.
     pub has_unfinished_write: bool,
-    /// Names of leftovers that were removed.
+    /// The names of the files that were removed, such as leftovers of an interrupted compaction.
     pub removed: Vec<String>,
     /// Whether the leader epochs were taken from the batches.
     pub epochs_rebuilt: bool,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
     /// The base offset of the active segment.
     pub active: Offset,
@@ -152,17 +153,22 @@ pub struct RecoveryReport {
 impl RecoveryReport {
     /// Whether anything that was once written can't be read any more.
     pub fn is_lossy(&self) -> bool {
-        !(self.truncated.is_empty() && self.damages.is_empty() && self.gaps.is_empty())
+        !self.truncated.is_empty()
+            || !self.damages.is_empty()
+            || !self.gaps.is_empty()
             || self.cut_at_damage.is_some()
-            || self.lost_markers.iter().any(|it| it.loss().is_some())
+            || self.lost_markers.iter().any(|marker| marker.loss().is_some())
     }
 
     /// Whether the files were just as a clean stop leaves them.
     pub fn is_uneventful(&self) -> bool {
-        let is_whole = self.indexes_rebuilt.is_empty() && self.removed.is_empty();
-        let is_whole =
-            is_whole && self.txn_indexes_rebuilt.is_empty() && self.lost_markers.is_empty();
-        !self.is_lossy() && is_whole && self.split.is_empty() && !self.epochs_rebuilt
+        !self.is_lossy()
+            && self.indexes_rebuilt.is_empty()
+            && self.txn_indexes_rebuilt.is_empty()
+            && self.removed.is_empty()
+            && self.lost_markers.is_empty()
+            && self.split.is_empty()
+            && !self.epochs_rebuilt
     }
 }
 
@@ -178,8 +184,8 @@ impl fmt::Display for RecoveryReport {
             write!(f, "; segment {segment} is damaged or lacks records at {at}: ")?;
             write!(f, "the {bytes} bytes from there on are cut off, to be fetched again")?;
         }
-        for kept in &self.kept {
-            write!(f, "; what was cut off may be records and is kept in {kept}")?;
+        for quarantine in &self.kept {
+            write!(f, "; what was cut off may be records and is kept in {quarantine}")?;
         }
         for damage in &self.damages {
             let Damage { segment, at, bytes, quarantine, lost_from, lost_to, .. } = damage;

@@ -1,4 +1,5 @@
-//! Checks the batches of a segment, and finds where damage begins and ends. Only reads.
+//! Checks the batches of a segment, and finds where damage begins and ends. The check writes
+//! nothing.
 
 use std::path::Path;
 
@@ -16,29 +17,33 @@ use crate::units::{ByteCount, Offset, Position, u64_of};
 /// The most bytes that are decompressed to find the first offset of a message of format 0 or 1.
 const UNPACKED_MAX: ByteCount = ByteCount(16 << 20);
 
-/// A check of the batches between two boundaries.
+/// A check of the batches between two boundaries. A [`Boundary`] is a place between two batches,
+/// given as both a position and an offset.
 pub struct Scrub<'a> {
     files: Files<'a>,
     window: Window,
-    base: Offset,
+    /// The offset at which the check began.
+    start_offset: Offset,
     end: Boundary,
     /// The boundary up to which the segment has been checked.
     pub reached: Boundary,
-    /// Whether offsets were missing between good batches, as compaction leaves them.
+    /// Whether offsets were missing between valid batches, as compaction leaves them.
     pub has_gaps: bool,
-    /// Whether a good batch belonged to a transaction.
+    /// Whether a valid batch belonged to a transaction.
     pub has_transactions: bool,
     /// A callback for each valid batch.
     pub observer: Option<Observer<'a>>,
-    /// The segment's base offset, and a function that reads its `.index`.
-    index: (Offset, &'a dyn Fn() -> Vec<u8>),
+    /// The segment's base offset, to which the entries of its `.index` are relative.
+    index_base: Offset,
+    /// A function that reads the segment's `.index`.
+    read_index: &'a dyn Fn() -> Vec<u8>,
 }
 
 /// A callback that receives the position, the header and the kind of a batch.
 pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader, BatchKind);
 
-/// A batch header, with the first offset and the end that it claims.
-struct Claim {
+/// A batch according to its header. Its checksum may not have been verified.
+struct Batch {
     header: BatchHeader,
     first: Offset,
     end: Boundary,
@@ -53,22 +58,23 @@ impl<'a> Scrub<'a> {
         Scrub {
             files,
             window,
-            base: from.offset,
+            start_offset: from.offset,
             end,
             reached: from,
             has_gaps: false,
             has_transactions: false,
             observer: None,
-            index: (from.offset, &Vec::new),
+            index_base: from.offset,
+            read_index: &Vec::new,
         }
     }
 
     /// Lets the segment's `.index` decide which of two overlapping batches is damaged.
     pub fn with_index(self, segment: Offset, read: &'a dyn Fn() -> Vec<u8>) -> Scrub<'a> {
-        Scrub { index: (segment, read), ..self }
+        Scrub { index_base: segment, read_index: read, ..self }
     }
 
-    /// Reads little more than is needed beyond this position, for a check that should end there.
+    /// Limits the read-ahead beyond `at`, for a check that is expected to end at that position.
     pub fn expect_end(&mut self, at: Position) {
         self.window.expected_end = at;
     }
@@ -88,28 +94,33 @@ impl<'a> Scrub<'a> {
     /// A read failed.
     pub fn pass_good_before(&mut self, until: Position) -> Result<(), OpenError> {
         while self.reached.at < until
-            && let Some(batch) = self.good_batch(self.reached)?
+            && let Some(batch) = self.valid_batch_at(self.reached)?
         {
+            let at = self.reached.at;
             if self.reached.offset < batch.first {
-                let at = self.reached.at;
-                let room = self.reached.offset..self.end.offset;
-                if let Some(overlap) =
-                    self.window.overlap(&mut self.files, at, &batch.header, room)?
-                    && overlap.is_first_wrong(self.index.0, &self.index.1())
-                {
+                if self.has_damaged_base_offset(&batch.header)? {
                     break;
                 }
                 self.has_gaps = true;
             }
+
             self.has_transactions |= batch.header.is_transactional();
             if let Some(observer) = &mut self.observer {
-                let at = self.reached.at;
-                let header = &batch.header;
-                observer(at, header, kind_of(&mut self.files, &mut self.window, at, header)?);
+                let kind = kind_of(&mut self.files, &mut self.window, at, &batch.header)?;
+                observer(at, &batch.header, kind);
             }
             self.reached = batch.end;
         }
         Ok(())
+    }
+
+    /// Whether the batch at `self.reached` overlaps its successor, and is the wrong one of the two.
+    fn has_damaged_base_offset(&mut self, header: &BatchHeader) -> Result<bool, OpenError> {
+        let room = self.reached.offset..self.end.offset;
+        let overlap = self.window.overlap(&mut self.files, self.reached.at, header, room)?;
+        let Some(overlap) = overlap else { return Ok(false) };
+        let index = (self.read_index)();
+        Ok(overlap.is_first_wrong(self.index_base, &index))
     }
 
     /// Skips to the batch of an index entry. Returns `false`, without moving, if the headers there
@@ -118,14 +129,16 @@ impl<'a> Scrub<'a> {
     /// # Errors
     /// A read failed.
     pub fn skip_to(&mut self, at: Position, last_offset: Offset) -> Result<bool, OpenError> {
-        let offsets = self.reached.offset..self.end.offset;
-        let Some(claim) = self.claim(at)?.filter(|it| offsets.contains(&it.first)) else {
+        let Some(batch) = self.batch_at(at)? else { return Ok(false) };
+        let unchecked_offsets = self.reached.offset..self.end.offset;
+        if !unchecked_offsets.contains(&batch.first) {
             return Ok(false);
-        };
+        }
+
         // Older versions of Kafka wrote one entry for several batches, with the last one's offset.
-        let mut end = claim.end;
+        let mut end = batch.end;
         while end.offset <= last_offset {
-            match self.claim(end.at)? {
+            match self.batch_at(end.at)? {
                 Some(next) if end.offset <= next.first => end = next.end,
                 _ => return Ok(false),
             }
@@ -133,7 +146,8 @@ impl<'a> Scrub<'a> {
         if end.offset != last_offset + 1 {
             return Ok(false);
         }
-        self.reached = Boundary { at, offset: claim.first };
+
+        self.reached = Boundary { at, offset: batch.first };
         Ok(true)
     }
 
@@ -142,19 +156,32 @@ impl<'a> Scrub<'a> {
     /// # Errors
     /// A read failed.
     pub fn pass_bad(&mut self) -> Result<(), OpenError> {
-        let Boundary { at, offset } = self.reached;
-        // Trust the damaged batch's length if the next offset confirms it. A search could mistake a
-        // batch inside a record's value for one of the log.
-        if let Some(bad) = self.claim(at)? {
-            let next = self.good_batch(Boundary { at: bad.end.at, offset })?.map(|it| it.first);
-            let next = next.or((bad.end.at == self.end.at).then_some(self.end.offset));
-            let expected = [bad.end.offset.0, offset.0 + (bad.end.offset - bad.first)];
-            if let Some(offset) = next.filter(|it| expected.contains(&it.0)) {
-                self.reached = Boundary { at: bad.end.at, offset };
-                return Ok(());
-            }
+        // The damaged batch's length is preferred, because a search could mistake a batch inside a
+        // record's value for one of the log.
+        if let Some(end) = self.confirmed_end_of_damaged_batch()? {
+            self.reached = end;
+            return Ok(());
         }
-        self.search_from(at + ByteCount(1))
+        self.search_from(self.reached.at + ByteCount(1))
+    }
+
+    /// Returns the end of the damaged batch at `self.reached` according to its length field, if the
+    /// offset that follows at that position confirms the length.
+    fn confirmed_end_of_damaged_batch(&mut self) -> Result<Option<Boundary>, OpenError> {
+        let start = self.reached;
+        let Some(damaged) = self.batch_at(start.at)? else { return Ok(None) };
+        let end_at = damaged.end.at;
+        let next_offset = match self.valid_batch_at(Boundary { at: end_at, ..start })? {
+            Some(next_batch) => next_batch.first,
+            None if end_at == self.end.at => self.end.offset,
+            None => return Ok(None),
+        };
+
+        // The header's base offset may be the damaged field, so its count of offsets suffices.
+        let offset_count = damaged.end.offset - damaged.first;
+        let is_confirmed =
+            next_offset == damaged.end.offset || next_offset.0 == start.offset.0 + offset_count;
+        Ok(is_confirmed.then_some(Boundary { at: end_at, offset: next_offset }))
     }
 
     /// Advances to the first valid batch at or after `from`, or to the end.
@@ -162,31 +189,42 @@ impl<'a> Scrub<'a> {
     /// # Errors
     /// A read failed.
     pub fn search_from(&mut self, from: Position) -> Result<(), OpenError> {
-        let next = self.reached.offset;
-        let limit = self.end.offset;
-        let from = from.min(self.end.at);
-        let search = Search { base: self.base, next, limit, from, unpacked_max: UNPACKED_MAX };
-        let found = search.run(&mut self.files, &mut self.window)?.batch;
-        self.reached = found.map_or(self.end, |(at, offset)| Boundary { at, offset });
+        let search = Search {
+            base: self.start_offset,
+            next: self.reached.offset,
+            limit: self.end.offset,
+            from: from.min(self.end.at),
+            unpacked_max: UNPACKED_MAX,
+        };
+        let following = search.run(&mut self.files, &mut self.window)?;
+        self.reached = match following.batch {
+            Some((at, offset)) => Boundary { at, offset },
+            None => self.end,
+        };
         Ok(())
     }
 
-    fn good_batch(&mut self, from: Boundary) -> Result<Option<Claim>, OpenError> {
-        let limit = self.end.offset;
-        let fits = |it: &Claim| from.offset <= it.first && it.end.offset <= limit;
-        let Some(claim) = self.claim(from.at)?.filter(fits) else { return Ok(None) };
-        Ok(self.window.is_crc_right(&mut self.files, from.at, &claim.header)?.then_some(claim))
+    /// Returns the batch at `from`, if its offsets fit there and its checksum is right.
+    fn valid_batch_at(&mut self, from: Boundary) -> Result<Option<Batch>, OpenError> {
+        let Some(batch) = self.batch_at(from.at)? else { return Ok(None) };
+        let do_offsets_fit = from.offset <= batch.first && batch.end.offset <= self.end.offset;
+        if !do_offsets_fit {
+            return Ok(None);
+        }
+        let is_intact = self.window.is_crc_right(&mut self.files, from.at, &batch.header)?;
+        Ok(is_intact.then_some(batch))
     }
 
-    fn claim(&mut self, at: Position) -> Result<Option<Claim>, OpenError> {
+    /// Reads the header at `at`. Returns `None` if the bytes there cannot be a batch.
+    fn batch_at(&mut self, at: Position) -> Result<Option<Batch>, OpenError> {
         let bytes = self.window.get(&mut self.files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?;
-        let scan = scan::header_at(scan::Window { bytes, at }, at, self.end.at);
-        let Scan::Batch { header, next, .. } = scan else { return Ok(None) };
-        let offsets = header.base().zip(header.last_offset()).filter(|it| it.0 <= it.1);
-        Ok(offsets.map(|(first, last)| Claim {
-            header,
-            first,
-            end: Boundary { at: next, offset: Offset(last.0 + 1) },
-        }))
+        let scanned = scan::header_at(scan::Window { bytes, at }, at, self.end.at);
+        let Scan::Batch { header, next: end_at, .. } = scanned else { return Ok(None) };
+        let Some((first, last)) = header.base().zip(header.last_offset()) else { return Ok(None) };
+        if last < first {
+            return Ok(None);
+        }
+        let end = Boundary { at: end_at, offset: Offset(last.0 + 1) };
+        Ok(Some(Batch { header, first, end }))
     }
 }

@@ -1,20 +1,24 @@
-//! Examines a log's segments in order: walks those that cannot be trusted, and repairs damage.
+//! Examines a log's segments in order, and repairs damage.
+//!
+//! A sealed segment that is known to be durable is *trusted*: its batches are not read. Every other
+//! segment is *walked*: its batch headers are read and checked. A *durable point* records the log's
+//! state at a sync, and lets a walk begin at that point.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::checkpoint_validation::Proven;
-use super::directory::Seen;
+use super::checkpoint_validation::ValidatedPoint;
+use super::directory::ListedSegment;
 use super::files::Files;
 use super::indexes::has_whole_entries;
-use super::repair::{Broken, Left, quarantine_name};
+use super::repair::{Broken, RepairOutcome, quarantine_name};
 use super::replica::ReplicaOpening;
 use super::report::{Gap, OpenError, RecoveryReport};
-use super::walk::{Rebuilt, Walk, Walked};
+use super::walk::{Rebuilt, Walk, Walked, Window};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
-use crate::format::index::{self, TIME_ENTRY_BYTES};
+use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::scan::are_zeros;
 use crate::log::config::LogConfig;
@@ -32,331 +36,489 @@ pub(super) struct Examination<'a, 'b> {
     pub config: &'a LogConfig,
     pub report: &'a mut RecoveryReport,
     pub rebuilt: &'a mut Rebuilt,
-    pub proven: Option<&'a Proven>,
+    /// The durable point that matches the files, if any.
+    pub validated: Option<&'a ValidatedPoint>,
     /// All durable points, including those that failed validation.
     pub points: &'a [Arc<RecoveryCheckpoint>],
     /// Whether the last segment is synced in the background. A segment that a repair splits off is
     /// always synced at once.
-    pub is_deferred: bool,
+    pub is_sync_deferred: bool,
+    /// Whether the last stop was clean.
     pub clean: bool,
     pub recovery_point: Offset,
-    /// First offset that a crash may have found unsynced.
+    /// The first offset that may have been unsynced at a crash.
     pub synced: Offset,
     /// The log start offset from the checkpoint file.
     pub log_start: Offset,
     /// The larger of `log_start` and the first segment's base offset.
     pub first_offset: Offset,
-    /// The offset from which on all records are discarded.
+    /// All records at and after this offset are discarded.
     pub limit: Offset,
     /// The state of a replica; `None` for a standalone log.
     pub replica: Option<ReplicaOpening>,
-    /// The names of the existing quarantine files.
+    /// The names of the existing quarantine files, which keep damaged bytes.
     pub quarantines: Vec<String>,
     /// Whether every segment must be walked, to rebuild the leader epochs.
-    pub walks_all: bool,
+    pub must_walk_all: bool,
     pub now: Timestamp,
 }
 
 /// The segments that remain after the examination.
-pub(super) struct Examined {
+pub(super) struct ExaminedSegments {
     pub sealed: Vec<SealedSegment>,
-    /// The last segment's base offset, contents and end offset.
-    pub last: Option<(Offset, RecoveredSegment, Offset)>,
+    pub last: Option<LastSegment>,
+}
+
+/// The segment that becomes the active one.
+pub(super) struct LastSegment {
+    pub base: Offset,
+    /// The offset after the segment's last record.
+    pub end: Offset,
+    pub contents: RecoveredSegment,
+}
+
+/// The state of a segment after its walk and its repair.
+enum WalkOutcome {
+    Kept(Box<WalkedSegment>),
+    /// The segment has no valid batch left, and is to be removed.
+    Emptied,
+    /// The file has new contents, and is among the pending segments again.
+    Replaced,
+}
+
+/// A segment that was walked and stays in the log.
+struct WalkedSegment {
+    base: Offset,
+    /// The offset after the segment's last record.
+    end: Offset,
+    listed: ListedSegment,
+    contents: RecoveredSegment,
 }
 
 impl Examination<'_, '_> {
-    pub fn run(&mut self, mut seen: BTreeMap<Offset, Seen>) -> Result<Examined, OpenError> {
-        let mut examined = Examined { sealed: Vec::new(), last: None };
-        let mut end: Option<Offset> = None;
-        let stays = seen.range(..self.limit).next_back();
-        if let Some((base, segment)) = stays.filter(|_| seen.range(self.limit..).next().is_some()) {
-            self.announce_cut(*base, *segment)?;
-        }
-        // Segments after the limit are removed newest first, so that a crash leaves no gap.
-        while let Some(last) = seen.last_entry().filter(|it| self.limit < *it.key()) {
-            let (base, segment) = last.remove_entry();
-            self.remove_segment(base, segment)?;
-        }
+    /// Examines the `pending` segments, oldest first. A repair may add segments to them.
+    pub fn run(
+        &mut self,
+        mut pending: BTreeMap<Offset, ListedSegment>,
+    ) -> Result<ExaminedSegments, OpenError> {
+        self.remove_after_limit(&mut pending)?;
         if self.replica.is_some() {
-            self.remove_unreadable(&mut seen)?;
+            self.remove_before_log_start(&mut pending)?;
         }
-        let mut last_times = self.last_times(&seen);
-        while let Some((base, segment)) = seen.pop_first() {
+
+        let mut last_time_entries = self.read_last_time_entries(&pending);
+        let mut examined = ExaminedSegments { sealed: Vec::new(), last: None };
+        let mut previous_end: Option<Offset> = None;
+        while let Some((base, segment)) = pending.pop_first() {
             if segment.log_bytes.0 > SEGMENT_BYTES_MAX {
-                let bytes = segment.log_bytes;
-                return Err(OpenError::SegmentTooLong { segment: base, bytes });
+                return Err(OpenError::SegmentTooLong { segment: base, bytes: segment.log_bytes });
             }
-            let next_base = seen.keys().next().copied();
             if base == self.limit && examined.last.is_some() {
                 self.remove_segment(base, segment)?;
                 continue;
             }
-            self.note_gap(end, base);
-            let is_emptied = self.note_emptied(base, next_base, segment);
-            let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
-            if let Some(next_base) = trusted
-                && self.are_indexes_sound(base, next_base, segment)?
-                && (self.replica.is_none() || self.is_continued(base, next_base, segment)?)
-                && let Some(sealed) =
-                    self.trust(base, next_base, segment, last_times.remove(&base))?
+            let next_base = pending.keys().next().copied();
+            self.report_gap(previous_end, base);
+            let is_reported_as_emptied = self.report_if_emptied(base, next_base, segment);
+
+            if let Some(next_base) = next_base
+                && self.can_trust(base, next_base, segment)?
             {
-                end = Some(next_base);
-                examined.sealed.push(sealed);
-                continue;
-            }
-            let Kept { mut found, next, segment } =
-                match self.walk(base, next_base, segment, &mut seen)? {
-                    Left::Batches(kept) => kept,
-                    Left::Replaced => continue,
-                    Left::Nothing => {
-                        self.remove_lost(base, segment, &mut examined.sealed)?;
-                        continue;
-                    }
-                };
-            end = if is_emptied { next_base } else { Some(next) };
-            // After a gap, only the name of the segment at the limit says where the log ends.
-            match seen.keys().next().copied().filter(|it| next.min(*it) < self.limit) {
-                Some(next_base) => {
-                    found.index.push_time(base, found.largest);
-                    self.write_indexes(base, segment, &found.index)?;
-                    examined.sealed.push(sealed(base, next_base, segment, &found));
+                let last_time_entry = last_time_entries.remove(&base);
+                let trusted = self.describe_trusted(base, next_base, segment, last_time_entry)?;
+                if let Some(sealed) = trusted {
+                    previous_end = Some(next_base);
+                    examined.sealed.push(sealed);
+                    continue;
                 }
-                None => self.end_with(base, Kept { found, next, segment }, &mut examined)?,
+            }
+
+            match self.walk_and_repair(base, next_base, segment, &mut pending)? {
+                WalkOutcome::Kept(walked) => {
+                    previous_end =
+                        if is_reported_as_emptied { next_base } else { Some(walked.end) };
+                    self.add_walked(*walked, &pending, &mut examined)?;
+                }
+                WalkOutcome::Emptied => self.remove_emptied(base, segment, &mut examined.sealed)?,
+                WalkOutcome::Replaced => {}
             }
         }
+
         // Segments may have been removed, so each one is linked to its actual successor.
-        let mut next_base = examined.last.as_ref().map(|last| last.0);
+        let mut successor_base = examined.last.as_ref().map(|last| last.base);
         for segment in examined.sealed.iter_mut().rev() {
-            segment.next_base = next_base.unwrap_or(segment.next_base);
-            next_base = Some(segment.base);
+            if let Some(base) = successor_base {
+                segment.next_base = base;
+            }
+            successor_base = Some(segment.base);
         }
         Ok(examined)
     }
 
-    /// Makes the last segment the active one. If its files are read-only, seals it and starts a new
-    /// segment.
-    fn end_with(
+    /// Removes the segments that begin after the limit. The newest goes first, so that a crash
+    /// leaves no gap.
+    fn remove_after_limit(
         &mut self,
-        base: Offset,
-        kept: Kept,
-        examined: &mut Examined,
+        pending: &mut BTreeMap<Offset, ListedSegment>,
     ) -> Result<(), OpenError> {
-        let Kept { mut found, next, segment } = kept;
-        let written = Seen { has_snapshot: false, ..segment };
-        if self.files.are_writable(&names(base, written))? {
-            examined.last = Some((base, found, next));
+        let has_segment_from_limit = pending.range(self.limit..).next().is_some();
+        let last_before_limit = pending.range(..self.limit).next_back();
+        if has_segment_from_limit && let Some((base, segment)) = last_before_limit {
+            self.announce_truncation(*base, *segment)?;
+        }
+
+        while let Some((&base, &segment)) = pending.last_key_value()
+            && base > self.limit
+        {
+            pending.pop_last();
+            self.remove_segment(base, segment)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a walked segment to `examined`: as a sealed one if the log continues after it, and
+    /// otherwise as the last one.
+    fn add_walked(
+        &mut self,
+        walked: WalkedSegment,
+        pending: &BTreeMap<Offset, ListedSegment>,
+        examined: &mut ExaminedSegments,
+    ) -> Result<(), OpenError> {
+        // The log also continues in a segment at the limit if a gap precedes that segment. Only
+        // its name then says where the log ends.
+        if let Some(&next_base) = pending.keys().next()
+            && (next_base < self.limit || walked.end < self.limit)
+        {
+            let sealed = self.seal(walked, next_base)?;
+            examined.sealed.push(sealed);
             return Ok(());
         }
-        if next == base {
+        self.add_last(walked, examined)
+    }
+
+    /// Makes the last segment the active one. If its files are read-only, seals it and starts a new
+    /// segment.
+    fn add_last(
+        &mut self,
+        walked: WalkedSegment,
+        examined: &mut ExaminedSegments,
+    ) -> Result<(), OpenError> {
+        let base = walked.base;
+        let end = walked.end;
+        let names = walked.listed.log_and_index_names(base);
+        if self.files.are_writable(&names)? {
+            examined.last = Some(LastSegment { base, end, contents: walked.contents });
+            return Ok(());
+        }
+
+        if end == base {
             // The empty segment's name records the log end, so its files are replaced atomically.
-            for name in names(base, written) {
-                let cleaned = format!("{name}{}", Suffix::Cleaned.as_str());
-                let file = self.files.create(&cleaned)?;
+            for name in names {
+                let temporary_name = format!("{name}{}", Suffix::Cleaned.as_str());
+                let file = self.files.create(&temporary_name)?;
                 self.files.close(file)?;
-                self.files.rename(&cleaned, &name)?;
+                self.files.rename(&temporary_name, &name)?;
             }
         } else {
-            found.index.push_time(base, found.largest);
-            self.write_indexes(base, segment, &found.index)?;
-            examined.sealed.push(sealed(base, next, segment, &found));
-            let file = self.files.create(&SegmentFile::new(next, FileKind::Log).to_string())?;
+            let sealed = self.seal(walked, end)?;
+            examined.sealed.push(sealed);
+            let file = self.files.create(&SegmentFile::new(end, FileKind::Log).to_string())?;
             self.files.close(file)?;
         }
-        examined.last = Some((next, RecoveredSegment::nothing(next, self.now), next));
+        examined.last = Some(LastSegment::empty(end, self.now));
         self.files.sync_directory()
     }
 
-    /// Reports the offsets that are missing between `end` and the segment at `base`. Skips gaps
-    /// that are already reported or quarantined, that lie in the durable part of the log, or that
-    /// compaction explains.
-    fn note_gap(&mut self, end: Option<Offset>, base: Offset) {
-        let Some(from) = end.filter(|end| *end < base) else { return };
-        let is_new = !self.clean && base >= self.recovery_point;
+    /// Completes and writes the indexes of a walked segment, and describes it as a sealed one.
+    fn seal(
+        &mut self,
+        walked: WalkedSegment,
+        next_base: Offset,
+    ) -> Result<SealedSegment, OpenError> {
+        let WalkedSegment { base, listed, mut contents, .. } = walked;
+        contents.index.push_time(base, contents.largest);
+        self.write_indexes(base, listed, &contents.index)?;
+        Ok(sealed_segment(base, next_base, listed, &contents))
+    }
+
+    /// Reports the offsets that are missing between `previous_end` and the segment at `base`. Skips
+    /// gaps that are already reported or quarantined, that lie in the durable part of the log, or
+    /// that compaction explains.
+    fn report_gap(&mut self, previous_end: Option<Offset>, base: Offset) {
+        let Some(from) = previous_end else { return };
+        if from >= base {
+            return;
+        }
+        let is_durable = self.clean || base < self.recovery_point;
         let is_known = self.report.split.contains(&base)
             || self.report.gaps.iter().any(|gap| gap.to == base)
             || self.report.damages.iter().any(|damage| damage.lost_to == base)
             || self.quarantines.contains(&quarantine_name(from));
-        if is_new && !is_known && !self.config.cleanup_policy.compact {
+        if !is_durable && !is_known && !self.config.cleanup_policy.compact {
             self.report.gaps.push(Gap { from, to: base });
         }
     }
 
-    /// Reports the offsets of a durable segment whose `.log` was emptied, and returns whether it
-    /// did. Once its indexes are rebuilt, such a segment looks like a result of compaction.
-    fn note_emptied(&mut self, from: Offset, next_base: Option<Offset>, segment: Seen) -> bool {
-        let is_missed =
-            |to: &Offset| self.log_start < *to && (self.clean || *to < self.recovery_point);
-        let from = from.max(self.log_start);
-        let is_lost = segment.is_emptied() && !self.config.cleanup_policy.compact;
-        let gap = next_base.filter(|to| is_lost && is_missed(to)).map(|to| Gap { from, to });
-        self.report.gaps.extend(gap);
-        gap.is_some()
+    /// Reports the offsets of a durable segment whose `.log` was emptied. Returns whether a gap was
+    /// reported. Once its indexes are rebuilt, such a segment looks like a result of compaction.
+    fn report_if_emptied(
+        &mut self,
+        base: Offset,
+        next_base: Option<Offset>,
+        segment: ListedSegment,
+    ) -> bool {
+        let Some(next_base) = next_base else { return false };
+        let are_records_lost = segment.is_emptied() && !self.config.cleanup_policy.compact;
+        let were_records_readable = self.log_start < next_base;
+        let was_durable = self.clean || next_base < self.recovery_point;
+        if !(are_records_lost && were_records_readable && was_durable) {
+            return false;
+        }
+        self.report.gaps.push(Gap { from: base.max(self.log_start), to: next_base });
+        true
+    }
+
+    /// Whether a sealed segment passes the checks that spare it a walk.
+    fn can_trust(
+        &mut self,
+        base: Offset,
+        next_base: Offset,
+        segment: ListedSegment,
+    ) -> Result<bool, OpenError> {
+        Ok(self.is_durable_and_complete(next_base, segment)
+            && self.are_indexes_valid(base, next_base, segment)?
+            && (self.replica.is_none() || self.reaches_next_segment(base, next_base, segment)?))
     }
 
     /// Whether a sealed segment's files, indexes included, are known to be durable and complete. A
-    /// recovery point exactly at its end covers only the `.log`: the point may have reached that
-    /// offset before the roll, after which the indexes are synced.
-    fn is_trusted(&self, next_base: Offset, segment: Seen) -> bool {
+    /// recovery point exactly at the segment's end covers only the `.log`: the point may have
+    /// reached that offset before the roll, and the indexes are synced only after the roll.
+    fn is_durable_and_complete(&self, next_base: Offset, segment: ListedSegment) -> bool {
         let is_durable = self.clean || next_base < self.recovery_point;
-        let is_full = |length: Option<ByteCount>| {
-            length.is_some_and(|it| it.0 / 8 > 1 + segment.log_bytes.0 / u64_of(HEADER_BYTES))
-        };
         is_durable
-            && !self.walks_all
+            && !self.must_walk_all
             && !segment.is_emptied()
             && next_base < self.limit
             && has_whole_entries(segment)
-            && !is_full(segment.index_bytes)
-            // A read loads the whole time index. Its entries have 12 bytes instead of 8.
-            && !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
+            && !has_oversized_index(segment)
     }
 
-    /// Whether a durable point has recorded a sealed segment with the file lengths that it has now.
-    pub(super) fn is_covered(&self, base: Offset) -> bool {
-        self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment)
+    /// Whether a durable point has recorded a sealed segment with the file lengths that the segment
+    /// has now.
+    pub(super) fn is_covered_by_point(&self, base: Offset) -> bool {
+        self.validated
+            .is_some_and(|validated| validated.covers_sealed && base < validated.point.segment)
     }
 
-    /// Whether a trusted segment's largest timestamp is left to `index_check`. The process that
-    /// made the durable point has ruled out an overlap of the segments that the point covers.
-    fn stays_unread(&self, base: Offset, next_base: Offset, segment: Seen) -> bool {
+    /// Whether a trusted segment's largest timestamp need not be read now, and is left to the
+    /// module `index_check`. The process that made the durable point has ruled out an overlap of
+    /// the segments that the point covers.
+    fn may_leave_time_unread(
+        &self,
+        base: Offset,
+        next_base: Offset,
+        segment: ListedSegment,
+    ) -> bool {
         // A recovery with a limit replaces a log in service, where a search may be under way.
-        let is_needed = self.limit != Offset::MAX
-            || self.replica.is_some_and(|it| it.high_watermark < next_base)
-            || (self.config.cleanup_policy.compact && 0 < self.config.compaction_lag_min_ms);
-        !is_needed && 0 < segment.log_bytes.0 && self.is_covered(base)
+        let is_in_service = self.limit != Offset::MAX;
+        let has_uncommitted =
+            self.replica.is_some_and(|replica| replica.high_watermark < next_base);
+        let has_compaction_lag =
+            self.config.cleanup_policy.compact && self.config.compaction_lag_min_ms > 0;
+        let is_needed_now = is_in_service || has_uncommitted || has_compaction_lag;
+        !is_needed_now && segment.log_bytes.0 > 0 && self.is_covered_by_point(base)
     }
 
-    /// Reads the last time index entries that the start needs in one call. The disk may omit some.
-    fn last_times(&mut self, seen: &BTreeMap<Offset, Seen>) -> BTreeMap<Offset, Box<[u8]>> {
-        if seen.len() < 2 {
-            return BTreeMap::new();
+    /// Reads the last time index entry of each sealed segment that needs it, all in one call to the
+    /// disk. Returns the entries by base offset. The disk may omit some of them.
+    fn read_last_time_entries(
+        &mut self,
+        segments: &BTreeMap<Offset, ListedSegment>,
+    ) -> BTreeMap<Offset, Box<[u8]>> {
+        let mut entries = BTreeMap::new();
+        if segments.len() < 2 {
+            return entries;
         }
-        let sealed = seen.iter().zip(seen.keys().skip(1)).filter_map(|((base, it), next_base)| {
-            if self.stays_unread(*base, *next_base, *it) {
-                return None;
+
+        let mut bases = Vec::new();
+        let mut places = Vec::new();
+        let next_bases = segments.keys().skip(1);
+        for ((&base, &segment), &next_base) in segments.iter().zip(next_bases) {
+            if !self.may_leave_time_unread(base, next_base, segment)
+                && let Some(length) = segment.time_index_bytes
+                && let Some(entry_at) = length.0.checked_sub(u64_of(TIME_ENTRY_BYTES))
+            {
+                let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
+                bases.push(base);
+                places.push((name, Position(entry_at)));
             }
-            let at = it.time_index_bytes?.0.checked_sub(u64_of(TIME_ENTRY_BYTES))?;
-            let name = SegmentFile::new(*base, FileKind::TimeIndex).to_string();
-            Some((*base, (name, Position(at))))
-        });
-        let (bases, places): (Vec<_>, Vec<_>) = sealed.unzip();
-        let read = self.files.disk.sample(&self.files.directory, &places, TIME_ENTRY_BYTES);
-        bases.into_iter().zip(read).filter_map(|(base, it)| Some((base, it?))).collect()
+        }
+
+        let samples = self.files.disk.sample(&self.files.directory, &places, TIME_ENTRY_BYTES);
+        for (base, sample) in bases.into_iter().zip(samples) {
+            if let Some(entry) = sample {
+                entries.insert(base, entry);
+            }
+        }
+        entries
     }
 
-    /// Describes a sealed segment without walking it. Returns `None` if it needs a walk because its
+    /// Describes a sealed segment without walking it. `last_time_entry` is the last entry of its
+    /// time index, if that was already read. Returns `None` if the segment needs a walk because its
     /// time index
     ///
     /// - ends in zeros, as in a copy of an active segment: retention would date it to 1970;
     /// - ends in an offset of the next segment: the two segments may overlap;
     /// - or is empty although the batches have timestamps.
-    fn trust(
+    fn describe_trusted(
         &mut self,
         base: Offset,
         next_base: Offset,
-        segment: Seen,
-        last: Option<Box<[u8]>>,
+        segment: ListedSegment,
+        last_time_entry: Option<Box<[u8]>>,
     ) -> Result<Option<SealedSegment>, OpenError> {
-        if self.stays_unread(base, next_base, segment) {
+        if self.may_leave_time_unread(base, next_base, segment) {
             let largest = Largest { timestamp: SegmentInfo::UNREAD, offset: base };
-            let sealed = unwalked(base, next_base, segment, largest);
+            let sealed = sealed_from_listing(base, next_base, segment, largest);
             return Ok(Some(SealedSegment { trust: IndexTrust::unread(), ..sealed }));
         }
-        let length = segment.time_index_bytes.expect("trusted").0;
-        let entry = u64_of(TIME_ENTRY_BYTES);
-        let last: Vec<u8> = match (last, length.checked_sub(entry)) {
-            (Some(last), _) => last.into(),
-            (None, Some(at)) => {
-                let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
-                self.files.read_range(&name, at, entry)?.into()
-            }
-            (None, None) => Vec::new(),
+
+        let last_entry = match last_time_entry {
+            Some(entry) => entry.into(),
+            None => self.read_last_time_entry(base, segment)?,
         };
-        let is_wrong =
-            if last.is_empty() { self.may_have_times(base, segment)? } else { are_zeros(&last) };
-        if is_wrong {
+        let is_index_wrong = if last_entry.is_empty() {
+            self.may_have_timestamps(base, segment)?
+        } else {
+            are_zeros(&last_entry)
+        };
+        if is_index_wrong {
             return Ok(None);
         }
-        let times = IndexBytes { offsets: Vec::new(), times: last };
-        if next_base <= times.last_time(base).offset {
+
+        let largest = IndexBytes { offsets: Vec::new(), times: last_entry }.last_time(base);
+        if largest.offset >= next_base {
             return Ok(None);
         }
-        Ok(Some(unwalked(base, next_base, segment, times.last_time(base))))
+        Ok(Some(sealed_from_listing(base, next_base, segment, largest)))
     }
 
-    /// Walks a segment and repairs it.
-    fn walk(
+    /// Returns the last entry of a trusted segment's time index, or no bytes if the index is empty.
+    fn read_last_time_entry(
+        &mut self,
+        base: Offset,
+        segment: ListedSegment,
+    ) -> Result<Vec<u8>, OpenError> {
+        let length = segment.time_index_bytes.expect("trusted");
+        let entry_bytes = u64_of(TIME_ENTRY_BYTES);
+        let Some(entry_at) = length.0.checked_sub(entry_bytes) else { return Ok(Vec::new()) };
+        let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
+        let entry = self.files.read_range(&name, entry_at, entry_bytes)?;
+        Ok(entry.into())
+    }
+
+    fn walk_and_repair(
         &mut self,
         base: Offset,
         next_base: Option<Offset>,
-        segment: Seen,
-        seen: &mut BTreeMap<Offset, Seen>,
-    ) -> Result<Left<Kept>, OpenError> {
+        segment: ListedSegment,
+        pending: &mut BTreeMap<Offset, ListedSegment>,
+    ) -> Result<WalkOutcome, OpenError> {
         let name = SegmentFile::new(base, FileKind::Log).to_string();
-        let is_durable = next_base.is_some_and(|it| it <= self.recovery_point);
-        let from = self.proven.filter(|it| it.point.segment == base);
-        let tail = from.map(|it| it.point.at);
-        // A recovery point at the segment's end may predate the trimming of a preallocated file.
-        let is_flushed = next_base.is_some_and(|it| it < self.recovery_point);
-        let is_doubted = !self.clean && (!is_flushed || from.is_some());
-        let is_deferred = next_base.is_none() && std::mem::take(&mut self.is_deferred);
-        if is_doubted && !is_deferred {
-            let sure = tail.unwrap_or(Position(if is_durable { segment.log_bytes.0 } else { 0 }));
-            self.files.forget(&name, sure, segment.log_bytes)?;
-            // Retention uses the modification time if the records have no timestamps.
-            self.files.date(&name, segment.modified_ms)?;
+        let is_last = next_base.is_none();
+        let start_point = self.validated.filter(|validated| validated.point.segment == base);
+        let is_sync_deferred = is_last && self.is_sync_deferred;
+        if is_last {
+            // A repair may lead to another walk of a last segment, whose sync is not deferred.
+            self.is_sync_deferred = false;
         }
+
+        // A recovery point at the segment's end covers the records. But it may predate the trimming
+        // of a preallocated file, so only a later recovery point shows that the file was flushed.
+        let are_records_durable = next_base.is_some_and(|next| next <= self.recovery_point);
+        let is_flushed = next_base.is_some_and(|next| next < self.recovery_point);
+        let may_differ_from_device = !self.clean && (!is_flushed || start_point.is_some());
+        if may_differ_from_device && !is_sync_deferred {
+            let durable_end = match start_point {
+                Some(validated) => validated.point.at,
+                None if are_records_durable => Position(segment.log_bytes.0),
+                None => Position(0),
+            };
+            self.files.sync_and_evict(&name, durable_end, segment.log_bytes)?;
+            // Retention uses the modification time if the records have no timestamps.
+            self.files.set_modified(&name, segment.modified_ms)?;
+        }
+
         let file = self.files.open(&name)?;
-        if is_deferred {
-            // As in `Files::forget`: a failed sync may have lost the length.
+        if is_sync_deferred {
+            // As in `Files::sync_and_evict`: a failed sync may have lost the length.
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
-        let mut window = self.window(file, segment, next_base.is_none());
-        let is_known = from.is_some() || is_deferred;
-        let existing = if is_known { IndexBytes::default() } else { self.existing(base, segment)? };
+        let mut window = Window::new(file, segment.log_bytes);
+        if is_last {
+            window.known_end = self.known_end();
+        }
+
+        let reads_index_files = start_point.is_none() && !is_sync_deferred;
+        let existing_index = if reads_index_files {
+            self.read_indexes(base, segment)?
+        } else {
+            IndexBytes::default()
+        };
         let limit = next_base.unwrap_or(Offset::MAX).min(self.limit);
         let walk = Walk {
             base,
-            interval: self.config.index_interval_bytes,
-            checked_from: tail.unwrap_or_else(|| self.checked_from(base, next_base, &existing)),
+            index_interval: self.config.index_interval_bytes,
+            checked_from: match start_point {
+                Some(validated) => validated.point.at,
+                None => self.checked_from(base, next_base, &existing_index),
+            },
             unsynced_from: if self.clean { Offset::MAX } else { self.recovery_point },
-            from,
+            start_point,
             limit,
-            existing: &existing,
+            existing_index: &existing_index,
         };
-        window.writes_back = is_deferred;
-        let walked = self.walk_and_compare(walk, &mut window, segment, is_flushed);
+        window.writes_back = is_sync_deferred;
+        let walk_result = self.walk_and_compare(walk, &mut window, segment, is_flushed);
         window.writes_back = false;
-        if is_deferred {
-            self.files.date(&name, segment.modified_ms)?;
+        if is_sync_deferred {
+            // Writing the bytes back has changed the modification time, even if the walk failed.
+            self.files.set_modified(&name, segment.modified_ms)?;
         }
-        let walked = walked.inspect(|it| self.count(it))?;
+        let walked = walk_result?;
+        self.count_in_report(&walked);
+
         let broken = Broken { base, next_base, limit, segment, walked: &walked };
-        let left = match self.replica {
+        let outcome = match self.replica {
             Some(replica) => self.repair_replica(&broken, &mut window, replica)?,
-            None => self.repair(&broken, &mut window, seen)?,
+            None => self.repair(&broken, &mut window, pending)?,
         };
-        if walked.end < window.length && !seen.is_empty() {
+        if walked.end < window.length && !pending.is_empty() {
             // A sealed segment keeps its modification time, or Kafka's retention would stop at it.
-            self.files.date(&name, segment.modified_ms)?;
+            self.files.set_modified(&name, segment.modified_ms)?;
         }
-        if !self.clean && !is_doubted {
+        if !self.clean && !may_differ_from_device {
             self.files.step(Step::Sync { file })?;
         }
         self.files.close(file)?;
-        match left {
-            Left::Replaced => Ok(Left::Replaced),
-            Left::Nothing if !self.holds_log_start(base, seen) => Ok(Left::Nothing),
-            Left::Nothing | Left::Batches(()) => {
-                let next = walked.next;
-                let kept = (!is_known && (self.clean || is_durable)).then_some(existing);
-                let found = self.reindex(base, segment, walked, kept);
-                Ok(Left::Batches(Kept { found, next, segment }))
+
+        match outcome {
+            RepairOutcome::Replaced => Ok(WalkOutcome::Replaced),
+            RepairOutcome::Emptied if !self.holds_log_start(base, pending) => {
+                Ok(WalkOutcome::Emptied)
+            }
+            RepairOutcome::Emptied | RepairOutcome::Kept => {
+                let end = walked.next;
+                let may_keep_index = reads_index_files && (self.clean || are_records_durable);
+                let existing_index = may_keep_index.then_some(existing_index);
+                let contents = self.choose_indexes(base, segment, walked, existing_index);
+                let kept = WalkedSegment { base, end, listed: segment, contents };
+                Ok(WalkOutcome::Kept(Box::new(kept)))
             }
         }
     }
 
-    fn count(&mut self, walked: &Walked) {
+    fn count_in_report(&mut self, walked: &Walked) {
         self.report.walked += 1;
         self.report.batches += walked.batches;
         self.report.checked += walked.checked;
@@ -368,53 +530,64 @@ impl Examination<'_, '_> {
         &self,
         base: Offset,
         next_base: Option<Offset>,
-        existing: &IndexBytes,
+        existing_index: &IndexBytes,
     ) -> Position {
-        let is_durable = next_base.is_some_and(|it| self.clean || it <= self.recovery_point);
+        const VERIFY_ALL: Position = Position(0);
+        const VERIFY_NONE: Position = Position(u64::MAX);
+
+        let is_durable = next_base.is_some_and(|next| self.clean || next <= self.recovery_point);
         if is_durable {
-            return Position(u64::MAX);
+            return VERIFY_NONE;
         }
-        // The recovery point follows the log start whether or not anything was flushed, and a power
-        // cut may have torn what lies before it in this segment.
+        // The recovery point follows the log start whether or not anything was flushed. So a power
+        // cut may have torn the batches before the recovery point in this segment.
         if !self.clean && self.recovery_point <= self.log_start {
-            return Position(0);
+            return VERIFY_ALL;
         }
-        let known = if self.clean { Offset::MAX } else { self.recovery_point };
-        let Some(distance) = known.0.checked_sub(base.0 + 1) else { return Position(0) };
-        let distance = u32::try_from(distance).unwrap_or(u32::MAX);
-        if index::check_offset_index(&existing.offsets).is_err() {
-            return Position(0);
+
+        let durable_end = if self.clean { Offset::MAX } else { self.recovery_point };
+        // This is the last durable offset, relative to the segment's base offset.
+        let Some(last_durable) = durable_end.0.checked_sub(base.0 + 1) else { return VERIFY_ALL };
+        let last_durable = u32::try_from(last_durable).unwrap_or(u32::MAX);
+        if index::check_offset_index(&existing_index.offsets).is_err() {
+            return VERIFY_ALL;
         }
-        let entry = index::floor_by_offset(&existing.offsets, distance);
-        entry.map_or(Position(0), |entry| Position(u64::from(entry.position)))
+        let entry = index::floor_by_offset(&existing_index.offsets, last_durable);
+        entry.map_or(VERIFY_ALL, |entry| Position(u64::from(entry.position)))
     }
 
     /// Whether the segment at `base` contains the log start, and so must stay even if it is empty.
-    /// Without it the log would start later, and a consumer at the old start would be out of range
-    /// and skip to the end.
-    fn holds_log_start(&self, base: Offset, later: &BTreeMap<Offset, Seen>) -> bool {
-        base <= self.first_offset && later.keys().next().is_some_and(|it| self.first_offset < *it)
+    /// Without the segment the log would start later, and a consumer at the old start would be out
+    /// of range and skip to the end.
+    fn holds_log_start(&self, base: Offset, pending: &BTreeMap<Offset, ListedSegment>) -> bool {
+        let Some(&next_base) = pending.keys().next() else { return false };
+        (base..next_base).contains(&self.first_offset)
     }
 
-    /// Removes a segment that has no valid batch left. If it begins at or before the log start, the
-    /// earlier segments are removed first. They would take over its offsets, although their records
-    /// are deleted and may never have been flushed.
-    fn remove_lost(
+    /// Removes a segment that has no valid batch left. If that segment begins at or before the log
+    /// start, the `earlier` segments are removed first. They would take over its offsets, although
+    /// their records are deleted and may never have been flushed.
+    fn remove_emptied(
         &mut self,
         base: Offset,
-        segment: Seen,
-        before: &mut Vec<SealedSegment>,
+        segment: ListedSegment,
+        earlier: &mut Vec<SealedSegment>,
     ) -> Result<(), OpenError> {
-        if base <= self.log_start && !before.is_empty() {
-            let bases: Vec<Offset> = before.drain(..).map(|it| it.base).collect();
+        if base <= self.log_start && !earlier.is_empty() {
+            let bases: Vec<Offset> = earlier.drain(..).map(|sealed| sealed.base).collect();
             super::remove_segments(self.files, self.report, &bases)?;
             self.files.sync_directory()?;
         }
         self.remove_segment(base, segment)
     }
 
-    pub(super) fn remove_segment(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
-        for name in names(base, segment) {
+    /// Durably removes all files of a segment, and reports their names.
+    pub(super) fn remove_segment(
+        &mut self,
+        base: Offset,
+        segment: ListedSegment,
+    ) -> Result<(), OpenError> {
+        for name in segment.file_names(base) {
             self.files.remove(&name)?;
             self.report.removed.push(name);
         }
@@ -422,30 +595,25 @@ impl Examination<'_, '_> {
     }
 }
 
-/// The files that a segment has, its `.log` last.
-pub(super) fn names(base: Offset, segment: Seen) -> Vec<String> {
-    let kinds = [
-        (FileKind::Index, segment.index_bytes.is_some()),
-        (FileKind::TimeIndex, segment.time_index_bytes.is_some()),
-        (FileKind::TxnIndex, segment.txn_index_bytes.is_some()),
-        (FileKind::Snapshot, segment.has_snapshot),
-        (FileKind::Log, true),
-    ];
-    let present = kinds.into_iter().filter(|(_, is_present)| *is_present);
-    present.map(|(kind, _)| SegmentFile::new(base, kind).to_string()).collect()
+/// Whether an index file has room for more entries than the `.log` can have batches, as a
+/// preallocated one does. This also matters for the time index, because a read loads all of it.
+fn has_oversized_index(segment: ListedSegment) -> bool {
+    let entries_max = 1 + segment.log_bytes.0 / u64_of(HEADER_BYTES);
+    let is_oversized = |length: Option<ByteCount>, entry_bytes: usize| {
+        length.is_some_and(|length| length.0 / u64_of(entry_bytes) > entries_max)
+    };
+    is_oversized(segment.index_bytes, OFFSET_ENTRY_BYTES)
+        || is_oversized(segment.time_index_bytes, TIME_ENTRY_BYTES)
 }
 
-/// A segment that was walked and stays.
-struct Kept {
-    found: RecoveredSegment,
-    /// The offset after the segment's last record.
-    next: Offset,
-    segment: Seen,
-}
-
-/// Describes a sealed segment by the listing of its files.
-fn unwalked(base: Offset, next_base: Offset, segment: Seen, largest: Largest) -> SealedSegment {
-    let found = RecoveredSegment {
+/// Describes a sealed segment that was not walked, by the listing of its files.
+fn sealed_from_listing(
+    base: Offset,
+    next_base: Offset,
+    segment: ListedSegment,
+    largest: Largest,
+) -> SealedSegment {
+    let contents = RecoveredSegment {
         size: segment.log_bytes,
         index: IndexBytes::default(),
         largest,
@@ -455,32 +623,33 @@ fn unwalked(base: Offset, next_base: Offset, segment: Seen, largest: Largest) ->
         last_batch: None,
         txn_index: Prefix::default(),
     };
-    let u32_of = |length: ByteCount| u32::try_from(length.0).unwrap_or(0);
+    let to_u32 = |length: ByteCount| u32::try_from(length.0).unwrap_or(0);
     SealedSegment {
-        index_bytes: segment.index_bytes.map_or(0, u32_of),
-        time_index_bytes: segment.time_index_bytes.map_or(0, u32_of),
+        index_bytes: segment.index_bytes.map_or(0, to_u32),
+        time_index_bytes: segment.time_index_bytes.map_or(0, to_u32),
         trust: IndexTrust::default(),
-        ..sealed(base, next_base, segment, &found)
+        ..sealed_segment(base, next_base, segment, &contents)
     }
 }
 
-fn sealed(
+/// Describes a sealed segment whose indexes are known to match its batches.
+fn sealed_segment(
     base: Offset,
     next_base: Offset,
-    segment: Seen,
-    found: &RecoveredSegment,
+    segment: ListedSegment,
+    contents: &RecoveredSegment,
 ) -> SealedSegment {
-    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("an index is that short");
+    let length_of = |index: &[u8]| u32::try_from(index.len()).expect("an index is that short");
     SealedSegment {
         base,
         next_base,
-        size: found.size,
-        largest: found.largest,
+        size: contents.size,
+        largest: contents.largest,
         trust: IndexTrust::confirmed(),
-        first_timestamp: found.first_timestamp,
+        first_timestamp: contents.first_timestamp,
         modified_ms: segment.modified_ms,
-        index_bytes: length(&found.index.offsets),
-        time_index_bytes: length(&found.index.times),
+        index_bytes: length_of(&contents.index.offsets),
+        time_index_bytes: length_of(&contents.index.times),
         // Snapshots are examined later, after all segments.
         extras: Extras { snapshot: false, txn_index: segment.txn_index_bytes.is_some() },
         log: None,

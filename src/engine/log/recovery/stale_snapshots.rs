@@ -1,44 +1,60 @@
 //! Corrects a producer snapshot that is older than a compaction.
 //!
-//! A cleaned segment keeps the snapshot at its base, with each transaction that was open at that
-//! roll. The cleaner may since have removed the transaction's records and then its marker, so no
-//! replay would end it. Apache Kafka reopens such a transaction.
+//! A compacted segment keeps the snapshot at its base offset. That snapshot lists each transaction
+//! that was open when the segment began. The cleaner may since have removed such a transaction's
+//! records and then its marker, so no replay of the log would end the transaction. Apache Kafka
+//! reopens it.
 
 use std::collections::BTreeSet;
 
-use super::producers::{Rebuild, replay};
+use super::producers::ProducerRebuild;
 use super::report::OpenError;
 use crate::format::producer_snapshot::ProducerEntry;
 use crate::log::producers::Producers;
 use crate::units::Offset;
 
-impl Rebuild<'_, '_> {
-    /// Removes the transactions that have no batch before the snapshot at offset `at` any more.
-    pub(super) fn forget_cleaned(
+impl ProducerRebuild<'_, '_> {
+    /// Removes each open transaction from a snapshot's `entries` if the log no longer has a batch
+    /// of that transaction before `snapshot_offset`.
+    pub(super) fn forget_compacted_transactions(
         &mut self,
-        at: Offset,
+        snapshot_offset: Offset,
         entries: &mut [ProducerEntry],
     ) -> Result<(), OpenError> {
         // The active segment has all its markers, and a durable point has a newer state.
-        let is_sealed = self.spans.last().is_some_and(|active| at < active.base);
+        let is_sealed = self.spans.last().is_some_and(|active| snapshot_offset < active.base);
         let is_compacted = self.config.cleanup_policy.compact || self.first_dirty.is_some();
-        if !(is_compacted && is_sealed && self.proven.is_none()) {
+        if !is_compacted || !is_sealed || self.validated.is_some() {
             return Ok(());
         }
-        let Some(from) = entries.iter().filter_map(|it| it.transaction).min() else {
+        let Some(oldest_start) = entries.iter().filter_map(|entry| entry.transaction).min() else {
             return Ok(());
         };
-        let mut found = Producers::default();
-        let replayed = self.report.replayed;
-        for span in self.spans.iter().filter(|it| from < it.end && it.base < at) {
-            replay(self, *span, from.max(span.base), &mut found)?;
+
+        // Find the transactions that are open according to the batches. The report does not count
+        // this replay.
+        let mut replayed = Producers::default();
+        let reported_count = self.report.replayed;
+        for span in self.spans {
+            if oldest_start < span.end && span.base < snapshot_offset {
+                self.replay_segment(*span, oldest_start.max(span.base), &mut replayed)?;
+            }
         }
-        self.report.replayed = replayed;
-        let open = found.entries().into_iter().filter(|it| it.transaction.is_some());
-        let open = BTreeSet::from_iter(open.map(|it| it.producer_id.0));
-        for entry in entries.iter_mut().filter(|it| !open.contains(&it.producer_id.0)) {
-            // Retention also removes the batches of a transaction that is still open.
-            entry.transaction.take_if(|first| self.log_start <= *first);
+        self.report.replayed = reported_count;
+        let producers_in_transaction: BTreeSet<_> = replayed
+            .entries()
+            .into_iter()
+            .filter(|entry| entry.transaction.is_some())
+            .map(|entry| entry.producer_id.0)
+            .collect();
+
+        for entry in entries {
+            // A transaction that began before the log start stays, because retention also removes
+            // the batches of a transaction that is still open.
+            let begins_in_log = entry.transaction.is_some_and(|first| self.log_start <= first);
+            if begins_in_log && !producers_in_transaction.contains(&entry.producer_id.0) {
+                entry.transaction = None;
+            }
         }
         Ok(())
     }

@@ -1,4 +1,6 @@
-//! Recognizes the files in a partition's directory that do not belong to the log.
+//! Recognizes the *strangers* in a partition's directory: the files that do not belong to the log.
+//!
+//! The module also replaces indexes that are *aliases*: links to a file of another name.
 
 use std::collections::BTreeSet;
 
@@ -18,55 +20,61 @@ use crate::units::{Offset, Position};
 /// The suffix of files that keep batches which Kafka has appended to the metadata log by mistake.
 pub(in crate::log) const FOREIGN_SUFFIX: &str = ".foreign";
 
+/// The files of a log that belong to no segment.
 const SMALL_FILES: [&str; 3] = [partition_metadata::FILE_NAME, EPOCHS_NAME, CATALOG_NAME];
 /// The file name extensions of compression programs.
-const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
+const COMPRESSION_EXTENSIONS: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
 /// The largest linked index that is copied: about six times Kafka's default limit for an index.
 const ALIAS_BYTES_MAX: u64 = 64 << 20;
 
 /// Whether a directory has no file of a log, like a mount point whose disk is not mounted.
-pub fn is_bare(listed: &[Listed]) -> bool {
-    among(listed).is_ok_and(|strangers| strangers.len() == listed.len())
+pub fn is_bare(listing: &[Listed]) -> bool {
+    among(listing).is_ok_and(|strangers| strangers.len() == listing.len())
 }
 
-/// Whether a directory may hold more than a new, empty partition. If so, no partition may be
-/// created in it.
-pub fn has_records(listed: &[Listed]) -> bool {
-    let first = SegmentFile::new(Offset(0), FileKind::Log).to_string();
-    let is_new = |entry: &Listed| entry.name == first && entry.is_file && entry.length.0 == 0;
-    listed.iter().any(|entry| entry.name.to_ascii_lowercase().contains(".log") && !is_new(entry))
-        || listed.iter().any(|entry| entry.name == CATALOG_NAME)
+/// Whether a directory may hold more than a new, empty partition. No partition may be created in
+/// such a directory.
+pub fn has_records(listing: &[Listed]) -> bool {
+    let first_log_name = SegmentFile::new(Offset(0), FileKind::Log).to_string();
+    listing.iter().any(|entry| {
+        let looks_like_log = entry.name.to_ascii_lowercase().contains(".log");
+        let is_new_log = entry.name == first_log_name && entry.is_file && entry.length.0 == 0;
+        (looks_like_log && !is_new_log) || entry.name == CATALOG_NAME
+    })
 }
 
 /// Returns the names in a listing that do not belong to the log.
 ///
 /// # Errors
 /// [`OpenError::Unusable`] for a file that cannot be ignored, because records would seem lost.
-pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError> {
+pub(in crate::log) fn among(listing: &[Listed]) -> Result<Vec<String>, OpenError> {
     let mut strangers = Vec::new();
-    for Listed { name, is_file, is_alias, .. } in listed {
-        let unusable = |why| Err(OpenError::Unusable { name: name.clone(), why });
-        let suffix = SegmentFile::parse(name).map(|file| file.suffix);
+    for entry in listing {
+        let name = &entry.name;
+        let unusable = |why| OpenError::Unusable { name: name.clone(), why };
+        let segment_file = SegmentFile::parse(name);
+        let suffix = segment_file.map(|file| file.suffix);
         let is_needed = matches!(suffix, Some(Suffix::None | Suffix::Swap))
             || SMALL_FILES.contains(&name.as_str());
-        if is_needed && !is_file {
-            return unusable("is a link that leads nowhere, or no regular file");
+        if is_needed && !entry.is_file {
+            return Err(unusable("is a link that leads nowhere, or no regular file"));
         }
-        if suffix == Some(Suffix::Swap) && *is_alias {
-            return unusable("is to replace a file, and is a link to another name");
+        if suffix == Some(Suffix::Swap) && entry.is_alias {
+            return Err(unusable("is to replace a file, and is a link to another name"));
         }
-        if is_needed || suffix.is_some() || is_temporary(name) || is_known(name) {
+        if is_needed || segment_file.is_some() || is_temporary(name) || is_side_file(name) {
             continue;
         }
-        let lower = name.to_ascii_lowercase();
-        let is_log = SegmentFile::parse(&lower).is_some_and(|file| file.kind == FileKind::Log);
-        if is_log && !has(listed, &lower) {
-            return unusable("has a segment's name in another case");
+
+        let lowercase_name = name.to_ascii_lowercase();
+        if parse_log_name(&lowercase_name).is_some() && !is_listed(listing, &lowercase_name) {
+            return Err(unusable("has a segment's name in another case"));
         }
         strangers.push(name.clone());
     }
+
     if !strangers.is_empty()
-        && let Some(name) = packed_segments(listed).pop_first()
+        && let Some(name) = packed_segments(listing).pop_first()
     {
         return Err(OpenError::Unusable { name, why: "is a compressed segment" });
     }
@@ -74,20 +82,38 @@ pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError>
 }
 
 /// Returns the compressed files that have replaced a segment. A compressed copy of a deleted
-/// segment does not count; it is recognized by having no index and by later segments.
-pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
-    let log = |name: &str| SegmentFile::parse(name).filter(|it| it.kind == FileKind::Log);
-    let is_there = |file: SegmentFile| has(listed, &file.to_string());
-    let newest = listed.iter().rev().find_map(|entry| log(&entry.name)).map(|it| it.base);
-    let is_packed = |name: &&String| {
-        let name = name.to_ascii_lowercase();
-        let stem = name.rsplit_once('.').filter(|(_, ending)| PACKED.contains(ending));
-        let Some(file) = stem.and_then(|(stem, _)| log(stem)) else { return false };
-        let has_index = is_there(SegmentFile::new(file.base, FileKind::Index));
-        let forms = [Suffix::None, Suffix::Deleted, Suffix::Swap].map(|it| file.with(it));
-        (has_index || newest < Some(file.base)) && !forms.into_iter().any(is_there)
-    };
-    listed.iter().map(|entry| &entry.name).filter(is_packed).cloned().collect()
+/// segment does not count. Such a copy has no index, and later segments follow it.
+pub fn packed_segments(listing: &[Listed]) -> BTreeSet<String> {
+    let exists = |file: SegmentFile| is_listed(listing, &file.to_string());
+    let newest_log = listing.iter().rev().find_map(|entry| parse_log_name(&entry.name));
+
+    let mut names = BTreeSet::new();
+    for entry in listing {
+        let Some(log) = parse_compressed_log_name(&entry.name) else { continue };
+        let has_index = exists(SegmentFile::new(log.base, FileKind::Index));
+        let would_be_newest = newest_log.is_none_or(|newest| newest.base < log.base);
+        let suffixes = [Suffix::None, Suffix::Deleted, Suffix::Swap];
+        let has_original = suffixes.into_iter().any(|suffix| exists(log.with(suffix)));
+        if (has_index || would_be_newest) && !has_original {
+            names.insert(entry.name.clone());
+        }
+    }
+    names
+}
+
+/// Parses the name of a `.log`, which may have a further suffix such as `.swap`.
+fn parse_log_name(name: &str) -> Option<SegmentFile> {
+    SegmentFile::parse(name).filter(|file| file.kind == FileKind::Log)
+}
+
+/// Parses a name such as `00000000000000000000.log.gz`, in upper or lower case.
+fn parse_compressed_log_name(name: &str) -> Option<SegmentFile> {
+    let lowercase_name = name.to_ascii_lowercase();
+    let (stem, extension) = lowercase_name.rsplit_once('.')?;
+    if !COMPRESSION_EXTENSIONS.contains(&extension) {
+        return None;
+    }
+    parse_log_name(stem)
 }
 
 /// Replaces each index that is a link to a file of another name with a copy. Indexes are rebuilt in
@@ -97,17 +123,18 @@ pub(super) fn copy_aliases(
     report: &mut RecoveryReport,
 ) -> Result<(), OpenError> {
     for entry in files.list()?.into_iter().filter(is_aliased_index) {
-        if ALIAS_BYTES_MAX < entry.length.0 {
+        if entry.length.0 > ALIAS_BYTES_MAX {
             let why = "is a link to a file of another kind or name, of more than 64 MiB";
             return Err(OpenError::Unusable { name: entry.name, why });
         }
-        let copy = format!("{}{}", entry.name, Suffix::Cleaned.as_str());
+
+        let copy_name = format!("{}{}", entry.name, Suffix::Cleaned.as_str());
         let source = files.open(&entry.name)?;
-        files.copy(source, Position(0), Position(entry.length.0), &copy)?;
+        files.copy(source, Position(0), Position(entry.length.0), &copy_name)?;
         files.close(source)?;
-        // The modification time may be the cut sign (`CUT_SIGN_MS`).
-        files.date(&copy, entry.modified_ms)?;
-        files.rename(&copy, &entry.name)?;
+        // The copy keeps the modification time, which may be the sign `TRUNCATION_MTIME_MS`.
+        files.set_modified(&copy_name, entry.modified_ms)?;
+        files.rename(&copy_name, &entry.name)?;
         report.removed.push(format!("the link {}", entry.name));
     }
     files.sync_directory()
@@ -115,29 +142,30 @@ pub(super) fn copy_aliases(
 
 /// Whether an entry is a linked index or snapshot, which [`copy_aliases`] replaces.
 pub(super) fn is_aliased_index(entry: &Listed) -> bool {
-    let is_index = |file: SegmentFile| file.kind != FileKind::Log;
-    entry.is_alias && entry.is_file && SegmentFile::parse(&entry.name).is_some_and(is_index)
+    entry.is_alias
+        && entry.is_file
+        && SegmentFile::parse(&entry.name).is_some_and(|file| file.kind != FileKind::Log)
 }
 
-/// Whether a listing, which is sorted, contains a name.
-pub(super) fn has(listed: &[Listed], name: &str) -> bool {
-    listed.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok()
+/// Whether a listing contains a name. The listing must be sorted.
+pub(super) fn is_listed(listing: &[Listed], name: &str) -> bool {
+    listing.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok()
 }
 
-/// Whether a name is that of a temporary file left by an interrupted write of the log.
+/// Whether a name is that of a temporary file that an interrupted write of the log has left.
 pub(super) fn is_temporary(name: &str) -> bool {
-    let is_index = |it: SegmentFile| {
-        matches!(it.kind, FileKind::Index | FileKind::TimeIndex | FileKind::Snapshot)
-    };
-    name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| {
-        SMALL_FILES.contains(&it)
-            || ["room", COPY_NAME, CONFIG_NAME].contains(&it)
-            || SegmentFile::parse(it).is_some_and(is_index)
-    })
+    let Some(final_name) = name.strip_suffix(TEMPORARY_SUFFIX) else { return false };
+    let is_index_or_snapshot = SegmentFile::parse(final_name).is_some_and(|file| {
+        matches!(file.kind, FileKind::Index | FileKind::TimeIndex | FileKind::Snapshot)
+    });
+    // The file "room" is the probe with which a read-only log tests for free space.
+    is_index_or_snapshot
+        || SMALL_FILES.contains(&final_name)
+        || ["room", COPY_NAME, CONFIG_NAME].contains(&final_name)
 }
 
 /// Whether a name is that of a known side file, such as a quarantine file or a KRaft snapshot.
-fn is_known(name: &str) -> bool {
+fn is_side_file(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
         || name.ends_with(FOREIGN_SUFFIX)
         || name.ends_with(metadata_log::SUFFIX)

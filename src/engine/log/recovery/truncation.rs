@@ -8,7 +8,7 @@ use super::files::Files;
 use super::replica::ReplicaOpening;
 use super::report::OpenError;
 use super::walk::{WINDOW_BYTES, Window};
-use super::{Opening, Recovery, Start};
+use super::{Opening, Parameters, Recovery};
 use crate::disk::{Disk, errors};
 use crate::format::checkpoint::{EPOCHS_NAME, print_epochs};
 use crate::format::durable_points::RecoveryCheckpoint;
@@ -25,7 +25,7 @@ use crate::units::{ByteCount, Offset, Position, Timestamp};
 #[derive(Debug)]
 pub struct TruncationJob {
     pub(in crate::log) spec: LogSpec,
-    /// How many file numbers the log has already assigned.
+    /// The number of file ids that the log has already assigned.
     pub(in crate::log) files: u32,
     /// The log start offset after the truncation.
     pub(in crate::log) log_start: Offset,
@@ -40,15 +40,17 @@ pub struct TruncationJob {
 pub(in crate::log) struct KeptPart {
     /// The offset before which a batch must end to be kept.
     pub limit: Offset,
-    /// The base offset of the last segment that is kept. `size` is that segment's size.
+    /// The base offset of the last segment that is kept.
     pub segment: Offset,
+    /// The size of that segment before the truncation.
     pub size: ByteCount,
     /// The position in that segment at which the search for the cut begins.
     pub search_from: Position,
     pub cursors: Cursors,
+    /// The offset up to which the cleaner has compacted the log.
     pub first_dirty: Option<Offset>,
     pub epochs: LeaderEpochs,
-    /// The log's durable points, newest first.
+    /// The log's durable points, each of which records its state at a sync. The newest is first.
     pub points: Vec<Arc<RecoveryCheckpoint>>,
 }
 
@@ -57,7 +59,9 @@ pub(in crate::log) struct KeptPart {
 pub struct TruncatedLog {
     /// The recovered log. Its files are open on the disk that ran the job.
     pub log: PartitionLog,
+    /// The number of the first file id that the job has assigned.
     pub(in crate::log) first_file: u32,
+    /// Whether the job has kept a part of the log, rather than emptied it.
     pub(in crate::log) keeps_records: bool,
 }
 
@@ -70,8 +74,16 @@ pub struct CutError {
     error: OpenError,
 }
 
+/// The result of a search for the place of a cut.
+struct CutPlace {
+    /// The end of the last batch to keep.
+    end: Boundary,
+    /// Whether damage ended the search there, before the limit.
+    is_at_damage: bool,
+}
+
 impl TruncationJob {
-    /// Has the emptied log continue after the segments in the bucket.
+    /// Makes the emptied log continue after the segments in the bucket.
     ///
     /// # Panics
     /// Unless the job restarts the log at the catalog's log start.
@@ -82,20 +94,15 @@ impl TruncationJob {
     }
 
     /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
-    /// point before the cut, it reads that segment's batch headers. For a cut below the high
-    /// watermark, it copies the part of the segment that is kept.
+    /// point before the cut, the job reads the batch headers of the segment that is cut. For a cut
+    /// below the high watermark, the job copies the part of that segment that is kept.
     ///
     /// # Errors
-    /// The disk has failed, or the log is damaged before the cut, so that more is lost.
+    /// The disk has failed, or the log is damaged before the cut and has lost more than intended.
     pub fn run(self, disk: &mut dyn Disk, now: Timestamp) -> Result<TruncatedLog, CutError> {
         let mut files = Files::new(disk, self.spec.directory.clone(), self.spec.number);
         files.count = self.files;
-        let recovered = match (&self.kept, &self.remote) {
-            (Some(kept), _) => kept.cut(&mut files),
-            (None, Some(remote)) => restart_after(&mut files, remote),
-            (None, None) => empty(&mut files, self.log_start),
-        };
-        match recovered.and_then(|end| self.recover(&mut files, end, now)) {
+        match self.truncate_and_recover(&mut files, now) {
             Ok(log) => {
                 Ok(TruncatedLog { log, first_file: self.files, keeps_records: self.kept.is_some() })
             }
@@ -106,24 +113,50 @@ impl TruncationJob {
         }
     }
 
-    fn recover(
+    fn truncate_and_recover(
         &self,
         files: &mut Files<'_>,
-        end: Offset,
         now: Timestamp,
     ) -> Result<PartitionLog, OpenError> {
-        let cursors = self.kept.as_ref().map(|it| it.cursors);
-        let recovery_point = Some(cursors.map_or(end, |it| it.recovery_point.min(end)));
-        let how = Opening { recovery_point, log_start: Some(self.log_start), ..Opening::UNKNOWN };
-        let points = self.kept.iter().flat_map(|it| &it.points).filter(|it| it.next <= end);
-        let points = Vec::from_iter(points.cloned());
-        let high_watermark = cursors.map_or(end, |it| it.high_watermark);
-        let first_dirty = self.kept.as_ref().and_then(|it| it.first_dirty);
-        let replica = ReplicaOpening::in_service(high_watermark, first_dirty);
-        let start =
-            Start { files: files.count, synced: end, replica: Some(replica), ..Start::PLAIN };
-        let recovery = Recovery { spec: self.spec.clone(), how, now, start, points: &points };
-        recovery.run(files).map(|(log, _)| log)
+        let log_end = match (&self.kept, &self.remote) {
+            (Some(kept), _) => kept.cut(files)?,
+            (None, Some(remote)) => {
+                restart_after(files, remote)?;
+                remote.catalog.end
+            }
+            (None, None) => {
+                remove_everything(files)?;
+                self.log_start
+            }
+        };
+
+        // These values hold for an emptied log. A log that keeps records has its own.
+        let mut recovery_point = log_end;
+        let mut high_watermark = log_end;
+        let mut first_dirty = None;
+        let mut points = Vec::new();
+        if let Some(kept) = &self.kept {
+            recovery_point = kept.cursors.recovery_point.min(log_end);
+            high_watermark = kept.cursors.high_watermark;
+            first_dirty = kept.first_dirty;
+            points = kept.points.iter().filter(|point| point.next <= log_end).cloned().collect();
+        }
+
+        let opening = Opening {
+            recovery_point: Some(recovery_point),
+            log_start: Some(self.log_start),
+            ..Opening::UNKNOWN
+        };
+        let parameters = Parameters {
+            file_count: files.count,
+            synced: log_end,
+            replica: Some(ReplicaOpening::in_service(high_watermark, first_dirty)),
+            ..Parameters::DEFAULT
+        };
+        let spec = self.spec.clone();
+        let recovery = Recovery { spec, opening, now, parameters, points: &points };
+        let (log, _report) = recovery.run(files)?;
+        Ok(log)
     }
 }
 
@@ -131,88 +164,103 @@ impl KeptPart {
     /// Truncates the segments and the leader epochs. Returns the offset after the last kept batch.
     fn cut(&self, files: &mut Files<'_>) -> Result<Offset, OpenError> {
         let name = SegmentFile::new(self.segment, FileKind::Log).to_string();
-        let length = files.disk.length(&files.directory, &name);
-        let length =
-            length.map_err(|error| OpenError::Disk { what: format!("find {name}"), error });
-        let length = length?.min(self.size);
-        let mut window = Window::new(files.open(&name)?, length);
-        let (mut end, mut is_sound) = self.search(files, &mut window, self.search_from)?;
-        if end.at == self.search_from {
+        let file_length = files
+            .disk
+            .length(&files.directory, &name)
+            .map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
+        let file = files.open(&name)?;
+        let mut window = Window::new(file, file_length.min(self.size));
+        let mut place = self.find_cut(files, &mut window, self.search_from)?;
+        if place.end.at == self.search_from {
             // The indexed batch is damaged, so nothing says which offset it begins at.
-            (end, is_sound) = self.search(files, &mut window, Position(0))?;
+            place = self.find_cut(files, &mut window, Position(0))?;
         }
-        files.close(window.file)?;
+        files.close(file)?;
+
+        let end = place.end;
         let was_readable = end.offset < self.cursors.high_watermark;
         Cut { segment: self.segment, end }.apply(files, was_readable)?;
+
         // The epochs are truncated last: a crash must not leave a batch whose epoch the file lacks.
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end.offset);
         files.replace(EPOCHS_NAME, epochs.to_text().into_bytes())?;
-        let why = "was damaged before the place of a cut, and now ends at the damage";
-        if is_sound { Ok(end.offset) } else { Err(OpenError::Unusable { name, why }) }
+
+        if place.is_at_damage {
+            let why = "was damaged before the place of a cut, and now ends at the damage";
+            return Err(OpenError::Unusable { name, why });
+        }
+        Ok(end.offset)
     }
 
-    /// Returns the end of the last batch to keep, with `false` if damage ended the search there.
-    fn search(
+    /// Reads the batch headers at and after `from`, up to the last batch to keep.
+    fn find_cut(
         &self,
         files: &mut Files<'_>,
         window: &mut Window,
         from: Position,
-    ) -> Result<(Boundary, bool), OpenError> {
+    ) -> Result<CutPlace, OpenError> {
         let mut end = Boundary { at: from, offset: self.segment };
         while end.offset < self.limit && end.at.0 < self.size.0 {
-            let header = match end.at < window.length {
-                true => window.header_at(files, end.at, WINDOW_BYTES)?,
-                false => None,
+            let damaged_here = CutPlace { end, is_at_damage: true };
+            // The file may be shorter than the segment's size in memory.
+            if end.at >= window.length {
+                return Ok(damaged_here);
+            }
+            let Some(header) = window.header_at(files, end.at, WINDOW_BYTES)? else {
+                return Ok(damaged_here);
             };
-            let follows = header.filter(|it| Some(end.offset) <= it.base());
-            let Some((last, size)) = follows.and_then(|it| Some((it.last_offset()?, it.size)))
-            else {
-                return Ok((end, false));
-            };
-            if self.limit <= last {
+            if header.base().is_none_or(|base| base < end.offset) {
+                return Ok(damaged_here);
+            }
+            let Some(last_offset) = header.last_offset() else { return Ok(damaged_here) };
+
+            if last_offset >= self.limit {
                 break;
             }
-            end = Boundary { at: end.at + size, offset: last + 1 };
+            end = Boundary { at: end.at + header.size, offset: last_offset + 1 };
         }
-        Ok((end, true))
+        Ok(CutPlace { end, is_at_damage: false })
     }
 }
 
-/// Removes all segments and epochs. Recovery creates the segment at the new log start only
-/// afterwards; otherwise a crash could leave it after the old segments, as if the log had reached
-/// it.
-fn empty(files: &mut Files<'_>, log_start: Offset) -> Result<Offset, OpenError> {
+/// Removes all segments, the catalog and all epochs. Recovery creates the segment at the new log
+/// start only afterwards. Otherwise a crash could leave the new segment after the old ones, as if
+/// the log had reached that offset.
+fn remove_everything(files: &mut Files<'_>) -> Result<(), OpenError> {
     cut::remove_all(files)?;
     files.remove(CATALOG_NAME)?;
     files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;
-    Ok(log_start)
+    Ok(())
 }
 
-/// Each step is durable before the next. Until the segment exists, recovery finds an empty log at
-/// the log start and drops the other files. So no crash leaves the segment without the catalog,
-/// which would make its base offset the log start.
-fn restart_after(files: &mut Files<'_>, remote: &RemoteStart) -> Result<Offset, OpenError> {
+/// Replaces the local log with an empty segment after the segments in the bucket.
+///
+/// Each step is durable before the next. Until the new segment exists, recovery finds an empty log
+/// at the log start and drops the other files. So no crash leaves the segment without the catalog,
+/// which would make the segment's base offset the log start.
+fn restart_after(files: &mut Files<'_>, remote: &RemoteStart) -> Result<(), OpenError> {
     let RemoteStart { catalog, snapshot } = remote;
     let name = |kind| SegmentFile::new(catalog.end, kind).to_string();
-    empty(files, catalog.log_start)?;
+    remove_everything(files)?;
     files.replace(&name(FileKind::Snapshot), snapshot.clone())?;
     files.replace(EPOCHS_NAME, print_epochs(&catalog.epochs).into_bytes())?;
     files.replace(CATALOG_NAME, catalog.encode())?;
     let segment = files.create(&name(FileKind::Log))?;
     files.close(segment)?;
-    files.sync_directory().map(|()| catalog.end)
+    files.sync_directory()
 }
 
 impl CutError {
     fn new(error: OpenError, has_failed_sync: bool) -> CutError {
-        let of_disk = match &error {
+        let disk_error = match &error {
             OpenError::Disk { error, .. } => *error,
             _ => errors::input_output(),
         };
-        let cause = match has_failed_sync {
-            true => Cause::Sync { file: FileName::Other, error: of_disk },
-            false => Cause::Write { file: FileName::Other, error: of_disk },
+        let cause = if has_failed_sync {
+            Cause::Sync { file: FileName::Other, error: disk_error }
+        } else {
+            Cause::Write { file: FileName::Other, error: disk_error }
         };
         CutError { cause, error }
     }

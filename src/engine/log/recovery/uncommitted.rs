@@ -1,11 +1,15 @@
-//! Rebuilds the state of a replica's batches after the high watermark. A start knows the high
-//! watermark only as an offset, so it reads the batch headers from there on for their positions.
+//! Rebuilds the state of a replica's batches after the high watermark. At a start, the high
+//! watermark is known only as an offset. So the batch headers from there on are read, to find the
+//! positions of the batches.
+//!
+//! A [`Target`] is a place between two batches, with its offset, its position and the segment's
+//! largest timestamp up to there.
 
 use std::collections::BTreeMap;
 
 use super::files::Files;
 use super::report::OpenError;
-use super::walk::{HEADER_WINDOW_BYTES, WINDOW_BYTES, Window};
+use super::walk::{HEADER_WINDOW_BYTES, Window, read_ahead_after};
 use crate::format::batch::BatchHeader;
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile};
@@ -15,18 +19,24 @@ use crate::log::segment::{IndexBytes, Largest, relative};
 use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp};
 
 /// The state of a scan over the batches from the high watermark's index entry on.
-struct Tail {
+struct TailScan {
     high_watermark: Offset,
     /// The last end of a batch at or before the high watermark.
-    committed: Target,
+    committed_end: Target,
     /// The ends of the batches after the high watermark; `None` until one is found.
     replication: Option<Box<Replication>>,
-    stored: Target,
-    /// For each producer with a marker in the scan, the first transactional offset after its last
-    /// one.
-    begun: BTreeMap<ProducerId, Option<Offset>>,
-    /// Uncommitted markers, each with the first offset of its transaction if that is known.
-    markers: Vec<(Option<Offset>, Offset)>,
+    log_end: Target,
+    /// This has an entry for each producer whose marker the scan has passed. The value is the first
+    /// offset of the producer's next transaction, or `None` until that transaction begins.
+    transaction_starts: BTreeMap<ProducerId, Option<Offset>>,
+    uncommitted_markers: Vec<UncommittedMarker>,
+}
+
+/// A transaction marker after the high watermark.
+struct UncommittedMarker {
+    offset: Offset,
+    /// The first offset of the marker's transaction; `None` if that may lie before the scan.
+    transaction_start: Option<Offset>,
 }
 
 impl PartitionLog {
@@ -36,158 +46,219 @@ impl PartitionLog {
         files: &mut Files<'_>,
         offset: Offset,
     ) -> Result<(), OpenError> {
-        // Only committed records are uploaded.
+        // Only committed records are uploaded, so the high watermark is not below their end.
         let high_watermark = offset.clamp(self.uploaded_end(), self.cursors.log_end);
-        let mut tail = Tail::new(high_watermark, self.end);
-        let sealed = self.sealed.iter().map(|it| Target {
-            next: it.next_base,
-            segment: it.base,
-            at: Position(it.size.0),
-            largest: it.largest,
-        });
-        for end in sealed.chain([self.end]).filter(|it| high_watermark < it.next) {
-            let index = match end.segment < high_watermark {
-                true => self.indexes_of(files, end.segment)?,
-                false => IndexBytes::default(),
-            };
-            tail.read(files, end, &index)?;
-        }
+        let scan = self.scan_tail(files, high_watermark)?;
         self.files = files.count;
+
         // The log start may lie inside a batch.
-        let next = tail.committed.next.max(self.local_start());
-        self.readable = Target { next, ..tail.committed };
-        self.cursors = self.cursors.shown_only_to(next);
-        for (first, marker) in tail.markers {
-            let aborted = self.aborted.binary_search_by_key(&marker, |it| it.last_offset);
-            let first = aborted.ok().map(|it| self.aborted[it].first_offset).or(first);
+        let readable_end = scan.committed_end.next.max(self.local_start());
+        self.readable = Target { next: readable_end, ..scan.committed_end };
+        self.cursors = self.cursors.shown_only_to(readable_end);
+
+        for marker in scan.uncommitted_markers {
+            let start = self.start_of_aborted(marker.offset).or(marker.transaction_start);
             // If the first offset is unknown, `read_committed` consumers wait for the marker.
-            self.producers.ended_unreplicated(first.unwrap_or(self.cursors.log_start), marker);
+            let start = start.unwrap_or(self.cursors.log_start);
+            self.producers.ended_unreplicated(start, marker.offset);
         }
-        self.replication = tail.replication.or_else(|| Some(Replication::new(self.end, self.end)));
+        let replication = scan.replication.unwrap_or_else(|| Replication::new(self.end, self.end));
+        self.replication = Some(replication);
         Ok(())
+    }
+
+    /// Scans each segment that has offsets at or after the high watermark.
+    fn scan_tail(
+        &self,
+        files: &mut Files<'_>,
+        high_watermark: Offset,
+    ) -> Result<TailScan, OpenError> {
+        let sealed_ends = self.sealed.iter().map(|sealed| Target {
+            next: sealed.next_base,
+            segment: sealed.base,
+            at: Position(sealed.size.0),
+            largest: sealed.largest,
+        });
+        let mut scan = TailScan::new(high_watermark, self.end);
+        for segment_end in sealed_ends.chain([self.end]) {
+            if segment_end.next <= high_watermark {
+                continue;
+            }
+            // The indexes only serve to skip committed batches.
+            let index = if segment_end.segment < high_watermark {
+                self.indexes_of(files, segment_end.segment)?
+            } else {
+                IndexBytes::default()
+            };
+            scan.read_segment(files, segment_end, &index)?;
+        }
+        Ok(scan)
+    }
+
+    /// Returns the first offset of the aborted transaction whose marker is at `marker`, if any.
+    fn start_of_aborted(&self, marker: Offset) -> Option<Offset> {
+        let search = self.aborted.binary_search_by_key(&marker, |aborted| aborted.last_offset);
+        let number = search.ok()?;
+        Some(self.aborted[number].first_offset)
     }
 
     /// Returns both indexes of a segment, or empty ones if either is invalid.
     fn indexes_of(&self, files: &mut Files<'_>, base: Offset) -> Result<IndexBytes, OpenError> {
-        let Some(sealed) = self.sealed.iter().find(|it| it.base == base) else {
+        let Some(sealed) = self.sealed.iter().find(|sealed| sealed.base == base) else {
             return Ok(self.active.index.clone());
         };
-        let mut read = |kind, length: u32| {
+        let mut read_index = |kind, length: u32| {
             files.read_range(&SegmentFile::new(base, kind).to_string(), 0, length.into())
         };
-        let offsets = read(FileKind::Index, sealed.index_bytes)?.to_vec();
-        let times = read(FileKind::TimeIndex, sealed.time_index_bytes)?.to_vec();
-        let is_sound =
+        let offsets = read_index(FileKind::Index, sealed.index_bytes)?.to_vec();
+        let times = read_index(FileKind::TimeIndex, sealed.time_index_bytes)?.to_vec();
+
+        let are_valid =
             index::check_offset_index(&offsets).is_ok() && index::check_time_index(&times).is_ok();
-        Ok(if is_sound { IndexBytes { offsets, times } } else { IndexBytes::default() })
+        Ok(if are_valid { IndexBytes { offsets, times } } else { IndexBytes::default() })
     }
 }
 
-impl Tail {
-    fn new(high_watermark: Offset, stored: Target) -> Tail {
-        let begun = BTreeMap::new();
-        let markers = Vec::new();
-        Tail { high_watermark, committed: stored, replication: None, stored, begun, markers }
+impl TailScan {
+    fn new(high_watermark: Offset, log_end: Target) -> TailScan {
+        TailScan {
+            high_watermark,
+            committed_end: log_end,
+            replication: None,
+            log_end,
+            transaction_starts: BTreeMap::new(),
+            uncommitted_markers: Vec::new(),
+        }
     }
 
-    /// Reads the batch headers of the segment that ends at `end`. After damage, the rest of the
-    /// segment counts as one batch.
-    fn read(
+    /// Reads the batch headers of the segment that ends at `segment_end`. After damage, the rest of
+    /// the segment counts as one batch.
+    fn read_segment(
         &mut self,
         files: &mut Files<'_>,
-        end: Target,
+        segment_end: Target,
         index: &IndexBytes,
     ) -> Result<(), OpenError> {
-        let file = files.open(&SegmentFile::new(end.segment, FileKind::Log).to_string())?;
-        let mut window = Window::new(file, ByteCount(end.at.0));
-        let mut place = self.start_in(files, &mut window, end.segment, index)?;
+        let base = segment_end.segment;
+        let file = files.open(&SegmentFile::new(base, FileKind::Log).to_string())?;
+        let mut window = Window::new(file, ByteCount(segment_end.at.0));
+        let mut place = self.find_start(files, &mut window, base, index)?;
         if self.replication.is_none() {
-            self.committed = place;
+            self.committed_end = place;
         }
-        let mut ahead = HEADER_WINDOW_BYTES;
-        while let Some(header) = header_at(files, &mut window, place.at, ahead)?
-            && let Some(after) = place.after(&header).filter(|it| it.next <= end.next)
+
+        let mut read_ahead = HEADER_WINDOW_BYTES;
+        while let Some(header) = header_at(files, &mut window, place.at, read_ahead)?
+            && let Some(batch_end) = place.after(&header)
+            && batch_end.next <= segment_end.next
         {
-            self.take_transaction(&header, after.next);
-            self.take_end(after);
-            let is_large = header.size.0 > WINDOW_BYTES / 16;
-            place = after;
-            ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+            self.track_transaction(&header, batch_end.next);
+            self.add_batch_end(batch_end);
+            place = batch_end;
+            read_ahead = read_ahead_after(&header);
         }
-        if place.next < end.next {
-            self.take_end(end);
+        if place.next < segment_end.next {
+            self.add_batch_end(segment_end);
         }
         files.close(file)
     }
 
-    /// Returns where the scan of a segment begins: after the last indexed batch before the high
-    /// watermark if its header matches the entry, and otherwise at the segment's start.
-    fn start_in(
+    /// Returns where the scan of a segment begins. The scan begins after the last indexed batch
+    /// before the high watermark if that batch's header matches its entry, and otherwise at the
+    /// segment's start.
+    fn find_start(
         &self,
         files: &mut Files<'_>,
         window: &mut Window,
-        segment: Offset,
+        base: Offset,
         index: &IndexBytes,
     ) -> Result<Target, OpenError> {
-        let start = Target::base_of(segment);
-        let last = self.high_watermark.0.saturating_sub(1);
-        let entry = relative(segment, Offset(last))
-            .and_then(|distance| index::floor_by_offset(&index.offsets, distance));
-        let Some(entry) = entry else { return Ok(start) };
-        let offset = entry.offset(segment);
+        let segment_start = Target::base_of(base);
+        let last_committed = Offset(self.high_watermark.0.saturating_sub(1));
+        let entry = relative(base, last_committed)
+            .and_then(|relative_offset| index::floor_by_offset(&index.offsets, relative_offset));
+        let Some(entry) = entry else { return Ok(segment_start) };
+        let indexed_offset = entry.offset(base);
         let at = Position(entry.position.into());
-        let times = index::time_entries(&index.times);
-        let time = times.take_while(|it| it.offset(segment) <= offset).last();
-        let largest = time.map_or(start.largest, |it| Largest {
-            timestamp: Timestamp(it.timestamp),
-            offset: it.offset(segment),
-        });
-        let header = header_at(files, window, at, HEADER_WINDOW_BYTES)?;
-        let after = header.and_then(|it| Target { at, largest, ..start }.after(&it));
-        Ok(after.filter(|it| it.next == offset + 1).unwrap_or(start))
-    }
 
-    fn take_end(&mut self, end: Target) {
-        if end.next <= self.high_watermark {
-            self.committed = end;
-        } else {
-            let new = || Replication::new(self.committed, self.stored);
-            self.replication.get_or_insert_with(new).push(end);
+        let time_entry = index::time_entries(&index.times)
+            .take_while(|time_entry| time_entry.offset(base) <= indexed_offset)
+            .last();
+        let largest = match time_entry {
+            Some(time_entry) => Largest {
+                timestamp: Timestamp(time_entry.timestamp),
+                offset: time_entry.offset(base),
+            },
+            None => segment_start.largest,
+        };
+
+        let batch_start = Target { at, largest, ..segment_start };
+        if let Some(header) = header_at(files, window, at, HEADER_WINDOW_BYTES)?
+            && let Some(batch_end) = batch_start.after(&header)
+            && batch_end.next == indexed_offset + 1
+        {
+            return Ok(batch_end);
         }
+        Ok(segment_start)
     }
 
-    fn take_transaction(&mut self, header: &BatchHeader, next: Offset) {
-        let Some(base) = header.base().filter(|_| header.is_transactional()) else { return };
-        if header.is_control() {
-            let begun = self.begun.insert(header.producer_id, None);
-            if self.high_watermark < next {
-                self.markers.push((begun.map(|first| first.unwrap_or(base)), base));
+    fn add_batch_end(&mut self, batch_end: Target) {
+        if batch_end.next <= self.high_watermark {
+            self.committed_end = batch_end;
+            return;
+        }
+        let replication = self
+            .replication
+            .get_or_insert_with(|| Replication::new(self.committed_end, self.log_end));
+        replication.push(batch_end);
+    }
+
+    /// Notes a batch that begins or ends a transaction. `end_offset` is the offset after the batch.
+    fn track_transaction(&mut self, header: &BatchHeader, end_offset: Offset) {
+        if !header.is_transactional() {
+            return;
+        }
+        let Some(base) = header.base() else { return };
+        if !header.is_control() {
+            if let Some(start) = self.transaction_starts.get_mut(&header.producer_id) {
+                start.get_or_insert(base);
             }
-        } else if let Some(first) = self.begun.get_mut(&header.producer_id) {
-            first.get_or_insert(base);
+            return;
+        }
+
+        let previous_entry = self.transaction_starts.insert(header.producer_id, None);
+        if self.high_watermark < end_offset {
+            // A transaction without records begins at its marker.
+            let transaction_start = previous_entry.map(|start| start.unwrap_or(base));
+            self.uncommitted_markers.push(UncommittedMarker { offset: base, transaction_start });
         }
     }
 }
 
 impl Target {
-    /// Returns the end of the batch that begins at this place, or `None` if its offsets go
+    /// Returns the end of the batch that begins at this place, or `None` if the batch's offsets go
     /// backwards.
     fn after(self, header: &BatchHeader) -> Option<Target> {
-        let last = header.last_offset().filter(|_| Some(self.next) <= header.base())?;
-        let largest = match self.largest.timestamp < header.max_timestamp {
-            true => Largest { timestamp: header.max_timestamp, offset: last },
-            false => self.largest,
+        let last_offset = header.last_offset()?;
+        if header.base()? < self.next {
+            return None;
+        }
+        let largest = if header.max_timestamp > self.largest.timestamp {
+            Largest { timestamp: header.max_timestamp, offset: last_offset }
+        } else {
+            self.largest
         };
-        let next = Offset(last.0 + 1);
+        let next = Offset(last_offset.0 + 1);
         Some(Target { next, segment: self.segment, at: self.at + header.size, largest })
     }
 }
 
+/// Reads the header at `at`, which may lie at or beyond the window's end.
 fn header_at(
     files: &mut Files<'_>,
     window: &mut Window,
     at: Position,
-    ahead: u64,
+    read_ahead: u64,
 ) -> Result<Option<BatchHeader>, OpenError> {
-    if at < window.length { window.header_at(files, at, ahead) } else { Ok(None) }
+    if at < window.length { window.header_at(files, at, read_ahead) } else { Ok(None) }
 }

@@ -1,15 +1,18 @@
-//! Walks the batches of a `.log` from its start or from a durable point. A walk reads every header,
-//! and verifies checksums from a given position on.
+//! Reads the batches of a `.log` in order.
 //!
-//! It also rebuilds both indexes and checks the existing ones, with an [`IndexComparison`].
+//! - A [`Window`] is a buffered reader of the file.
+//! - A [`Walk`] reads every header, from the segment's start or from a durable point (the log's
+//!   recorded state at a sync). It verifies checksums from a given position on. It also rebuilds
+//!   both indexes and checks the existing ones, with an [`IndexComparison`].
+//! - A [`Replay`] applies the headers to the producer state.
 
 use std::ops::Range;
 
 use bytes::BytesMut;
 
-use super::checkpoint_validation::Proven;
+use super::checkpoint_validation::ValidatedPoint;
 use super::files::Files;
-use super::overlap::{Claimed, Overlap};
+use super::overlap::{ClaimedRange, Overlap};
 use super::report::OpenError;
 use super::transactions::{is_marker_like, read_whole};
 use crate::disk::FileId;
@@ -39,6 +42,7 @@ pub(in crate::log) const CHECKSUMMED_FROM: u64 = 21;
 /// A buffered reader of a file.
 pub(in crate::log) struct Window {
     pub file: FileId,
+    /// The position at which the reader treats the file as ending.
     pub length: Position,
     /// Whether all bytes that are read are written back, so that the next sync stores them even if
     /// an earlier sync failed.
@@ -49,19 +53,32 @@ pub(in crate::log) struct Window {
     pub segment: Option<Offset>,
     /// No read goes ahead beyond this position by more than [`HEADER_WINDOW_BYTES`].
     pub expected_end: Position,
-    at: Position,
-    bytes: BytesMut,
+    /// The position in the file of the buffer's first byte.
+    buffer_at: Position,
+    buffer: BytesMut,
+}
+
+/// A batch whose checksum is right. The checksum does not cover the batch's base offset.
+#[derive(Clone, Copy)]
+pub(in crate::log) struct WholeBatch {
+    pub first: Offset,
+    pub last: Offset,
+    /// The position after the batch.
+    pub end: Position,
 }
 
 impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
-        let length = Position(length.0);
-        let at = Position(0);
-        let known_end = None;
-        let segment = None;
-        let expected_end = Position(u64::MAX);
-        let bytes = BytesMut::new();
-        Window { file, length, writes_back: false, known_end, segment, expected_end, at, bytes }
+        Window {
+            file,
+            length: Position(length.0),
+            writes_back: false,
+            known_end: None,
+            segment: None,
+            expected_end: Position(u64::MAX),
+            buffer_at: Position(0),
+            buffer: BytesMut::new(),
+        }
     }
 
     /// Whether there are only zeros from `at` on.
@@ -80,72 +97,95 @@ impl Window {
         Ok(true)
     }
 
-    /// Returns at least `least` bytes from `at` on, unless the file ends before. If they are not
-    /// buffered, reads `ahead` bytes or `least`, whichever is more.
+    /// Returns at least `min_bytes` bytes from `at` on, unless the file ends before. If those bytes
+    /// are not buffered, reads `read_ahead` or `min_bytes` bytes, whichever is more.
     pub fn get(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
-        least: u64,
-        ahead: u64,
+        min_bytes: u64,
+        read_ahead: u64,
     ) -> Result<&[u8], OpenError> {
-        let wanted = Position((at.0 + least).min(self.length.0));
-        let have = self.at + byte_count(self.bytes.len());
-        if at < self.at || wanted > have {
-            let expected = self.expected_end.0.saturating_sub(at.0);
-            let ahead = ahead.min(expected.max(HEADER_WINDOW_BYTES));
-            let length = ahead.max(least).min(self.length.0.saturating_sub(at.0));
-            let mut buffer = std::mem::take(&mut self.bytes);
-            buffer.resize(usize_of(length), 0);
-            self.at = at;
-            self.bytes = if length == 0 { buffer } else { files.read(self.file, at, buffer)? };
-            if self.writes_back {
-                let bytes = std::mem::take(&mut self.bytes).freeze();
-                files.write(self.file, at, bytes.clone())?;
-                self.bytes = bytes.into();
-            }
+        let needed_end = Position((at.0 + min_bytes).min(self.length.0));
+        let buffer_end = self.buffer_at + byte_count(self.buffer.len());
+        if at < self.buffer_at || needed_end > buffer_end {
+            let expected_bytes = self.expected_end.0.saturating_sub(at.0);
+            let useful_read_ahead = read_ahead.min(expected_bytes.max(HEADER_WINDOW_BYTES));
+            let remaining = self.length.0.saturating_sub(at.0);
+            let length = useful_read_ahead.max(min_bytes).min(remaining);
+            self.fill_buffer(files, at, length)?;
         }
-        Ok(&self.bytes[usize_of((at - self.at).0)..])
+        let skipped = usize_of((at - self.buffer_at).0);
+        Ok(&self.buffer[skipped..])
     }
 
-    /// Returns the first offset, last offset and end of the batch at a position, if its checksum is
-    /// right.
+    /// Replaces the buffer's contents with the `length` bytes at `at`.
+    fn fill_buffer(
+        &mut self,
+        files: &mut Files<'_>,
+        at: Position,
+        length: u64,
+    ) -> Result<(), OpenError> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.resize(usize_of(length), 0);
+        self.buffer_at = at;
+        if length > 0 {
+            buffer = files.read(self.file, at, buffer)?;
+        }
+        if self.writes_back {
+            let bytes = buffer.freeze();
+            files.write(self.file, at, bytes.clone())?;
+            buffer = bytes.into();
+        }
+        self.buffer = buffer;
+        Ok(())
+    }
+
+    /// Returns the batch at `at`, if its checksum is right.
     pub fn whole_batch(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
-    ) -> Result<Option<(Offset, Offset, Position)>, OpenError> {
+    ) -> Result<Option<WholeBatch>, OpenError> {
         let Some(header) = self.header_at(files, at, WINDOW_BYTES)? else { return Ok(None) };
-        let is_whole = self.is_crc_right(files, at, &header)?;
-        let offsets = header.base().zip(header.last_offset()).filter(|_| is_whole);
-        Ok(offsets.map(|(first, last)| (first, last, at + header.size)))
+        if !self.is_crc_right(files, at, &header)? {
+            return Ok(None);
+        }
+        let Some((first, last)) = header.base().zip(header.last_offset()) else { return Ok(None) };
+        Ok(Some(WholeBatch { first, last, end: at + header.size }))
     }
 
-    /// Whether the batch at a position has a damaged base offset, which no checksum covers. Such a
-    /// batch begins above `next`, but the following batch or the known log end is exactly where it
-    /// would be without that jump.
+    /// Whether the batch at `at` has a damaged base offset, which no checksum covers. Such a batch
+    /// begins above the `expected` offset, but the following batch or the known log end is exactly
+    /// where it would be without that jump.
     pub fn is_displaced(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
         header: &BatchHeader,
-        next: Offset,
+        expected: Offset,
     ) -> Result<bool, OpenError> {
-        let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
-        let Some((first, last)) = offsets else { return Ok(false) };
-        let following = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
-        if following.or(self.known_end) != Some(next + (last.0 - first.0 + 1)) {
+        let Some((first, last)) = header.base().zip(header.last_offset()) else { return Ok(false) };
+        if first <= expected {
             return Ok(false);
         }
-        let overlap = self.overlap(files, at, header, next..self.known_end.unwrap_or(next))?;
-        let Some((overlap, segment)) = overlap.zip(self.segment) else { return Ok(true) };
+        let following_base = self.base_offset_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
+        let offset_count = last.0 - first.0 + 1;
+        let end_without_jump = expected + offset_count;
+        if following_base.or(self.known_end) != Some(end_without_jump) {
+            return Ok(false);
+        }
+
+        // In a compacted log the jump may be real, and the following batch may be the damaged one.
+        let room = expected..self.known_end.unwrap_or(expected);
+        let Some(overlap) = self.overlap(files, at, header, room)? else { return Ok(true) };
+        let Some(segment) = self.segment else { return Ok(true) };
         let index = read_whole(files, segment, FileKind::Index).unwrap_or_default();
         Ok(overlap.is_first_wrong(segment, &index))
     }
 
-    /// Returns the batch at a position and the following one, if their offsets overlap and the
-    /// first would fit at a lower offset. `room` has the offsets available to the rest of the
-    /// segment.
+    /// Returns the batch at `at` and the following one, if their offsets overlap and the first
+    /// would fit at a lower offset. `room` has the offsets available to the rest of the segment.
     pub(super) fn overlap(
         &mut self,
         files: &mut Files<'_>,
@@ -153,82 +193,93 @@ impl Window {
         header: &BatchHeader,
         room: Range<Offset>,
     ) -> Result<Option<Overlap>, OpenError> {
-        let claimed = |at, header: &BatchHeader| {
-            let (first, last) = header.base().zip(header.last_offset())?;
-            (first <= last).then(|| Claimed { at, offsets: first..Offset(last.0 + 1) })
+        let second_at = at + header.size;
+        let Some(second_header) = self.header_at(files, second_at, WINDOW_BYTES)? else {
+            return Ok(None);
         };
-        let next_at = at + header.size;
-        let Some(next) = self.header_at(files, next_at, WINDOW_BYTES)? else { return Ok(None) };
-        let pair = claimed(at, header).zip(claimed(next_at, &next)).filter(|(first, second)| {
-            let least = room.start + (first.offsets.end - first.offsets.start);
-            (least..first.offsets.end).contains(&second.offsets.start)
-        });
-        let Some((first, second)) = pair else { return Ok(None) };
-        let end = self.base_at(files, next_at + next.size, HEADER_WINDOW_BYTES)?;
-        Ok(Some(Overlap { first, second, room: room.start..end.unwrap_or(room.end) }))
+        let Some(first) = claimed_range(at, header) else { return Ok(None) };
+        let Some(second) = claimed_range(second_at, &second_header) else { return Ok(None) };
+
+        let first_count = first.offsets.end - first.offsets.start;
+        let would_first_fit = room.start + first_count <= second.offsets.start;
+        let do_overlap = second.offsets.start < first.offsets.end;
+        if !(would_first_fit && do_overlap) {
+            return Ok(None);
+        }
+
+        let third_at = second_at + second_header.size;
+        let third_base = self.base_offset_at(files, third_at, HEADER_WINDOW_BYTES)?;
+        let room_for_both = room.start..third_base.unwrap_or(room.end);
+        Ok(Some(Overlap { first, second, room: room_for_both }))
     }
 
-    /// The first offset that a header at this position names.
-    fn base_at(
+    /// Returns the base offset in the header at `at`, if there is a header.
+    fn base_offset_at(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
-        ahead: u64,
+        read_ahead: u64,
     ) -> Result<Option<Offset>, OpenError> {
-        Ok(self.header_at(files, at, ahead)?.and_then(|it| it.base()))
+        let header = self.header_at(files, at, read_ahead)?;
+        Ok(header.and_then(|header| header.base()))
     }
 
     /// Whether all batches that begin in a range lack a timestamp.
-    pub fn is_untimed(
+    pub fn lacks_timestamps(
         &mut self,
         files: &mut Files<'_>,
-        mut range: Range<Position>,
+        range: Range<Position>,
     ) -> Result<bool, OpenError> {
-        while !range.is_empty() {
-            match self.header_at(files, range.start, HEADER_WINDOW_BYTES)? {
-                Some(it) if it.max_timestamp <= Timestamp::NONE => range.start += it.size,
+        let mut at = range.start;
+        while at < range.end {
+            match self.header_at(files, at, HEADER_WINDOW_BYTES)? {
+                Some(header) if header.max_timestamp <= Timestamp::NONE => at += header.size,
                 _ => return Ok(false),
             }
         }
         Ok(true)
     }
 
-    /// The header at a position, if its batch ends within the file.
+    /// Returns the header at `at`, if its batch ends within the file.
     pub(super) fn header_at(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
-        ahead: u64,
+        read_ahead: u64,
     ) -> Result<Option<BatchHeader>, OpenError> {
-        let end = self.length;
-        let bytes = self.get(files, at, u64_of(HEADER_BYTES), ahead)?;
-        let scan = scan::header_at(scan::Window { bytes, at }, at, end);
-        let Scan::Batch { header, .. } = scan else { return Ok(None) };
+        let file_end = self.length;
+        let bytes = self.get(files, at, u64_of(HEADER_BYTES), read_ahead)?;
+        let scanned = scan::header_at(scan::Window { bytes, at }, at, file_end);
+        let Scan::Batch { header, .. } = scanned else { return Ok(None) };
         Ok(Some(header))
     }
 
-    /// Whether the batch's bytes have the CRC that its header says.
+    /// Whether the bytes of the batch at `at` have the checksum that is in its header.
     pub fn is_crc_right(
         &mut self,
         files: &mut Files<'_>,
         at: Position,
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
-        if self.is_legacy(files, at)? {
-            let from = at + byte_count(legacy::CRC_FROM);
-            let mut crc = flate2::Crc::new();
-            self.each(files, from, at + header.size, |bytes| crc.update(bytes))?;
-            return Ok(crc.sum() == header.crc);
+        if !self.is_legacy(files, at)? {
+            return self.is_crc32c_right(files, at, header);
         }
-        self.is_crc32c_right(files, at, header)
+        // Formats 0 and 1 use CRC-32 instead of CRC-32C.
+        let from = at + byte_count(legacy::CRC_FROM);
+        let end = at + header.size;
+        let mut crc = flate2::Crc::new();
+        self.read_in_pieces(files, from, end, |bytes| crc.update(bytes))?;
+        Ok(crc.sum() == header.crc)
     }
 
-    /// Whether the bytes at a position have the magic byte of format 0 or 1.
+    /// Whether the bytes at `at` have the magic byte of format 0 or 1.
     pub fn is_legacy(&mut self, files: &mut Files<'_>, at: Position) -> Result<bool, OpenError> {
-        Ok(legacy::is_at(self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?))
+        let bytes = self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?;
+        Ok(legacy::is_at(bytes))
     }
 
-    /// Whether the bytes have the header's CRC as a batch of format 2, whatever their magic.
+    /// Whether the bytes at `at` have the header's checksum when they are read as a batch of
+    /// format 2. Their magic byte is ignored.
     pub fn is_crc32c_right(
         &mut self,
         files: &mut Files<'_>,
@@ -238,53 +289,74 @@ impl Window {
         let from = at + ByteCount(CHECKSUMMED_FROM);
         let end = at + header.size;
         let mut crc = 0;
-        self.each(files, from, end, |bytes| crc = crc32c::crc32c_append(crc, bytes))?;
+        self.read_in_pieces(files, from, end, |bytes| crc = crc32c::crc32c_append(crc, bytes))?;
         Ok(crc == header.crc)
     }
 
-    /// Passes the bytes of `[from, end)` to `take` in pieces. The range must lie within the file.
-    pub fn each(
+    /// Passes the bytes of `[from, end)` to `visit` in pieces. The range must lie within the file.
+    pub fn read_in_pieces(
         &mut self,
         files: &mut Files<'_>,
         from: Position,
         end: Position,
-        mut take: impl FnMut(&[u8]),
+        mut visit: impl FnMut(&[u8]),
     ) -> Result<(), OpenError> {
         assert!(end <= self.length, "the range lies within the file");
         self.expected_end = self.expected_end.max(end);
-        let mut from = from;
-        while from < end {
-            let bytes = self.get(files, from, 1, WINDOW_BYTES)?;
-            let length = bytes.len().min(usize_of((end - from).0));
-            take(&bytes[..length]);
-            from += byte_count(length);
+        let mut at = from;
+        while at < end {
+            let bytes = self.get(files, at, 1, WINDOW_BYTES)?;
+            let length = bytes.len().min(usize_of((end - at).0));
+            visit(&bytes[..length]);
+            at += byte_count(length);
         }
         Ok(())
     }
 }
 
+/// Returns the offsets that the header at `at` claims, or `None` if they are not a valid range.
+fn claimed_range(at: Position, header: &BatchHeader) -> Option<ClaimedRange> {
+    let first = header.base()?;
+    let last = header.last_offset()?;
+    if last < first {
+        return None;
+    }
+    Some(ClaimedRange { at, offsets: first..Offset(last.0 + 1) })
+}
+
+/// Returns the size of the next read in a pass that needs only headers. After a large batch, a
+/// full read would probably fetch few headers and mostly records.
+pub(super) fn read_ahead_after(header: &BatchHeader) -> u64 {
+    let is_large = header.size.0 > WINDOW_BYTES / 16;
+    if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES }
+}
+
 /// The parameters of a walk over one segment.
 pub(super) struct Walk<'a> {
     pub base: Offset,
-    pub interval: ByteCount,
-    /// The position from which on the checksums of batches are verified.
+    /// The number of bytes between two entries of the rebuilt indexes.
+    pub index_interval: ByteCount,
+    /// The checksums of the batches at and after this position are verified.
     pub checked_from: Position,
-    /// The offset from which on checksums are verified at any position. `checked_from` comes from
-    /// an index, which may describe records that an earlier power cut has lost.
+    /// The checksums of the batches that reach this offset are verified too, at any position.
+    /// `checked_from` comes from an index, which may describe records that an earlier power cut has
+    /// lost.
     pub unsynced_from: Offset,
     /// The offset before which a batch must end to belong to the walk.
     pub limit: Offset,
-    pub existing: &'a IndexBytes,
+    /// The entries of the index files, which the walk compares with the batches.
+    pub existing_index: &'a IndexBytes,
     /// The durable point at which the walk begins; `None` for the segment's start.
-    pub from: Option<&'a Proven>,
+    pub start_point: Option<&'a ValidatedPoint>,
 }
 
-/// State that is rebuilt from the headers of the batches that are walked.
+/// The state of the whole log that the walks of its segments rebuild.
 #[derive(Default)]
 pub(super) struct Rebuilt {
     pub epochs: LeaderEpochs,
-    /// Indexes that were wrong although no crash explains it.
+    /// The indexes that were wrong although no crash explains the fault.
     pub mismatches: Vec<Mismatch>,
+    /// Whether a walk has read a transactional batch.
     pub has_transactions: bool,
     /// The base offsets and lengths of the `.txnindex` files of segments that were split off.
     pub split_txn_indexes: Vec<(Offset, ByteCount)>,
@@ -293,22 +365,27 @@ pub(super) struct Rebuilt {
 /// The result of a walk.
 #[derive(Debug)]
 pub(super) struct Walked {
-    /// End of the last valid batch.
+    /// The position after the last valid batch.
     pub end: Position,
     /// The offset after the last valid batch, or the segment's base offset if there is none.
     pub next: Offset,
-    /// The indexes that appending these batches would write, without the closing time entry.
+    /// The indexes that appending these batches would write. The time index lacks the entry that
+    /// closing the segment would add.
     pub index: IndexBytes,
-    /// Whether every entry of the existing indexes belongs to a batch.
-    pub is_existing_right: bool,
+    /// Whether every entry of both existing indexes belongs to a batch.
+    pub are_indexes_right: bool,
     /// Whether every entry of the existing time index belongs to a batch.
-    pub are_times_right: bool,
+    pub is_time_index_right: bool,
     /// Whether offsets are missing between two of the batches.
     pub has_gaps: bool,
+    /// The segment's largest timestamp.
     pub largest: Largest,
+    /// The largest timestamp in the segment's first batch.
     pub first_timestamp: Option<Timestamp>,
     pub last_batch: Option<BatchMark>,
+    /// The number of valid batches that were read.
     pub batches: u64,
+    /// The number of bytes whose checksums were verified.
     pub checked: ByteCount,
 }
 
@@ -321,60 +398,77 @@ impl Walk<'_> {
         rebuilt: &mut Rebuilt,
     ) -> Result<Walked, OpenError> {
         let mut walked = Walked::new(self.base);
-        let existing = PendingEntries::new(&self.existing.offsets, &self.existing.times);
+        let existing =
+            PendingEntries::new(&self.existing_index.offsets, &self.existing_index.times);
         let offsets = self.base..self.limit;
         let mut indexes =
-            IndexComparison::of_entries(offsets, window.length, self.interval, existing);
+            IndexComparison::of_entries(offsets, window.length, self.index_interval, existing);
         window.segment = Some(self.base);
-        if let Some(Proven { point, index, .. }) = self.from {
+        if let Some(ValidatedPoint { point, index, .. }) = self.start_point {
             walked.end = point.at;
             walked.next = point.next;
             walked.first_timestamp = Some(point.first_timestamp);
             walked.last_batch = Some(point.last_batch);
             indexes.skip_to(point, index);
         }
-        let mut ahead = WINDOW_BYTES;
-        while let Some(header) = window.header_at(files, walked.end, ahead)?
-            && self.fits(&header, walked.next)
+
+        let mut read_ahead = WINDOW_BYTES;
+        while let Some(header) = window.header_at(files, walked.end, read_ahead)?
+            && self.continues_segment(&header, walked.next)
         {
             let at = walked.end;
-            let is_unsynced = header.last_offset() >= Some(self.unsynced_from);
-            // Markers are always verified, because the `.txnindex` is rebuilt from them.
-            let is_needed = is_unsynced || is_marker_like(&header);
-            // A damaged magic must not make a batch pass for an old message.
-            if at >= self.checked_from || is_needed || window.is_legacy(files, at)? {
+            if self.must_verify(files, window, at, &header)? {
                 if !window.is_crc_right(files, at, &header)? {
                     break;
                 }
                 walked.checked += header.size;
             } else {
                 let is_large = header.size.0 > WINDOW_BYTES / 4;
-                ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+                read_ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
                 // If the offsets overlap the next batch's, the checksum tells which batch is
                 // damaged.
-                let following = window.base_at(files, at + header.size, ahead)?;
-                let overlaps = following.is_some() && following <= header.last_offset();
-                if overlaps && !window.is_crc_right(files, at, &header)? {
+                let next_base = window.base_offset_at(files, at + header.size, read_ahead)?;
+                let overlaps_next = next_base.is_some() && next_base <= header.last_offset();
+                if overlaps_next && !window.is_crc_right(files, at, &header)? {
                     break;
                 }
             }
             if window.is_displaced(files, at, &header, walked.next)? {
                 break;
             }
+
             indexes.take(at, &header);
-            walked.take(&header);
-            rebuilt.take(&header);
+            walked.add_batch(&header);
+            rebuilt.add_batch(&header);
         }
-        walked.are_times_right = indexes.are_times_exact();
-        walked.is_existing_right = walked.are_times_right && indexes.are_offsets_exact();
+
+        walked.is_time_index_right = indexes.are_times_exact();
+        walked.are_indexes_right = walked.is_time_index_right && indexes.are_offsets_exact();
         (walked.largest, walked.index) = indexes.rebuilt();
         Ok(walked)
     }
 
-    /// Whether a header's offsets continue the segment.
-    fn fits(&self, header: &BatchHeader, next: Offset) -> bool {
-        let (Some(first), Some(last)) = (header.base(), header.last_offset()) else { return false };
-        next <= first && last < self.limit && relative(self.base, last).is_some()
+    /// Whether the checksum of the batch at `at` must be verified.
+    fn must_verify(
+        &self,
+        files: &mut Files<'_>,
+        window: &mut Window,
+        at: Position,
+        header: &BatchHeader,
+    ) -> Result<bool, OpenError> {
+        let is_unsynced = header.last_offset().is_some_and(|last| last >= self.unsynced_from);
+        // Transaction markers are always verified, because the `.txnindex` is rebuilt from them.
+        if at >= self.checked_from || is_unsynced || is_marker_like(header) {
+            return Ok(true);
+        }
+        // A damaged magic byte must not make a batch pass for a message of an old format.
+        window.is_legacy(files, at)
+    }
+
+    /// Whether a header's offsets can follow the batches before `next_offset` in this segment.
+    fn continues_segment(&self, header: &BatchHeader, next_offset: Offset) -> bool {
+        let Some((first, last)) = header.base().zip(header.last_offset()) else { return false };
+        next_offset <= first && last < self.limit && relative(self.base, last).is_some()
     }
 }
 
@@ -398,37 +492,48 @@ pub(super) struct Replay<'a> {
 impl Replay<'_> {
     /// Applies batches up to the segment's end or the first invalid header.
     pub fn run(&mut self, files: &mut Files<'_>, window: &mut Window) -> Result<(), OpenError> {
+        let file_end = window.length;
         let mut at = self.at;
-        let end = window.length;
-        let mut ahead = HEADER_WINDOW_BYTES;
+        let mut read_ahead = HEADER_WINDOW_BYTES;
         loop {
-            let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
-            let scan = scan::header_at(scan::Window { bytes, at }, at, end);
-            let Scan::Batch { header, next, .. } = scan else { return Ok(()) };
+            let bytes = window.get(files, at, u64_of(HEADER_BYTES), read_ahead)?;
+            let scanned = scan::header_at(scan::Window { bytes, at }, at, file_end);
+            let Scan::Batch { header, next: batch_end, .. } = scanned else { return Ok(()) };
             self.batches += 1;
-            if header.base().is_none_or(|base| self.end <= base) {
+            if header.base().is_none_or(|base| base >= self.end) {
                 return Ok(());
             }
+
             // As in Kafka, the batch that contains `from` is applied in full.
-            if header.last_offset().is_some_and(|last| self.from <= last) {
-                let marker = match header.is_control() {
-                    true => marker_of(files, window, at, &header)?,
-                    false => None,
-                };
-                let epoch = marker.map(|(_, epoch)| epoch);
-                let ended = self.producers.update_with(&header, epoch, self.now);
-                if let (Some(ended), Some((control::ABORT, _))) = (ended, marker) {
-                    self.aborted.push(ended);
-                }
+            if header.last_offset().is_some_and(|last| last >= self.from) {
+                self.apply_batch(files, window, at, &header)?;
             }
-            let is_large = header.size.0 > WINDOW_BYTES / 16;
-            ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
-            at = next;
+            read_ahead = read_ahead_after(&header);
+            at = batch_end;
         }
+    }
+
+    fn apply_batch(
+        &mut self,
+        files: &mut Files<'_>,
+        window: &mut Window,
+        at: Position,
+        header: &BatchHeader,
+    ) -> Result<(), OpenError> {
+        let marker = if header.is_control() { marker_of(files, window, at, header)? } else { None };
+        let coordinator_epoch = marker.map(|(_, epoch)| epoch);
+        let is_abort = marker.is_some_and(|(kind, _)| kind == control::ABORT);
+
+        let ended_transaction = self.producers.update_with(header, coordinator_epoch, self.now);
+        if is_abort && let Some(transaction) = ended_transaction {
+            self.aborted.push(transaction);
+        }
+        Ok(())
     }
 }
 
-/// The type of the marker that a control batch holds, and its coordinator's epoch.
+/// Returns the type of the marker that a control batch holds, and the coordinator's epoch in that
+/// marker. Returns `None` if the batch holds no readable marker.
 pub(super) fn marker_of(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -441,8 +546,9 @@ pub(super) fn marker_of(
     let batch = window.get(files, at, header.size.0, WINDOW_BYTES)?;
     let payload = batch.get(HEADER_BYTES..usize_of(header.size.0)).unwrap_or_default();
     let Some(Ok(record)) = RecordsIter::new(header, payload).next() else { return Ok(None) };
-    let marker = (control::kind(record.key), control::coordinator_epoch(record.value));
-    Ok(if let (Ok(kind), Ok(epoch)) = marker { Some((kind, epoch)) } else { None })
+    let Ok(kind) = control::kind(record.key) else { return Ok(None) };
+    let Ok(coordinator_epoch) = control::coordinator_epoch(record.value) else { return Ok(None) };
+    Ok(Some((kind, coordinator_epoch)))
 }
 
 impl Rebuilt {
@@ -450,9 +556,9 @@ impl Rebuilt {
         Rebuilt { epochs, ..Rebuilt::default() }
     }
 
-    fn take(&mut self, header: &BatchHeader) {
+    fn add_batch(&mut self, header: &BatchHeader) {
         self.has_transactions |= header.is_transactional();
-        let latest = self.epochs.latest().map_or(LeaderEpoch::NONE, |it| it.epoch);
+        let latest = self.epochs.latest().map_or(LeaderEpoch::NONE, |entry| entry.epoch);
         if header.leader_epoch > latest {
             let base = header.base().expect("checked by the walk");
             self.epochs.assign(header.leader_epoch, base);
@@ -467,8 +573,8 @@ impl Walked {
             next: base,
             has_gaps: false,
             index: IndexBytes::default(),
-            is_existing_right: true,
-            are_times_right: true,
+            are_indexes_right: true,
+            is_time_index_right: true,
             largest: Largest::none(base),
             first_timestamp: None,
             last_batch: None,
@@ -477,11 +583,15 @@ impl Walked {
         }
     }
 
-    fn take(&mut self, header: &BatchHeader) {
+    fn add_batch(&mut self, header: &BatchHeader) {
         self.first_timestamp.get_or_insert(header.max_timestamp);
         self.last_batch =
             Some(BatchMark { at: self.end, crc: header.crc, epoch: header.leader_epoch });
-        self.has_gaps |= 0 < self.batches && Some(self.next) < header.base();
+        let skips_offsets = header.base().is_some_and(|base| base > self.next);
+        if self.batches > 0 && skips_offsets {
+            self.has_gaps = true;
+        }
+
         self.end += header.size;
         self.next = header.last_offset().expect("checked by the walk") + 1;
         self.batches += 1;

@@ -387,7 +387,7 @@ impl OpenLog {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), HEADERS_AHEAD_BYTES)?;
             match scan::header_at(scan::Window { bytes, at }, at, Position(self.length)) {
                 Scan::Batch { next, .. } if next <= position => at = next,
-                _ => return Ok(window.whole_batch(files, at)?.map(|(first, ..)| first)),
+                _ => return Ok(window.whole_batch(files, at)?.map(|batch| batch.first)),
             }
         }
         Ok(None)

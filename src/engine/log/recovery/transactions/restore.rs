@@ -16,7 +16,7 @@ use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
-use crate::log::recovery::directory::Seen;
+use crate::log::recovery::directory::ListedSegment;
 use crate::log::recovery::producers::Span;
 use crate::log::recovery::repair::{Broken, quarantine_name};
 use crate::log::recovery::report::OpenError;
@@ -26,7 +26,7 @@ use crate::log::recovery::walk::{Walked, Window};
 use crate::log::segment::relative;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
-type Segments = BTreeMap<Offset, Seen>;
+type Segments = BTreeMap<Offset, ListedSegment>;
 
 /// The distance of a marker's type field from the end of its batch. The type is followed by a
 /// six-byte value with its length, and by the count of headers.
@@ -53,7 +53,8 @@ impl Examination<'_, '_> {
         let stored = Offset(header.base_offset.cast_unsigned());
         let offset = if window.get(self.files, at, MARKER_BATCH_BYTES.0, 0)?.starts_with(&bytes) {
             // Only the marker's offset can be wrong. The next batch must confirm the correction.
-            let after = window.whole_batch(self.files, at + MARKER_BATCH_BYTES)?.map(|it| it.0);
+            let after =
+                window.whole_batch(self.files, at + MARKER_BATCH_BYTES)?.map(|batch| batch.first);
             let is_flipped = (stored.0 ^ next.0).count_ones() == 1;
             let fits = after.or(broken.next_base).is_none_or(|it| it == next + 1);
             Some(next).filter(|_| is_flipped && fits)
@@ -209,7 +210,7 @@ impl Examination<'_, '_> {
         self.files.close(file)?;
         // `overwrite` restores the modification time of the segment with the hole.
         if let Some(later) = seen.get(&marker.segment) {
-            self.files.date(&name, later.modified_ms)?;
+            self.files.set_modified(&name, later.modified_ms)?;
         }
         Ok(())
     }
@@ -260,8 +261,8 @@ impl Examination<'_, '_> {
         self.files.step(Step::Sync { file: window.file })?;
         // Retention uses the modification time if the records have no timestamps.
         let name = SegmentFile::new(broken.base, FileKind::Log).to_string();
-        self.files.date(&name, broken.segment.modified_ms)?;
-        seen.insert(broken.base, Seen { log_bytes, ..broken.segment });
+        self.files.set_modified(&name, broken.segment.modified_ms)?;
+        seen.insert(broken.base, ListedSegment { log_bytes, ..broken.segment });
         Ok(())
     }
 }

@@ -54,8 +54,10 @@ pub enum TruncateError {
 /// A callback that durably records a cut in the files outside the partition's folder. It updates
 /// the partition's offsets in the checkpoint files, and voids its recovery checkpoints. The future
 /// returns `None` if the server stops first.
-pub type RecordCut =
-    Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = Option<Result<(), String>>>>>>;
+pub type RecordCut = Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = RecordedCut>>>>;
+
+/// The result of a [`RecordCut`]. The error's type belongs to the engine's owner.
+type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
 
 /// The resources that a shard's truncations share.
 pub struct Truncations {
@@ -274,7 +276,8 @@ impl Partition {
         let Some(record) = self.core.truncations.record.get() else { return Ok(()) };
         match record(name).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(message)) if self.check_attached().is_ok() => {
+            Some(Err(error)) if self.check_attached().is_ok() => {
+                let message = error.to_string();
                 let cause = Cause::Write { file: FileName::Other, error: errors::input_output() };
                 Err(self.take_offline(OfflineReason { cause, message }))
             }

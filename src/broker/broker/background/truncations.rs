@@ -55,7 +55,7 @@ pub fn record(broker: &Rc<BrokerShard>, shards: Vec<Mailbox<ShardCommand>>) {
                 Ok(()) => recorder.write_checkpoints(&broker).await?,
                 Err(error) => Err(error),
             };
-            Some(result.map_err(|error| error.to_string()))
+            Some(result.map_err(Into::into))
         })
     });
     broker.engine.core().truncations.record.get_or_init(|| record_cut);

@@ -96,7 +96,8 @@ impl Folders {
                     folders.by_name.entry(name).or_default().push(Folder { path, was_served });
                 }
                 Ok(None) => {}
-                Err(why) => {
+                Err(error) => {
+                    let why = error.to_string();
                     folders.unreadable.insert(partition, UnreadableFolder { path, why });
                 }
             }
@@ -186,23 +187,33 @@ fn sample_metadata<'a>(
     files.disk.sample(&files.directory, &places, length)
 }
 
+/// The reason why a folder's topic is unknown. Each message continues a sentence about the folder.
+#[derive(Debug, thiserror::Error)]
+enum FolderError {
+    #[error("can't be read ({0})")]
+    Unreadable(#[from] OpenError),
+    #[error("is empty of segments, as a mount point without its disk is")]
+    Bare,
+    #[error("has no {} that says its topic", partition_metadata::FILE_NAME)]
+    NoTopicId,
+}
+
 /// Reads the topic id of the folder that `files` points at.
 ///
 /// Returns `None` for a folder without an id and without records, which a kill during the creation
-/// of a partition leaves. An error is the text for [`UnreadableFolder::why`].
-fn read_topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, String> {
-    let unreadable = |error: OpenError| format!("can't be read ({error})");
-    let listing = files.list().map_err(unreadable)?;
+/// of a partition leaves.
+fn read_topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, FolderError> {
+    let listing = files.list()?;
     if was_served && is_bare(&listing) {
-        return Err("is empty of segments, as a mount point without its disk is".to_owned());
+        return Err(FolderError::Bare);
     }
 
     let name = partition_metadata::FILE_NAME;
     let length = listed_length(&listing, name).min(METADATA_BYTES_MAX);
-    let bytes = files.read_range(name, 0, length).map_err(unreadable)?;
+    let bytes = files.read_range(name, 0, length)?;
     match partition_metadata::parse(&bytes) {
         Ok(topic) => Ok(Some(topic)),
-        Err(_) if has_records(&listing) => Err(format!("has no {name} that says its topic")),
+        Err(_) if has_records(&listing) => Err(FolderError::NoTopicId),
         Err(_) => Ok(None),
     }
 }

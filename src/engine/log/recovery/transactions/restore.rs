@@ -18,7 +18,7 @@ use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
-use crate::log::recovery::directory::Seen;
+use crate::log::recovery::directory::ListedSegment;
 use crate::log::recovery::producers::Span;
 use crate::log::recovery::repair::{Broken, quarantine_name};
 use crate::log::recovery::report::OpenError;
@@ -29,7 +29,7 @@ use crate::log::segment::relative;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
 /// The files of each segment in the partition's folder, by base offset.
-type Segments = BTreeMap<Offset, Seen>;
+type Segments = BTreeMap<Offset, ListedSegment>;
 
 /// The distance of a marker's type field from the end of its batch. The type is followed by a
 /// six-byte value with its length, and by the count of headers.
@@ -96,7 +96,7 @@ impl Examination<'_, '_> {
         // Only the offset can be wrong, which the checksum does not cover. It must be one bit away
         // from the expected offset, and the next batch or segment must confirm the correction.
         let next_batch = window.whole_batch(self.files, at + MARKER_BATCH_BYTES)?;
-        let following_offset = next_batch.map(|(base_offset, ..)| base_offset).or(broken.next_base);
+        let following_offset = next_batch.map(|batch| batch.first).or(broken.next_base);
         let is_one_bit_flipped = (stored_offset.0 ^ expected_offset.0).count_ones() == 1;
         let is_confirmed = following_offset.is_none_or(|offset| offset == expected_offset + 1);
         Ok((is_one_bit_flipped && is_confirmed).then_some(expected_offset))
@@ -303,7 +303,7 @@ impl Examination<'_, '_> {
         // This restores a later segment's modification time. `overwrite` does so for the segment
         // with the hole.
         if let Some(later_segment) = segments.get(&marker.segment) {
-            self.files.date(&name, later_segment.modified_ms)?;
+            self.files.set_modified(&name, later_segment.modified_ms)?;
         }
         Ok(())
     }
@@ -359,8 +359,11 @@ impl Examination<'_, '_> {
 
         // The modification time is restored, since retention uses it for records without times.
         let name = SegmentFile::new(broken.base, FileKind::Log).to_string();
-        self.files.date(&name, broken.segment.modified_ms)?;
-        segments.insert(broken.base, Seen { log_bytes: ByteCount(file_end.0), ..broken.segment });
+        self.files.set_modified(&name, broken.segment.modified_ms)?;
+        segments.insert(
+            broken.base,
+            ListedSegment { log_bytes: ByteCount(file_end.0), ..broken.segment },
+        );
         Ok(())
     }
 }

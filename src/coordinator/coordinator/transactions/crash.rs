@@ -144,8 +144,12 @@ impl World {
     fn add(&mut self) {
         let id = self.some_id();
         let Some(producer) = self.clients.get(id).copied() else { return };
-        let wanted: BTreeSet<_> =
-            (0..3).filter(|_| self.random.one_in(2)).map(|it| partition("t", it)).collect();
+        let mut wanted = BTreeSet::new();
+        for index in 0..3 {
+            if self.random.one_in(2) {
+                wanted.insert(partition("t", index));
+            }
+        }
         let key: TransactionalId = id.into();
         let version = self.version;
         match self.coordinator.add_partitions(&key, producer, &wanted, version, self.now) {
@@ -224,7 +228,7 @@ impl World {
 
     /// What the durable record promises.
     fn note(&mut self, change: &Change) {
-        let to = &change.to;
+        let to = &change.target;
         let seen = self.seen.entry(change.id.clone()).or_default();
         let is_over = seen.last().is_none_or(|last| last.is_complete);
         match change.state() {
@@ -292,7 +296,7 @@ impl World {
         let told = match change.state() {
             State::Empty => change.producer(),
             State::PrepareCommit | State::PrepareAbort
-                if !change.is_fence && change.to.version.raises_epoch() =>
+                if !change.is_fence && change.target.version.raises_epoch() =>
             {
                 let last = self.marking.last().and_then(Option::as_ref);
                 last.map(|(due, _)| due.producer())

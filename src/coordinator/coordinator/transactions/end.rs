@@ -1,16 +1,17 @@
-//! EndTxn: the decision.
+//! EndTxn, which decides whether a transaction commits or aborts.
 //!
-//! With transaction version 2 the epoch is raised by every end, so an epoch tells a request that
-//! comes twice from the end of the next transaction; `now` is the epoch that the coordinator has:
+//! With transaction version 2 every end raises the epoch, so the epoch tells a repeated request
+//! from the end of the next transaction. The table has the results while no transaction is open.
+//! `now` is the epoch that the coordinator has.
 //!
 //! ```text
 //!                    abort, epoch now-1   abort, epoch now   commit, now-1   commit, now
 //! Empty              fenced               raise the epoch    fenced          invalid state
-//! CompleteAbort      as answered          raise the epoch    invalid state   invalid state
-//! CompleteCommit     invalid state        raise the epoch    as answered     invalid state
+//! CompleteAbort      same response        raise the epoch    invalid state   invalid state
+//! CompleteCommit     invalid state        raise the epoch    same response   invalid state
 //! ```
 //!
-//! Before version 2 the epoch stays, and the end that a transaction had is answered again.
+//! Before version 2 the epoch stays the same, and a repeated request gets the same response again.
 
 use crate::coordinator::transactions::change::Change;
 use crate::coordinator::transactions::{
@@ -21,20 +22,20 @@ use crate::format::transaction_state::{
 };
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
-/// The request.
+/// An EndTxn request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct End {
     /// The transactional id.
     pub id: TransactionalId,
-    /// Who ends its transaction.
+    /// The producer that ends its transaction.
     pub producer: Producer,
-    /// Whether the records count.
+    /// Whether the transaction commits. Otherwise it aborts.
     pub commits: bool,
-    /// What the client speaks: version 2 from EndTxn 5 on.
+    /// The transaction version that the client uses. It is 2 from EndTxn version 5 on.
     pub version: TransactionVersion,
 }
 
-/// The response to an end that needs no record: the producer as it is.
+/// The response to an EndTxn that needs no record: the producer's current id and epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ended(pub Producer);
 
@@ -42,45 +43,49 @@ pub struct Ended(pub Producer);
 const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 impl Transactions {
-    /// Decides the producer's transaction. The response leaves when the change is written: with the
-    /// producer of [`super::MarkersDue::producer`].
+    /// Decides the producer's transaction. If the outcome is a change, the response is sent once
+    /// that change is written, and has the producer from [`super::MarkersDue::producer`].
     ///
     /// # Errors
     /// [`Refused`].
     pub fn end(
         &mut self,
         request: &End,
-        fresh: Option<ProducerId>,
+        fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
         let entry = self.entry(&request.id)?;
         if request.version.raises_epoch() {
-            entry.end_raising(request, fresh, now)
+            entry.end_raising_epoch(request, fresh_id, now)
         } else {
-            entry.end_plainly(request, now)
+            entry.end_keeping_epoch(request, now)
         }
     }
 }
 
 impl Entry {
-    /// `endTransactionWithTV1`.
-    fn end_plainly(&mut self, request: &End, now: Timestamp) -> Result<Outcome<Ended>, Refused> {
+    /// Ends a transaction before transaction version 2 (Kafka's `endTransactionWithTV1`).
+    fn end_keeping_epoch(
+        &mut self,
+        request: &End,
+        now: Timestamp,
+    ) -> Result<Outcome<Ended>, Refused> {
         let producer = request.producer;
-        if self.now.producer_id != producer.id {
+        if self.current.producer_id != producer.id {
             return Err(Refused::Mapping);
         }
-        if self.now.epoch != producer.epoch {
+        if self.current.epoch != producer.epoch {
             return Err(Refused::Fenced);
         }
         if self.pending.is_some() {
             return Err(Refused::Concurrent);
         }
-        match (self.now.state, request.commits) {
-            (State::Ongoing, commits) => {
-                let mut to = decided(&self.now, commits, now);
-                to.version = TransactionVersion::Zero;
-                to.next_producer_id = ProducerId::NONE;
-                Ok(Outcome::Change(self.change(&request.id, to)))
+        match (self.current.state, request.commits) {
+            (State::Ongoing, _) => {
+                let mut target = decided(&self.current, Decision::of(request), now);
+                target.version = TransactionVersion::Zero;
+                target.next_producer_id = ProducerId::NONE;
+                Ok(Outcome::Change(self.begin_change(&request.id, target)))
             }
             (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
                 Ok(Outcome::Response(Ended(Producer::NONE)))
@@ -91,109 +96,138 @@ impl Entry {
     }
 
     /// Ends a transaction under transaction version 2, which raises the producer's epoch.
-    fn end_raising(
+    fn end_raising_epoch(
         &mut self,
         request: &End,
-        fresh: Option<ProducerId>,
+        fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
         if self.pending.is_some() {
-            // First of all: the client may know itself already as what the change makes of it.
+            // This check comes first, because the client may already use the id and the epoch that
+            // the pending change gives it.
             return Err(Refused::Concurrent);
         }
-        let comes_twice = self.comes_twice(request.producer);
-        let has_new_id = self.has_new_id_since(request.producer);
-        if self.now.producer_id != request.producer.id && !has_new_id {
+
+        let has_raised_epoch = self.has_raised_epoch(request.producer);
+        let has_replaced_id = self.has_replaced_id(request.producer);
+        if self.current.producer_id != request.producer.id && !has_replaced_id {
             return Err(Refused::Mapping);
         }
-        let is_current = request.producer.epoch == self.now.epoch;
-        let is_valid = match self.now.state {
-            State::Ongoing | State::Empty | State::Dead => is_current,
-            State::PrepareCommit | State::PrepareAbort => comes_twice,
-            State::CompleteCommit | State::CompleteAbort => comes_twice || has_new_id || is_current,
+        let has_current_epoch = request.producer.epoch == self.current.epoch;
+        let has_valid_epoch = match self.current.state {
+            State::Ongoing | State::Empty | State::Dead => has_current_epoch,
+            State::PrepareCommit | State::PrepareAbort => has_raised_epoch,
+            State::CompleteCommit | State::CompleteAbort => {
+                has_raised_epoch || has_replaced_id || has_current_epoch
+            }
         };
-        if !is_valid {
+        if !has_valid_epoch {
             return Err(Refused::Fenced);
         }
-        let is_retry = comes_twice || has_new_id;
-        match (self.now.state, request.commits) {
-            (State::Ongoing, _) => self.decide(request, fresh, now),
+
+        let is_retry = has_raised_epoch || has_replaced_id;
+        match (self.current.state, request.commits) {
+            (State::Ongoing, _) => self.decide(request, fresh_id, now),
             (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
-                let producer = Producer { id: self.now.producer_id, epoch: self.now.epoch };
+                let producer = Producer { id: self.current.producer_id, epoch: self.current.epoch };
                 Ok(Outcome::Response(Ended(producer)))
             }
-            // A client can't know whether its first record has arrived: it may end what isn't.
+            // A client cannot know whether its first record has arrived, so it may abort a
+            // transaction that has never begun.
             (State::CompleteCommit | State::CompleteAbort | State::Empty, false) if !is_retry => {
-                self.decide(request, fresh, now)
+                self.decide(request, fresh_id, now)
             }
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => Err(Refused::Concurrent),
             (state, _) => Err(Refused::State(state)),
         }
     }
 
-    /// Whether the request is the one that raised the epoch.
-    fn comes_twice(&self, producer: Producer) -> bool {
-        i32::from(self.now.epoch.0) == i32::from(producer.epoch.0) + 1
+    /// Whether a request from `producer` repeats the one that has raised the epoch.
+    fn has_raised_epoch(&self, producer: Producer) -> bool {
+        i32::from(self.current.epoch.0) == i32::from(producer.epoch.0) + 1
     }
 
-    /// Whether the request repeats the one that used up the epochs and gave the producer a new id.
-    fn has_new_id_since(&self, producer: Producer) -> bool {
-        self.now.previous_producer_id == producer.id
+    /// Whether a request from `producer` repeats the one that has used up the epochs, and so has
+    /// given the producer a new id.
+    fn has_replaced_id(&self, producer: Producer) -> bool {
+        self.current.previous_producer_id == producer.id
             && producer.epoch == LAST_EPOCH
-            && self.now.epoch == ProducerEpoch(0)
+            && self.current.epoch == ProducerEpoch(0)
     }
 
+    /// Begins the change to a Prepare state under transaction version 2.
     fn decide(
         &mut self,
         request: &End,
-        fresh: Option<ProducerId>,
+        fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
-        let is_used_up = is_exhausted(self.now.epoch);
-        if is_used_up && fresh.is_none() {
+        let is_used_up = is_exhausted(self.current.epoch);
+        if is_used_up && fresh_id.is_none() {
             return Ok(Outcome::NeedsProducerId);
         }
-        let mut to = decided(&self.now, request.commits, now);
-        if self.now.state != State::Ongoing {
-            // There is no time at which it began, but the record has one.
-            to.started = now;
+        let mut target = decided(&self.current, Decision::of(request), now);
+        if self.current.state != State::Ongoing {
+            // The transaction has never begun, but its record needs a start time.
+            target.started = now;
         }
-        raise_epoch(&mut to, request.version);
-        to.next_producer_id = fresh.filter(|_| is_used_up).unwrap_or(ProducerId::NONE);
-        Ok(Outcome::Change(self.change(&request.id, to)))
+        raise_epoch(&mut target, request.version);
+        target.next_producer_id = match fresh_id {
+            Some(id) if is_used_up => id,
+            Some(_) | None => ProducerId::NONE,
+        };
+        Ok(Outcome::Change(self.begin_change(&request.id, target)))
     }
 
-    /// Shuts out whoever has the id, and aborts its open transaction (`prepareFenceProducerEpoch`).
-    /// Nobody gets the epoch that it has then. `None` when that takes a fresh producer id.
+    /// Fences the holder of the id, and aborts its open transaction (Kafka's
+    /// `prepareFenceProducerEpoch`). No producer gets the raised epoch. Returns `None` if this
+    /// needs a `fresh_id` and there is none.
     pub(super) fn fence(
         &mut self,
         id: &TransactionalId,
         version: TransactionVersion,
-        fresh: Option<ProducerId>,
+        fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Option<Change> {
-        assert_eq!(self.now.state, State::Ongoing, "only what is open is aborted");
-        let mut to = decided(&self.now, false, now);
-        to.next_producer_id = ProducerId::NONE;
+        assert_eq!(self.current.state, State::Ongoing, "only what is open is aborted");
+        let mut target = decided(&self.current, Decision::Abort, now);
+        target.next_producer_id = ProducerId::NONE;
         if version.raises_epoch() {
-            if is_exhausted(self.now.epoch) {
-                to.next_producer_id = fresh?;
+            if is_exhausted(self.current.epoch) {
+                target.next_producer_id = fresh_id?;
             }
-            raise_epoch(&mut to, version);
+            raise_epoch(&mut target, version);
         } else {
-            to.epoch = raised(to.epoch);
-            to.last_epoch = ProducerEpoch(-1);
-            to.version = TransactionVersion::Zero;
+            target.epoch = raised(target.epoch);
+            target.last_epoch = ProducerEpoch(-1);
+            target.version = TransactionVersion::Zero;
         }
-        Some(Change { is_fence: true, ..self.change(id, to) })
+        let change = self.begin_change(id, target);
+        Some(Change { is_fence: true, ..change })
     }
 }
 
-fn decided(transaction: &Transaction, commits: bool, now: Timestamp) -> Transaction {
-    let state = if commits { State::PrepareCommit } else { State::PrepareAbort };
-    let mut to = transaction.next(state);
-    to.updated = now;
-    to
+#[derive(Clone, Copy)]
+enum Decision {
+    Commit,
+    Abort,
+}
+
+impl Decision {
+    fn of(request: &End) -> Decision {
+        if request.commits { Decision::Commit } else { Decision::Abort }
+    }
+}
+
+/// Returns the transaction in the Prepare state of a decision.
+fn decided(transaction: &Transaction, decision: Decision, now: Timestamp) -> Transaction {
+    let state = match decision {
+        Decision::Commit => State::PrepareCommit,
+        Decision::Abort => State::PrepareAbort,
+    };
+    let mut target = transaction.next(state);
+    target.updated = now;
+    target
 }
 
 fn raise_epoch(transaction: &mut Transaction, version: TransactionVersion) {

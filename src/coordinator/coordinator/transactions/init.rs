@@ -1,8 +1,8 @@
-//! InitProducerId with a transactional id: who uses it from here on.
+//! InitProducerId with a transactional id, which hands that id to a producer.
 //!
-//! The epoch is raised, so that a producer that had the id before is shut out. One that names its
-//! id and epoch goes on after an error (KIP-360): it must be the newest. A transaction that is
-//! still open is aborted first, and the client asks again.
+//! The epoch is raised, which fences the producer that had the id before. A producer that recovers
+//! from an error sends its id and epoch (KIP-360), and must be the latest holder. If a transaction
+//! is still open, it is aborted first, and the client retries.
 
 use crate::coordinator::transactions::{
     Entry, Outcome, Producer, Refused, TransactionalId, Transactions, memory,
@@ -12,27 +12,27 @@ use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
 const EPOCH_NONE: ProducerEpoch = ProducerEpoch(-1);
 
-/// The request.
+/// An InitProducerId request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Init {
     /// The transactional id.
     pub id: TransactionalId,
-    /// The coordinator aborts transactions that are open for longer.
+    /// The coordinator aborts a transaction that stays open for longer than this.
     pub timeout_ms: i32,
-    /// Who the client was, when it goes on after an error.
+    /// The client's previous id and epoch, if it recovers from an error.
     pub expected: Option<Producer>,
 }
 
 impl Transactions {
-    /// Gives the id to whoever asks. `fresh` is a producer id that nobody has had, when one was
-    /// asked for by [`Outcome::NeedsProducerId`]. [`super::Change::producer`] is the response.
+    /// Hands the transactional id to the client. `fresh_id` is an unused producer id, if an earlier
+    /// attempt got [`Outcome::NeedsProducerId`]. [`super::Change::producer`] gives the response.
     ///
     /// # Errors
     /// [`Refused`].
     pub fn init_producer(
         &mut self,
         request: &Init,
-        fresh: Option<ProducerId>,
+        mut fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Producer>, Refused> {
         if request.id.is_empty() {
@@ -43,87 +43,90 @@ impl Transactions {
         if !(1..=limit).contains(&timeout_ms) {
             return Err(Refused::Timeout { timeout_ms, limit });
         }
-        let is_full = self.entries.len() >= self.settings.ids_max;
-        // One fresh id serves for one purpose only.
-        let mut fresh = fresh;
+
         if !self.entries.contains_key(&request.id) {
-            if is_full {
+            if self.entries.len() >= self.settings.ids_max {
                 return Err(Refused::TooManyIds);
             }
             if self.room.new_bytes < memory::of_id(&request.id) {
                 return Err(Refused::NoMemory);
             }
-            let Some(id) = fresh.take() else { return Ok(Outcome::NeedsProducerId) };
-            let new = Transaction::new(id, timeout_ms, now);
-            self.insert(request.id.clone(), new);
+            // The new entry uses the fresh id up, so the steps below cannot assign it again.
+            let Some(producer_id) = fresh_id.take() else { return Ok(Outcome::NeedsProducerId) };
+            self.insert(request.id.clone(), Transaction::new(producer_id, timeout_ms, now));
         }
+
         let version = self.settings.version;
         let entry = self.entry(&request.id)?;
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
         }
-        if request.expected.is_some_and(|expected| !entry.may_be(expected)) {
+        if request.expected.is_some_and(|expected| !entry.may_be_held_by(expected)) {
             return Err(Refused::Fenced);
         }
-        match entry.now.state {
+
+        match entry.current.state {
             State::PrepareCommit | State::PrepareAbort => Err(Refused::Concurrent),
-            State::Ongoing => Ok(match entry.fence(&request.id, version, fresh, now) {
-                Some(change) => Outcome::Change(change),
-                None => Outcome::NeedsProducerId,
-            }),
+            State::Ongoing => match entry.fence(&request.id, version, fresh_id, now) {
+                Some(change) => Ok(Outcome::Change(change)),
+                None => Ok(Outcome::NeedsProducerId),
+            },
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
-                let mut to = match entry.next_holder(request.expected, fresh)? {
-                    Some(to) => to,
-                    None => return Ok(Outcome::NeedsProducerId),
+                let Some(mut target) = entry.next_holder(request.expected, fresh_id)? else {
+                    return Ok(Outcome::NeedsProducerId);
                 };
-                to.timeout_ms = timeout_ms;
-                to.partitions.clear();
-                to.started = Timestamp::NONE;
-                to.updated = now;
-                Ok(Outcome::Change(entry.change(&request.id, to)))
+                target.timeout_ms = timeout_ms;
+                target.partitions.clear();
+                target.started = Timestamp::NONE;
+                target.updated = now;
+                Ok(Outcome::Change(entry.begin_change(&request.id, target)))
             }
         }
     }
 }
 
 impl Entry {
-    /// Whether a producer that names this id may be the one that has it: it is; or the entry is
-    /// new, so that no response has left; or it asks again after its epochs were used up.
-    fn may_be(&self, expected: Producer) -> bool {
-        self.now.epoch == EPOCH_NONE
-            || expected.id == self.now.producer_id
-            || (expected.id == self.now.previous_producer_id && is_exhausted(expected.epoch))
+    /// Whether the producer that a client claims to be may be the holder of the transactional id.
+    fn may_be_held_by(&self, producer: Producer) -> bool {
+        // A new entry has not been named in any response yet.
+        let is_new = self.current.epoch == EPOCH_NONE;
+        let is_holder = producer.id == self.current.producer_id;
+        // The client repeats the request that replaced its id because its epochs were used up.
+        let is_retry =
+            producer.id == self.current.previous_producer_id && is_exhausted(producer.epoch);
+        is_new || is_holder || is_retry
     }
 
-    /// The entry with the epoch, or with the producer id, of the next one who has it; `None` when
-    /// it takes a fresh id (`prepareIncrementProducerEpoch`, `prepareProducerIdRotation`).
+    /// Returns the transaction with the epoch of the next holder, and with a new producer id if the
+    /// epochs are used up. Returns `None` if that needs a `fresh_id` and there is none. This
+    /// follows Kafka's `prepareIncrementProducerEpoch` and `prepareProducerIdRotation`.
     fn next_holder(
         &self,
         expected: Option<Producer>,
-        fresh: Option<ProducerId>,
+        fresh_id: Option<ProducerId>,
     ) -> Result<Option<Transaction>, Refused> {
-        let epoch = self.now.epoch;
-        let mut to = self.now.next(State::Empty);
+        let epoch = self.current.epoch;
+        let mut target = self.current.next(State::Empty);
         if is_exhausted(epoch) && expected.is_none_or(|expected| expected.epoch == epoch) {
-            let Some(id) = fresh else { return Ok(None) };
-            to.producer_id = id;
-            to.epoch = ProducerEpoch(0);
-            to.last_epoch = if expected.is_some() { epoch } else { EPOCH_NONE };
-            return Ok(Some(to));
+            let Some(id) = fresh_id else { return Ok(None) };
+            target.producer_id = id;
+            target.epoch = ProducerEpoch(0);
+            target.last_epoch = if expected.is_some() { epoch } else { EPOCH_NONE };
+            return Ok(Some(target));
         }
         match expected {
             None => {
-                to.epoch = raised(epoch);
-                to.last_epoch = EPOCH_NONE;
+                target.epoch = raised(epoch);
+                target.last_epoch = EPOCH_NONE;
             }
             Some(expected) if epoch == EPOCH_NONE || expected.epoch == epoch => {
-                to.epoch = raised(epoch);
-                to.last_epoch = epoch;
+                target.epoch = raised(epoch);
+                target.last_epoch = epoch;
             }
-            // It asks again: the response was lost.
-            Some(expected) if expected.epoch == self.now.last_epoch => {}
+            // The client repeats its request, because the response was lost.
+            Some(expected) if expected.epoch == self.current.last_epoch => {}
             Some(_) => return Err(Refused::Fenced),
         }
-        Ok(Some(to))
+        Ok(Some(target))
     }
 }

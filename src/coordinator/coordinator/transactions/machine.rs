@@ -1,4 +1,4 @@
-//! The coordinator as its driver sees it: requests, answers, timers.
+//! The transaction coordinator as its driver sees it: requests, responses and timers.
 
 use std::collections::BTreeSet;
 
@@ -11,102 +11,106 @@ use crate::format::transaction_records::Record;
 use crate::format::transaction_state::{TopicPartition, Transaction, TransactionVersion};
 use crate::units::{ProducerId, Sequence, Timestamp};
 
-/// Tombstones that go into one batch, in bytes of their keys.
+/// A batch of tombstones ends once its transactional ids have more bytes than this.
 const TOMBSTONE_BYTES_MAX: usize = 256 << 10;
 
-/// What a coordinator is asked.
+/// A request to the transaction coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// InitProducerId with a transactional id.
     Init {
         /// The request.
         request: Init,
-        /// A producer id that nobody has had, after [`TxnResponse::NeedsProducerId`].
+        /// An unused producer id, if an earlier attempt got [`TxnResponse::NeedsProducerId`].
         fresh: Option<ProducerId>,
     },
     /// AddPartitionsToTxn and AddOffsetsToTxn.
     AddPartitions {
         /// The transactional id.
         id: TransactionalId,
-        /// Who produces.
+        /// The producer of the transaction.
         producer: Producer,
-        /// What it is going to write to.
+        /// The partitions that the producer is going to write to.
         partitions: BTreeSet<TopicPartition>,
-        /// What the client speaks.
+        /// The transaction version that the client uses.
         version: TransactionVersion,
     },
-    /// AddPartitionsToTxn 4 and 5 of a broker that asks whether a batch belongs to a transaction.
+    /// AddPartitionsToTxn in version 4 or 5, by which a broker checks that a batch belongs to a
+    /// transaction.
     Verify {
         /// The transactional id.
         id: TransactionalId,
-        /// Who produces.
+        /// The producer of the transaction.
         producer: Producer,
-        /// What it writes to.
+        /// The partitions that the producer writes to.
         partitions: BTreeSet<TopicPartition>,
     },
     /// EndTxn.
     End {
         /// The request.
         request: End,
-        /// A producer id that nobody has had, after [`TxnResponse::NeedsProducerId`].
+        /// An unused producer id, if an earlier attempt got [`TxnResponse::NeedsProducerId`].
         fresh: Option<ProducerId>,
     },
-    /// A transaction is open for too long: [`Effect::NeedsProducerId`].
+    /// Aborts a transaction that has timed out. This request follows [`Effect::NeedsProducerId`].
     TimeOut {
         /// The transactional id.
         id: TransactionalId,
-        /// A producer id that nobody has had.
+        /// An unused producer id.
         fresh: ProducerId,
     },
-    /// Partitions have their markers, others don't yet.
+    /// Some partitions of a transaction have got their markers, and others have not yet.
     Marked {
         /// The transactional id.
         id: TransactionalId,
-        /// Which partitions.
+        /// The partitions that have got their markers.
         partitions: Vec<TopicPartition>,
     },
-    /// All partitions have their markers: [`MarkersDue::complete`].
+    /// All partitions have got their markers. The change is [`MarkersDue::complete`].
     Finish(Change),
-    /// DescribeTransactions, one id.
+    /// DescribeTransactions for one id.
     Describe(TransactionalId),
     /// ListTransactions.
     List(Filter),
 }
 
-/// What a coordinator answers.
+/// A response of the transaction coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TxnResponse {
-    /// Nothing has changed.
+    /// The request is refused, and nothing has changed.
     Refused(Refused),
-    /// Ask again with a producer id that nobody has had.
+    /// The driver has to repeat the request with an unused producer id.
     NeedsProducerId,
-    /// To Init and End: the producer as it is now.
+    /// The response to `Init` and `End`: the producer's id and epoch from now on.
     Producer(Producer),
-    /// To AddPartitions.
+    /// The response to `AddPartitions`.
     Added,
-    /// To Verify: those that belong to the transaction.
+    /// The response to `Verify`: the partitions that belong to the transaction.
     Verified(BTreeSet<TopicPartition>),
-    /// To TimeOut, Marked and Finish.
+    /// The response to `TimeOut`, `Marked` and `Finish`.
     Noted,
-    /// To Describe.
+    /// The response to `Describe`.
     Described(Box<Transaction>),
-    /// To List.
+    /// The response to `List`.
     Listed(Vec<Listed>),
 }
 
-/// What is to be done elsewhere.
+/// Work that the coordinator hands to its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Write the markers, tell of some by [`Request::Marked`], of all by [`Request::Finish`].
+    /// Write the markers. Report progress with [`Request::Marked`], and the end with
+    /// [`Request::Finish`].
     Markers(MarkersDue),
-    /// Come back with [`Request::TimeOut`].
+    /// Allocate a producer id, and send it in a [`Request::TimeOut`] for this transactional id.
     NeedsProducerId(TransactionalId),
 }
 
-/// When the coordinator looks for what is due by itself.
+/// The times of the next periodic checks.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Timers {
+    /// The check for transactions that have timed out.
     abort: Timestamp,
+    /// The check for unused ids.
     expiration: Timestamp,
 }
 
@@ -135,8 +139,9 @@ impl Coordinator for Transactions {
     }
 
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
-        let record = Record::decode(Some(entry.key), entry.value);
-        self.load(record.map_err(|error| ReplayError(error.to_string()))?);
+        let record = Record::decode(Some(entry.key), entry.value)
+            .map_err(|error| ReplayError(error.to_string()))?;
+        self.load(record);
         Ok(())
     }
 
@@ -145,8 +150,8 @@ impl Coordinator for Transactions {
 
     fn loaded(&mut self, now: Timestamp) -> Output<TxnResponse, Effect> {
         self.timers = Timers {
-            abort: later(now, self.settings.abort_interval_ms),
-            expiration: later(now, self.settings.expiration_interval_ms),
+            abort: next_check(now, self.settings.abort_interval_ms),
+            expiration: next_check(now, self.settings.expiration_interval_ms),
         };
         let markers = self.resume(now).into_iter().map(Effect::Markers);
         Output { effects: markers.collect(), ..Output::nothing() }
@@ -179,34 +184,38 @@ impl Coordinator for Transactions {
     }
 
     fn shift_timers(&mut self, by_ms: i64) {
-        for at in [&mut self.timers.abort, &mut self.timers.expiration] {
-            at.0 = at.0.saturating_add(by_ms);
+        for deadline in [&mut self.timers.abort, &mut self.timers.expiration] {
+            deadline.0 = deadline.0.saturating_add(by_ms);
         }
     }
 
     fn deadline(&self) -> Option<Timestamp> {
-        (!self.is_empty()).then(|| self.timers.abort.min(self.timers.expiration))
+        if self.is_empty() {
+            return None;
+        }
+        Some(self.timers.abort.min(self.timers.expiration))
     }
 
     fn expire(&mut self, now: Timestamp) -> Output<TxnResponse, Effect> {
         let mut output = Output::nothing();
         if self.timers.abort <= now {
-            self.timers.abort = later(now, self.settings.abort_interval_ms);
+            self.timers.abort = next_check(now, self.settings.abort_interval_ms);
             for id in self.timed_out(now) {
                 self.abort(id, None, now, &mut output);
             }
         }
         if self.timers.expiration <= now {
-            self.timers.expiration = later(now, self.settings.expiration_interval_ms);
+            self.timers.expiration = next_check(now, self.settings.expiration_interval_ms);
             self.forget_unused(now, &mut output);
         }
         output
     }
 }
 
-/// Timers never stand still, whatever the settings.
-fn later(now: Timestamp, interval_ms: u64) -> Timestamp {
-    Timestamp(now.0.saturating_add(i64::try_from(interval_ms.max(1)).unwrap_or(i64::MAX)))
+/// The time of the next periodic check. It is later than `now` even if the interval is 0.
+fn next_check(now: Timestamp, interval_ms: u64) -> Timestamp {
+    let interval_ms = i64::try_from(interval_ms.max(1)).unwrap_or(i64::MAX);
+    Timestamp(now.0.saturating_add(interval_ms))
 }
 
 impl Transactions {
@@ -216,19 +225,21 @@ impl Transactions {
         now: Timestamp,
         output: &mut Output<TxnResponse, Effect>,
     ) -> Result<TxnResponse, Refused> {
-        Ok(match request {
+        let response = match request {
             Request::Init { request, fresh } => match self.init_producer(&request, fresh, now)? {
                 Outcome::NeedsProducerId => TxnResponse::NeedsProducerId,
                 Outcome::Response(producer) => TxnResponse::Producer(producer),
                 Outcome::Change(change) => {
-                    let _ = self.carry_out(&change, now, output);
+                    self.carry_out(&change, now, output);
                     TxnResponse::Producer(change.producer().ok_or(Refused::Concurrent)?)
                 }
             },
             Request::AddPartitions { id, producer, partitions, version } => {
                 match self.add_partitions(&id, producer, &partitions, version, now)? {
                     Outcome::Response(Added) => {}
-                    Outcome::Change(change) => drop(self.carry_out(&change, now, output)),
+                    Outcome::Change(change) => {
+                        self.carry_out(&change, now, output);
+                    }
                     Outcome::NeedsProducerId => unreachable!("partitions take no producer id"),
                 }
                 TxnResponse::Added
@@ -240,8 +251,8 @@ impl Transactions {
                 Outcome::NeedsProducerId => TxnResponse::NeedsProducerId,
                 Outcome::Response(Ended(producer)) => TxnResponse::Producer(producer),
                 Outcome::Change(change) => {
-                    let due = self.carry_out(&change, now, output);
-                    TxnResponse::Producer(due.expect("a decision has markers"))
+                    let producer = self.carry_out(&change, now, output);
+                    TxnResponse::Producer(producer.expect("a decision has markers"))
                 }
             },
             Request::TimeOut { id, fresh } => {
@@ -249,22 +260,25 @@ impl Transactions {
                 TxnResponse::Noted
             }
             Request::Marked { id, partitions } => {
-                partitions.iter().for_each(|partition| self.marked(&id, partition));
+                for partition in &partitions {
+                    self.marked(&id, partition);
+                }
                 TxnResponse::Noted
             }
             Request::Finish(change) => {
                 if self.awaits(&change) {
-                    let _ = self.carry_out(&change, now, output);
+                    self.carry_out(&change, now, output);
                 }
                 TxnResponse::Noted
             }
             Request::Describe(id) => TxnResponse::Described(Box::new(self.describe(&id)?.clone())),
             Request::List(filter) => TxnResponse::Listed(self.list(&filter, now).collect()),
-        })
+        };
+        Ok(response)
     }
 
-    /// The state takes the change; its record is written, and what is due then is due. Returns the
-    /// producer as a decision leaves it.
+    /// Applies a change, and adds its record to `output`. If the change is a decision, this also
+    /// adds its markers, and returns the producer as it will be after the transaction.
     fn carry_out(
         &mut self,
         change: &Change,
@@ -272,12 +286,14 @@ impl Transactions {
         output: &mut Output<TxnResponse, Effect>,
     ) -> Option<Producer> {
         output.write(vec![record_of(change)]);
-        let due = self.written(change, now)?;
-        let producer = due.producer();
-        output.effects.push(Effect::Markers(due));
+        let markers = self.written(change, now)?;
+        let producer = markers.producer();
+        output.effects.push(Effect::Markers(markers));
         Some(producer)
     }
 
+    /// Aborts a transaction that has timed out, or asks the driver for the producer id that this
+    /// needs.
     fn abort(
         &mut self,
         id: TransactionalId,
@@ -286,21 +302,24 @@ impl Transactions {
         output: &mut Output<TxnResponse, Effect>,
     ) {
         match self.time_out(&id, fresh, now) {
-            Some(Outcome::Change(change)) => drop(self.carry_out(&change, now, output)),
+            Some(Outcome::Change(change)) => {
+                self.carry_out(&change, now, output);
+            }
             Some(Outcome::NeedsProducerId) => output.effects.push(Effect::NeedsProducerId(id)),
-            // It was ended meanwhile.
+            // The transaction has ended in the meantime.
             Some(Outcome::Response(())) | None => {}
         }
     }
 
+    /// Removes expired ids, and writes their tombstones.
     fn forget_unused(&mut self, now: Timestamp, output: &mut Output<TxnResponse, Effect>) {
         let mut tombstones = Vec::new();
         let mut bytes = 0;
         for change in self.expire_ids(now) {
             bytes += change.id().len();
             tombstones.push(record_of(&change));
-            let due = self.written(&change, now);
-            assert_eq!(due, None, "an unused id has no transaction");
+            let markers = self.written(&change, now);
+            assert_eq!(markers, None, "an unused id has no transaction");
             if TOMBSTONE_BYTES_MAX < bytes {
                 output.writes.push(Write::Records(std::mem::take(&mut tombstones)));
                 bytes = 0;

@@ -1,8 +1,9 @@
-//! The transaction coordinator: what it remembers of each transactional id, and what it answers.
+//! The transaction coordinator: the state of each transactional id, and the requests that change
+//! it.
 //!
-//! One [`Transactions`] looks after the ids of one partition of `__transaction_state`. An event
-//! either has its response at once or is a [`Change`] with a record. The state runs ahead of the
-//! log; answers and markers wait until the record is durable, see [`Coordinator`].
+//! One [`Transactions`] manages the ids of one partition of `__transaction_state`. An event either
+//! gets its response at once, or leads to a [`Change`], which has a record. The state runs ahead of
+//! the log, so responses and markers wait until the record is durable; see [`Coordinator`].
 //!
 //! [`Coordinator`]: crate::coordinator::Coordinator
 //!
@@ -15,14 +16,15 @@
 //!       +------------------------------ InitProducerId -------------------------+
 //! ```
 //!
-//! The decision is the Prepare record: once it is durable, every partition of the transaction gets
-//! the marker that it names, at least once and whatever happens in between, and only then the
-//! Complete record is written. A start reads the records back and goes on with the markers of all
-//! ids that it finds in a Prepare state.
+//! The Prepare record is the *decision* to commit or abort. Once that record is durable, every
+//! partition of the transaction gets the matching marker at least once, whatever fails in between.
+//! Only then is the Complete record written. After a restart the coordinator replays the records,
+//! and writes the markers of all ids that are in a Prepare state.
 //!
 //! Rules and names are those of Kafka's `TransactionCoordinator`, `TransactionMetadata` and
 //! `TransactionStateManager`. With transaction version 2 (KIP-890) every end of a transaction
-//! raises the producer's epoch, so that nothing of an ended transaction can be taken for the next.
+//! raises the producer's epoch, so that a late request of an ended transaction cannot count for the
+//! next one.
 
 mod memory;
 
@@ -63,51 +65,51 @@ pub use crate::format::transaction_state::{
 };
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
-/// Transactional ids that one partition of `__transaction_state` may have, about 50 MB. Kafka has
-/// no limit; ids that nobody uses go after `transactional.id.expiration.ms`.
+/// The most transactional ids in one partition of `__transaction_state`, which take about 50 MB.
+/// Kafka has no limit. Unused ids are removed after `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_IDS_MAX: usize = 100_000;
 
-/// Partitions that one transaction may have.
+/// The most partitions in one transaction.
 pub const TRANSACTION_PARTITIONS_MAX: usize = 10_000;
 
-/// Bytes that the record of one transaction may have: it has to fit into a batch of the default
+/// The size limit of one transaction's record, which has to fit into a batch of the default
 /// `max.message.bytes`.
 pub const TRANSACTION_BYTES_MAX: usize = 900 << 10;
 
 /// Settings of the coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Longest timeout that a producer may ask for (`transaction.max.timeout.ms`).
+    /// The longest timeout that a producer may ask for (`transaction.max.timeout.ms`).
     pub timeout_ms_max: i32,
-    /// How long an unused id is kept (`transactional.id.expiration.ms`).
+    /// The time for which an unused id is kept (`transactional.id.expiration.ms`).
     pub id_expiration_ms: u64,
-    /// How often transactions that are open for too long are looked for
+    /// The interval between checks for transactions that have timed out
     /// (`transaction.abort.timed.out.transaction.cleanup.interval.ms`).
     pub abort_interval_ms: u64,
-    /// How often unused ids are looked for
+    /// The interval between checks for unused ids
     /// (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiration_interval_ms: u64,
-    /// How many ids it may have; at most [`TRANSACTIONAL_IDS_MAX`].
+    /// The limit of transactional ids, at most [`TRANSACTIONAL_IDS_MAX`].
     pub ids_max: usize,
     /// The finalized `transaction.version`.
     pub version: TransactionVersion,
 }
 
-/// Who produces, as requests name it.
+/// A producer, as requests identify it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
 impl Producer {
-    /// What answers carry when there is none.
+    /// The value in a response that has no producer.
     pub const NONE: Producer = Producer { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
 }
 
-/// Why an event changes nothing; each is the Kafka error of that name.
+/// Why an event is refused, and changes nothing. Each variant names its Kafka error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refused {
     /// INVALID_REQUEST (42).
@@ -116,7 +118,7 @@ pub enum Refused {
     /// INVALID_TRANSACTION_TIMEOUT (50).
     #[error("a transaction timeout of {timeout_ms} ms is not within 1 to {limit}")]
     Timeout {
-        /// As asked for.
+        /// The timeout in the request.
         timeout_ms: i32,
         /// `transaction.max.timeout.ms`.
         limit: i32,
@@ -127,7 +129,7 @@ pub enum Refused {
     /// PRODUCER_FENCED (90).
     #[error("a newer producer has taken the transactional id over")]
     Fenced,
-    /// CONCURRENT_TRANSACTIONS (51): ask again soon.
+    /// CONCURRENT_TRANSACTIONS (51). The client retries soon.
     #[error("the transaction before is still being ended")]
     Concurrent,
     /// INVALID_TXN_STATE (48).
@@ -150,25 +152,26 @@ pub enum Refused {
     NoMemory,
 }
 
-/// What becomes of an event that isn't refused.
+/// The result of an event that is not refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<T> {
-    /// Nothing to write.
+    /// This is the response, and there is nothing to write.
     Response(T),
-    /// Ask again with a producer id that nobody has had.
+    /// The caller has to repeat the event with a producer id that has never been used.
     NeedsProducerId,
-    /// Write it, then hand it to [`Transactions::written`]. When it can't be written the whole
-    /// state is read from the log again.
+    /// The caller has to write this change and hand it to [`Transactions::written`]. If the write
+    /// fails, the whole state is loaded from the log again.
     Change(Change),
 }
 
-/// One transactional id: what is durable, and what is on the way.
+/// The state of one transactional id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {
-    now: Transaction,
-    /// The state that a change under way leads to.
+    /// The transaction as of the id's last record.
+    current: Transaction,
+    /// The state that a pending change leads to. The id is busy while it has such a change.
     pending: Option<State>,
-    /// The memory that it has counted for since its last record.
+    /// The memory that was counted for the entry at its last record.
     bytes: usize,
 }
 
@@ -196,7 +199,7 @@ impl Transactions {
         }
     }
 
-    /// Takes over a record of the partition, in their order: the start of a coordinator.
+    /// Applies a record while the coordinator is loaded. Records must come in the log's order.
     pub fn load(&mut self, record: Record) {
         match record.transaction {
             Some(transaction) => self.insert(record.id, transaction),
@@ -204,34 +207,38 @@ impl Transactions {
         }
     }
 
-    /// After the last record: the markers of transactions that were decided and not finished.
+    /// Returns the markers of the transactions that were decided but not completed. To be called
+    /// after the last record has been loaded.
     pub fn resume(&mut self, now: Timestamp) -> Vec<MarkersDue> {
-        let is_decided = |entry: &Entry| entry.now.state.is_prepared();
-        let decided = self.entries.iter().filter(|(_, entry)| is_decided(entry));
-        let ids: Vec<TransactionalId> = decided.map(|(id, _)| id.clone()).collect();
-        ids.into_iter().map(|id| self.markers_of(&id, now)).collect()
+        let prepared = self.entries.iter().filter(|(_, entry)| entry.current.state.is_prepared());
+        let prepared_ids: Vec<TransactionalId> = prepared.map(|(id, _)| id.clone()).collect();
+        prepared_ids.into_iter().map(|id| self.markers_of(&id, now)).collect()
     }
 
-    /// How many ids there are.
+    /// The number of transactional ids.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether there is no transactional id.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Adds or replaces an id's entry, with no change under way.
-    fn insert(&mut self, id: TransactionalId, now: Transaction) {
-        let bytes = memory::of_transaction(&id, &now);
-        let replaced = self.entries.insert(id, Entry { now, pending: None, bytes });
+    /// Adds or replaces an id's entry. The new entry has no pending change.
+    fn insert(&mut self, id: TransactionalId, transaction: Transaction) {
+        let bytes = memory::of_transaction(&id, &transaction);
+        let entry = Entry { current: transaction, pending: None, bytes };
         self.bytes += bytes;
-        self.bytes -= replaced.map_or(0, |entry| entry.bytes);
+        if let Some(replaced) = self.entries.insert(id, entry) {
+            self.bytes -= replaced.bytes;
+        }
     }
 
     fn remove(&mut self, id: &str) {
-        self.bytes -= self.entries.remove(id).map_or(0, |entry| entry.bytes);
+        if let Some(removed) = self.entries.remove(id) {
+            self.bytes -= removed.bytes;
+        }
     }
 
     fn entry(&mut self, id: &str) -> Result<&mut Entry, Refused> {

@@ -8,7 +8,7 @@ use crate::coordinator::transactions::{
     Transactions, memory,
 };
 use crate::format::transaction_records;
-use crate::format::transaction_state::{State, TopicPartition, TransactionVersion};
+use crate::format::transaction_state::{State, TopicPartition, Transaction, TransactionVersion};
 use crate::units::Timestamp;
 
 /// The response to a partition that was added.
@@ -16,7 +16,7 @@ use crate::units::Timestamp;
 pub struct Added;
 
 impl Transactions {
-    /// Adds partitions to the producer's transaction; the first one begins it.
+    /// Adds partitions to the producer's transaction. The first partition begins the transaction.
     ///
     /// # Errors
     /// [`Refused`].
@@ -33,34 +33,35 @@ impl Transactions {
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
         }
-        check_producer(&entry.now, producer)?;
-        let is_ongoing = entry.now.state == State::Ongoing;
-        if is_ongoing && partitions.is_subset(&entry.now.partitions) {
+        check_producer(&entry.current, producer)?;
+
+        let is_ongoing = entry.current.state == State::Ongoing;
+        if is_ongoing && partitions.is_subset(&entry.current.partitions) {
             return Ok(Outcome::Response(Added));
         }
-        let mut to = entry.now.next(State::Ongoing);
-        to.partitions.extend(partitions.iter().cloned());
-        if TRANSACTION_PARTITIONS_MAX < to.partitions.len()
-            || TRANSACTION_BYTES_MAX < transaction_records::value_bytes_max(&to)
-                && TRANSACTION_BYTES_MAX < transaction_records::encode_value(&to).len()
-        {
+
+        let mut target = entry.current.next(State::Ongoing);
+        target.partitions.extend(partitions.iter().cloned());
+        if is_too_large(&target) {
             return Err(Refused::TooManyPartitions);
         }
-        // The client asks again, and other transactions end meanwhile.
-        if room_bytes < memory::of_transaction(id, &to).saturating_sub(entry.bytes) {
+        // Without memory the client is told to retry. Other transactions end in the meantime.
+        let growth_bytes = memory::of_transaction(id, &target).saturating_sub(entry.bytes);
+        if room_bytes < growth_bytes {
             return Err(Refused::Concurrent);
         }
+
         if !is_ongoing {
-            to.started = now;
+            target.started = now;
         }
-        to.updated = now;
-        to.version = version;
-        Ok(Outcome::Change(entry.change(id, to)))
+        target.updated = now;
+        target.version = version;
+        Ok(Outcome::Change(entry.begin_change(id, target)))
     }
 
-    /// Which of these partitions belong to the producer's transaction
-    /// (`handleVerifyPartitionsInTransaction`). The others are TRANSACTION_ABORTABLE. A change on
-    /// its way doesn't matter: the log has the last word.
+    /// Returns those of `partitions` that belong to the producer's transaction (Kafka's
+    /// `handleVerifyPartitionsInTransaction`). The others get TRANSACTION_ABORTABLE. A pending
+    /// change does not matter, because the partition's log makes the final check.
     ///
     /// # Errors
     /// [`Refused`].
@@ -71,15 +72,24 @@ impl Transactions {
         partitions: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, Refused> {
         let entry = self.entry(id)?;
-        check_producer(&entry.now, producer)?;
-        if entry.now.state.is_prepared() {
+        check_producer(&entry.current, producer)?;
+        if entry.current.state.is_prepared() {
             return Err(Refused::Concurrent);
         }
-        Ok(partitions.intersection(&entry.now.partitions).cloned().collect())
+        Ok(partitions.intersection(&entry.current.partitions).cloned().collect())
     }
 }
 
-fn check_producer(transaction: &super::Transaction, producer: Producer) -> Result<(), Refused> {
+fn is_too_large(transaction: &Transaction) -> bool {
+    if TRANSACTION_PARTITIONS_MAX < transaction.partitions.len() {
+        return true;
+    }
+    // The upper bound is cheap, and spares most transactions the encoding.
+    TRANSACTION_BYTES_MAX < transaction_records::value_bytes_max(transaction)
+        && TRANSACTION_BYTES_MAX < transaction_records::encode_value(transaction).len()
+}
+
+fn check_producer(transaction: &Transaction, producer: Producer) -> Result<(), Refused> {
     if transaction.producer_id != producer.id {
         return Err(Refused::Mapping);
     }

@@ -46,9 +46,9 @@ impl Desk {
 
     fn begun(version: TransactionVersion) -> (Desk, Producer) {
         let mut desk = Desk::new();
-        let it = desk.init(None).expect("the id is free");
-        desk.add(it, &[partition("a", 0), partition("b", 3)], version).expect("it begins");
-        (desk, it)
+        let client = desk.init(None).expect("the id is free");
+        desk.add(client, &[partition("a", 0), partition("b", 3)], version).expect("it begins");
+        (desk, client)
     }
 
     fn write(&mut self, change: &Change) -> Option<MarkersDue> {
@@ -165,15 +165,16 @@ fn a_transaction_from_begin_to_end_with_version_2() {
 fn the_table_of_ends_that_end_nothing_with_version_2() {
     let check = |complete: Option<bool>, commits, is_retry, expected: Result<bool, Refused>| {
         let mut desk = Desk::new();
-        let mut it = desk.init(None).expect("the id is free");
+        let mut client = desk.init(None).expect("the id is free");
         if let Some(commits) = complete {
             let two = TransactionVersion::Two;
-            desk.add(it, &[partition("a", 0)], two).expect("it begins");
-            let due = desk.decide(it, commits, two).expect("allowed").expect("written");
+            desk.add(client, &[partition("a", 0)], two).expect("it begins");
+            let due = desk.decide(client, commits, two).expect("allowed").expect("written");
             desk.finish(&due);
-            it = due.producer();
+            client = due.producer();
         }
-        let asked = producer(it.id.0, if is_retry { it.epoch.0 - 1 } else { it.epoch.0 });
+        let asked =
+            producer(client.id.0, if is_retry { client.epoch.0 - 1 } else { client.epoch.0 });
         let found = desk.decide(asked, commits, TransactionVersion::Two);
         let found = found.map(|decided| decided.is_ok());
         assert_eq!(found, expected, "{complete:?} {commits} {is_retry}");
@@ -195,19 +196,19 @@ fn the_table_of_ends_that_end_nothing_with_version_2() {
 
 #[test]
 fn before_version_2_the_epoch_stays_and_an_end_is_answered_again() {
-    let (mut desk, it) = Desk::begun(TransactionVersion::Zero);
+    let (mut desk, client) = Desk::begun(TransactionVersion::Zero);
     let zero = TransactionVersion::Zero;
-    let due = desk.decide(it, false, zero).expect("allowed").expect("written");
-    assert_eq!((due.marked, due.raises_epoch), (it, false));
-    assert_eq!(desk.decide(it, true, zero), Err(Refused::Concurrent));
-    assert_eq!(desk.decide(it, false, zero), Err(Refused::Concurrent));
+    let due = desk.decide(client, false, zero).expect("allowed").expect("written");
+    assert_eq!((due.marked, due.raises_epoch), (client, false));
+    assert_eq!(desk.decide(client, true, zero), Err(Refused::Concurrent));
+    assert_eq!(desk.decide(client, false, zero), Err(Refused::Concurrent));
     desk.finish(&due);
-    assert_eq!(desk.decide(it, false, zero), Ok(Err(Producer::NONE)));
-    assert_eq!(desk.decide(it, true, zero), Err(Refused::State(State::CompleteAbort)));
+    assert_eq!(desk.decide(client, false, zero), Ok(Err(Producer::NONE)));
+    assert_eq!(desk.decide(client, true, zero), Err(Refused::State(State::CompleteAbort)));
     // Nothing was begun since; an empty one can't be ended.
     desk.init(None).expect("the id is free");
     assert_eq!(desk.decide(producer(1, 1), true, zero), Err(Refused::State(State::Empty)));
-    assert_eq!(desk.decide(it, true, zero), Err(Refused::Fenced));
+    assert_eq!(desk.decide(client, true, zero), Err(Refused::Fenced));
 }
 
 #[test]
@@ -233,53 +234,54 @@ fn a_new_holder_shuts_the_old_one_out_and_aborts_what_it_left_open() {
 #[test]
 fn a_producer_whose_epochs_are_used_up_gets_a_new_id() {
     let mut desk = Desk::new();
-    let mut it = desk.init(None).expect("the id is free");
-    while it.epoch.0 < i16::MAX - 1 {
-        it = desk.init(Some(it)).expect("it goes on");
+    let mut client = desk.init(None).expect("the id is free");
+    while client.epoch.0 < i16::MAX - 1 {
+        client = desk.init(Some(client)).expect("it goes on");
     }
-    assert_eq!(it, producer(1, i16::MAX - 1));
+    assert_eq!(client, producer(1, i16::MAX - 1));
     // By an end: the marker has the largest epoch, the client goes on with the new id.
     let two = TransactionVersion::Two;
-    desk.add(it, &[partition("a", 0)], two).expect("it begins");
-    let due = desk.decide(it, true, two).expect("allowed").expect("written");
+    desk.add(client, &[partition("a", 0)], two).expect("it begins");
+    let due = desk.decide(client, true, two).expect("allowed").expect("written");
     assert_eq!(due.marked, producer(1, i16::MAX));
     assert_eq!(due.producer(), producer(2, 0));
     desk.finish(&due);
-    assert_eq!(desk.decide(it, true, two), Ok(Err(producer(2, 0))), "it may ask again");
-    assert_eq!(desk.decide(it, false, two), Err(Refused::State(State::CompleteCommit)));
+    assert_eq!(desk.decide(client, true, two), Ok(Err(producer(2, 0))), "it may ask again");
+    assert_eq!(desk.decide(client, false, two), Err(Refused::State(State::CompleteCommit)));
     // By InitProducerId.
-    let mut it = producer(2, 0);
-    while it.epoch.0 < i16::MAX - 1 {
-        it = desk.init(Some(it)).expect("it goes on");
+    let mut client = producer(2, 0);
+    while client.epoch.0 < i16::MAX - 1 {
+        client = desk.init(Some(client)).expect("it goes on");
     }
     assert_eq!(desk.init(Some(producer(2, 5))), Err(Refused::Fenced));
-    assert_eq!(desk.init(Some(it)), Ok(producer(3, 0)));
-    assert_eq!(desk.init(Some(it)), Ok(producer(3, 0)), "the answer was lost");
+    assert_eq!(desk.init(Some(client)), Ok(producer(3, 0)));
+    assert_eq!(desk.init(Some(client)), Ok(producer(3, 0)), "the answer was lost");
 }
 
 #[test]
 fn partitions_are_verified_against_the_open_transaction() {
-    let (mut desk, it) = Desk::begun(TransactionVersion::Zero);
+    let (mut desk, client) = Desk::begun(TransactionVersion::Zero);
     let id: TransactionalId = ID.into();
     let asked: BTreeSet<_> = [partition("a", 0), partition("a", 1)].into();
     let mut verify = |producer| desk.coordinator.verify_partitions(&id, producer, &asked);
-    assert_eq!(verify(it), Ok([partition("a", 0)].into()));
+    assert_eq!(verify(client), Ok([partition("a", 0)].into()));
     assert_eq!(verify(producer(1, 1)), Err(Refused::Fenced));
     assert_eq!(verify(producer(2, 0)), Err(Refused::Mapping));
-    let due = desk.decide(it, true, TransactionVersion::Zero).expect("allowed").expect("written");
-    let verified = desk.coordinator.verify_partitions(&id, it, &asked);
+    let due =
+        desk.decide(client, true, TransactionVersion::Zero).expect("allowed").expect("written");
+    let verified = desk.coordinator.verify_partitions(&id, client, &asked);
     assert_eq!(verified, Err(Refused::Concurrent));
     desk.finish(&due);
-    let verified = desk.coordinator.verify_partitions(&id, it, &asked);
+    let verified = desk.coordinator.verify_partitions(&id, client, &asked);
     assert_eq!(verified, Ok(BTreeSet::new()));
     let unknown: TransactionalId = "other".into();
-    let verified = desk.coordinator.verify_partitions(&unknown, it, &asked);
+    let verified = desk.coordinator.verify_partitions(&unknown, client, &asked);
     assert_eq!(verified, Err(Refused::Mapping));
 }
 
 #[test]
 fn open_transactions_time_out_and_unused_ids_expire() {
-    let (mut desk, it) = Desk::begun(TransactionVersion::Two);
+    let (mut desk, client) = Desk::begun(TransactionVersion::Two);
     let end = Timestamp(NOW.0 + i64::from(TIMEOUT_MS));
     assert!(desk.coordinator.timed_out(end).is_empty());
     let late = Timestamp(end.0 + 1);
@@ -294,7 +296,7 @@ fn open_transactions_time_out_and_unused_ids_expire() {
     assert!(!due.commits);
     desk.finish(&due);
     let two = TransactionVersion::Two;
-    assert_eq!(desk.decide(it, true, two), Err(Refused::State(State::CompleteAbort)));
+    assert_eq!(desk.decide(client, true, two), Err(Refused::State(State::CompleteAbort)));
 
     let limit = i64::try_from(settings().id_expiration_ms).expect("a week");
     assert_eq!(desk.coordinator.expire_ids(Timestamp(NOW.0 + limit - 1)), []);
@@ -302,7 +304,10 @@ fn open_transactions_time_out_and_unused_ids_expire() {
         panic!("one")
     };
     assert_eq!(change.record().1, None, "a tombstone");
-    assert_eq!(desk.coordinator.describe(ID).map(|it| it.state), Ok(State::CompleteAbort));
+    assert_eq!(
+        desk.coordinator.describe(ID).map(|described| described.state),
+        Ok(State::CompleteAbort)
+    );
     desk.write(change);
     assert_eq!(desk.coordinator.describe(ID), Err(Refused::NotFound));
 }
@@ -319,10 +324,10 @@ fn requests_that_make_no_sense_are_refused() {
         assert_eq!(init("t", timeout_ms), Err(Refused::Timeout { timeout_ms, limit: 900_000 }));
     }
     assert_eq!(init("t", 900_000), Ok(()));
-    let (mut desk, it) = Desk::begun(TransactionVersion::Two);
+    let (mut desk, client) = Desk::begun(TransactionVersion::Two);
     let many: Vec<_> = (0..10_000).map(|number| partition("m", number)).collect();
-    assert_eq!(desk.add(it, &many, TransactionVersion::Two), Err(Refused::TooManyPartitions));
-    assert_eq!(desk.add(it, &many[..9_998], TransactionVersion::Two), Ok(()));
+    assert_eq!(desk.add(client, &many, TransactionVersion::Two), Err(Refused::TooManyPartitions));
+    assert_eq!(desk.add(client, &many[..9_998], TransactionVersion::Two), Ok(()));
 }
 
 #[test]
@@ -337,7 +342,7 @@ fn lists_are_filtered() {
     let all = Filter { duration_ms: -1, ..Filter::default() };
     let check = |filter: &Filter, expected: &[&str]| {
         let now = Timestamp(NOW.0 + 10);
-        let found: Vec<_> = desk.coordinator.list(filter, now).map(|it| it.id).collect();
+        let found: Vec<_> = desk.coordinator.list(filter, now).map(|listed| listed.id).collect();
         assert_eq!(found.iter().map(|id| &**id).collect::<Vec<_>>(), expected, "{filter:?}");
     };
     check(&all, &["t", "u"]);
@@ -351,8 +356,9 @@ fn lists_are_filtered() {
 
 #[test]
 fn records_are_read_back_as_they_were_written() {
-    let (mut desk, it) = Desk::begun(TransactionVersion::Two);
-    let due = desk.decide(it, true, TransactionVersion::Two).expect("allowed").expect("written");
+    let (mut desk, client) = Desk::begun(TransactionVersion::Two);
+    let due =
+        desk.decide(client, true, TransactionVersion::Two).expect("allowed").expect("written");
     let mut loaded = Transactions::new(settings());
     for (key, value) in &desk.records {
         loaded.load(Record::decode(Some(key), value.as_deref()).expect("our own record"));
@@ -389,12 +395,12 @@ fn the_driver_gets_records_answers_markers_and_timers() {
     assert!(output.writes.is_empty());
     let fresh = Some(ProducerId(1));
     let output = ask(&mut machine, Request::Init { request: init, fresh });
-    let it = producer(1, 0);
-    assert_eq!(output.responses, [(Ticket(3), TxnResponse::Producer(it))]);
+    let client = producer(1, 0);
+    assert_eq!(output.responses, [(Ticket(3), TxnResponse::Producer(client))]);
     assert!(matches!(&output.writes[..], [Write::Records(records)] if records.len() == 1));
     let add = Request::AddPartitions {
         id: ID.into(),
-        producer: it,
+        producer: client,
         partitions: [partition("a", 0)].into(),
         version: TransactionVersion::Two,
     };

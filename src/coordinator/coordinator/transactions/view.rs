@@ -1,4 +1,4 @@
-//! DescribeTransactions, ListTransactions and what monitoring sees.
+//! DescribeTransactions, ListTransactions, and the figures for monitoring.
 
 use std::collections::BTreeSet;
 
@@ -6,38 +6,51 @@ use crate::coordinator::transactions::{Refused, TransactionalId, Transactions};
 use crate::format::transaction_state::{State, Transaction};
 use crate::units::{ProducerId, Timestamp};
 
-/// What DescribeTransactions says of an id.
+/// One id in a DescribeTransactions response.
 pub type Described = Transaction;
 
-/// What ListTransactions says of an id.
+/// One id in a ListTransactions response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed {
-    /// The id.
+    /// The transactional id.
     pub id: TransactionalId,
-    /// Its producer.
+    /// The producer that holds the id.
     pub producer_id: ProducerId,
-    /// How far its transaction is.
+    /// The state of the id's transaction.
     pub state: State,
 }
 
-/// What ListTransactions lists; the empty filter lists everything.
+/// The filter of a ListTransactions request. The empty filter lists everything.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Filter {
-    /// Only these producers, unless it is empty.
+    /// The producers to list. An empty set means all producers.
     pub producer_ids: BTreeSet<ProducerId>,
-    /// Only these states; `Some` of none lists nothing.
+    /// The states to list. `None` means all states, and an empty set lists nothing.
     pub states: Option<BTreeSet<State>>,
-    /// Only what began longer ago than this many milliseconds; negative: all.
+    /// Lists only transactions that began more than so many milliseconds ago. A negative number
+    /// means all transactions.
     pub duration_ms: i64,
 }
 
+impl Filter {
+    fn matches(&self, transaction: &Transaction, now: Timestamp) -> bool {
+        let has_producer =
+            self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer_id);
+        let has_state =
+            self.states.as_ref().is_none_or(|states| states.contains(&transaction.state));
+        let age_ms = now.0.saturating_sub(transaction.started.0);
+        let is_old_enough = self.duration_ms < 0 || self.duration_ms < age_ms;
+        has_producer && has_state && is_old_enough
+    }
+}
+
 impl Transactions {
-    /// How many ids there are.
+    /// The number of transactional ids.
     pub fn id_count(&self) -> usize {
         self.entries.len()
     }
 
-    /// One id.
+    /// Returns the transaction of one id.
     ///
     /// # Errors
     /// [`Refused::EmptyId`], [`Refused::NotFound`].
@@ -46,29 +59,25 @@ impl Transactions {
             return Err(Refused::EmptyId);
         }
         let entry = self.entries.get(id).ok_or(Refused::NotFound)?;
-        Ok(&entry.now)
+        Ok(&entry.current)
     }
 
     /// The transactions that are open, or decided and not yet marked in all their partitions.
     pub fn unfinished(&self) -> impl Iterator<Item = (&TransactionalId, &Described)> {
-        let all = self.entries.iter().map(|(id, entry)| (id, &entry.now));
-        all.filter(|(_, it)| it.state == State::Ongoing || it.state.is_prepared())
+        let transactions = self.entries.iter().map(|(id, entry)| (id, &entry.current));
+        transactions.filter(|(_, transaction)| {
+            transaction.state == State::Ongoing || transaction.state.is_prepared()
+        })
     }
 
-    /// All ids that the filter lets pass.
+    /// Returns the ids that match the filter.
     pub fn list(&self, filter: &Filter, now: Timestamp) -> impl Iterator<Item = Listed> {
-        let passes = move |it: &Transaction| {
-            let is_wanted =
-                filter.producer_ids.is_empty() || filter.producer_ids.contains(&it.producer_id);
-            let has_state = filter.states.as_ref().is_none_or(|states| states.contains(&it.state));
-            let age_ms = now.0.saturating_sub(it.started.0);
-            is_wanted && has_state && (filter.duration_ms < 0 || filter.duration_ms < age_ms)
-        };
-        let entries = self.entries.iter().filter(move |(_, entry)| passes(&entry.now));
+        let entries =
+            self.entries.iter().filter(move |(_, entry)| filter.matches(&entry.current, now));
         entries.map(|(id, entry)| Listed {
             id: id.clone(),
-            producer_id: entry.now.producer_id,
-            state: entry.now.state,
+            producer_id: entry.current.producer_id,
+            state: entry.current.state,
         })
     }
 }

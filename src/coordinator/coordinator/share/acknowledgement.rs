@@ -15,7 +15,7 @@ pub(super) enum AcknowledgeType {
     Renew,
 }
 
-/// The types in the order of their numbers on the wire.
+/// The types in the order of their numbers on the wire. `Renew` is the last one.
 const TYPES: [AcknowledgeType; 5] = {
     use AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
     [Gap, Accept, Release, Reject, Renew]
@@ -39,34 +39,65 @@ pub enum AcknowledgeError {
     RenewalIsOff,
 }
 
+/// Consecutive offsets of one acknowledgement that have the same type.
+pub(super) struct Run {
+    pub offsets: Range<Offset>,
+    pub kind: AcknowledgeType,
+    /// The offset after the whole acknowledgement that the run is part of.
+    pub acknowledgement_end: Offset,
+}
+
 impl Acknowledgements {
-    /// Returns `None` if they are malformed. Only a request that says so may renew.
-    pub fn new(all: Vec<Acknowledgement>, is_renewal: bool) -> Option<Acknowledgements> {
-        let mut previous = -1;
-        let known = TYPES.len() - usize::from(!is_renewal);
-        let is_sound = all.iter().all(|Acknowledgement { first, last, types }| {
-            (std::mem::replace(&mut previous, *last)..=*last).contains(first)
-                && [1, last.abs_diff(*first) + 1].contains(&u64_of(types.len()))
-                && types.iter().all(|it| usize::from(*it) < known)
-        });
-        is_sound.then_some(Acknowledgements(all))
+    /// Returns `None` if the acknowledgements are malformed. The type `Renew` is allowed only in a
+    /// request that is marked as a renewal.
+    pub fn new(
+        acknowledgements: Vec<Acknowledgement>,
+        is_renewal: bool,
+    ) -> Option<Acknowledgements> {
+        let allowed_types = if is_renewal { TYPES.len() } else { TYPES.len() - 1 };
+        let mut previous_last = -1;
+        for Acknowledgement { first, last, types } in &acknowledgements {
+            if *first < previous_last || last < first {
+                return None;
+            }
+            previous_last = *last;
+
+            // An acknowledgement has one type for all of its offsets, or one for each offset.
+            let offset_count = last.abs_diff(*first) + 1;
+            if types.len() != 1 && u64_of(types.len()) != offset_count {
+                return None;
+            }
+            if types.iter().any(|number| allowed_types <= usize::from(*number)) {
+                return None;
+            }
+        }
+        Some(Acknowledgements(acknowledgements))
     }
 
-    /// The runs of one type from `start` on, each with the end of its acknowledgement.
-    pub(super) fn runs_from(
-        &self,
-        start: Offset,
-    ) -> impl Iterator<Item = (Range<Offset>, AcknowledgeType, Offset)> {
-        let later = self.0.iter().filter(move |it| start.to_wire() <= it.last);
-        later.flat_map(move |Acknowledgement { first, last, types }| {
-            let mut at = start.max(Offset::from_wire(*first).unwrap_or(start));
-            let end = Offset(last.unsigned_abs() + 1);
-            let is_single = types.len() == 1;
-            let passed = if is_single { 0 } else { usize_of(at.to_wire().abs_diff(*first)) };
-            types[passed..].chunk_by(u8::eq).map(move |run| {
-                let next = if is_single { end } else { at + u64_of(run.len()) };
-                (std::mem::replace(&mut at, next)..next, TYPES[usize::from(run[0])], end)
-            })
-        })
+    /// Returns the runs of all acknowledgements, without the offsets before `start`.
+    pub(super) fn runs_from(&self, start: Offset) -> impl Iterator<Item = Run> {
+        self.0
+            .iter()
+            .filter(move |acknowledgement| start.to_wire() <= acknowledgement.last)
+            .flat_map(move |acknowledgement| runs_of(acknowledgement, start))
     }
+}
+
+/// Returns the runs of one acknowledgement from `start` on. `start` must not be after its last
+/// offset.
+fn runs_of(acknowledgement: &Acknowledgement, start: Offset) -> impl Iterator<Item = Run> {
+    let Acknowledgement { first, last, types } = acknowledgement;
+    let mut run_start = start.max(Offset::from_wire(*first).unwrap_or(start));
+    let acknowledgement_end = Offset(last.unsigned_abs() + 1);
+    let has_one_type = types.len() == 1;
+    let skipped_types =
+        if has_one_type { 0 } else { usize_of(run_start.to_wire().abs_diff(*first)) };
+
+    types[skipped_types..].chunk_by(u8::eq).map(move |equal_types| {
+        let run_end =
+            if has_one_type { acknowledgement_end } else { run_start + u64_of(equal_types.len()) };
+        let offsets = run_start..run_end;
+        run_start = run_end;
+        Run { offsets, kind: TYPES[usize::from(equal_types[0])], acknowledgement_end }
+    })
 }

@@ -22,10 +22,15 @@ impl OffsetReset {
             "earliest" => Some(OffsetReset::Earliest),
             "latest" => Some(OffsetReset::Latest),
             _ => {
-                let ns = duration_ns(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())?;
+                let duration = text.strip_prefix("by_duration:")?.to_ascii_uppercase();
+                let ns = duration_ns(&duration)?;
+                // Java's `Duration` keeps its seconds in a `long`.
+                let fits_java = i64::try_from(ns / SECOND_NS).is_ok();
+                if ns < 0 || !fits_java {
+                    return None;
+                }
                 let ms = i64::try_from(ns / MILLISECOND_NS).unwrap_or(i64::MAX);
-                let is_valid = 0 <= ns && i64::try_from(ns / SECOND_NS).is_ok();
-                is_valid.then_some(OffsetReset::ByDuration(ms))
+                Some(OffsetReset::ByDuration(ms))
             }
         }
     }
@@ -39,27 +44,35 @@ fn duration_ns(text: &str) -> Option<i128> {
         return None;
     }
     let (mut date, mut time) = parts.split_once('T').unwrap_or((parts, ""));
-    let hours = take(&mut date, 'D')? * 24 + take(&mut time, 'H')?;
-    let minutes = hours * 60 + take(&mut time, 'M')?;
+    let days = take_component(&mut date, 'D')?;
+    let hours = take_component(&mut time, 'H')?;
+    let minutes = take_component(&mut time, 'M')?;
     let rest_ns = if time.is_empty() { 0 } else { seconds_ns(time.strip_suffix('S')?)? };
-    date.is_empty().then_some(sign(text) * (minutes * 60 * SECOND_NS + rest_ns))
+    if !date.is_empty() {
+        return None;
+    }
+
+    let total_minutes = (days * 24 + hours) * 60 + minutes;
+    Some(sign(text) * (total_minutes * 60 * SECOND_NS + rest_ns))
 }
 
 /// Removes a number and its unit from the start of the text. A missing unit counts as 0.
-fn take(text: &mut &str, unit: char) -> Option<i128> {
+fn take_component(text: &mut &str, unit: char) -> Option<i128> {
     let Some((number, rest)) = text.split_once(unit) else { return Some(0) };
     *text = rest;
     number.parse::<i64>().ok().map(i128::from)
 }
 
+/// Parses seconds with an optional fraction, such as `-1.5`, into nanoseconds.
 fn seconds_ns(text: &str) -> Option<i128> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     if FRACTION_DIGITS_MAX < fraction.len() || fraction.starts_with(['+', '-']) {
         return None;
     }
     let whole: i64 = whole.parse().ok()?;
-    let fraction: i64 = format!("{fraction:0<FRACTION_DIGITS_MAX$}").parse().ok()?;
-    Some(i128::from(whole) * SECOND_NS + sign(text) * i128::from(fraction))
+    // Padding the fraction to nine digits turns it into nanoseconds.
+    let fraction_ns: i64 = format!("{fraction:0<FRACTION_DIGITS_MAX$}").parse().ok()?;
+    Some(i128::from(whole) * SECOND_NS + sign(text) * i128::from(fraction_ns))
 }
 
 fn sign(text: &str) -> i128 {

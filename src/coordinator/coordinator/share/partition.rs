@@ -1,21 +1,25 @@
 //! A share-partition on its leader: which offsets are available, locked or done.
 //!
-//! Every event changes the memory at once, and [`SharePartition::take_change`] gives what has yet
-//! to be stored. Nothing is rolled back: after a failed write the state is loaded again. Locks are
-//! never stored, and the state knows nothing of the batches in the log.
+//! Every event changes the state in memory at once, and [`SharePartition::take_change`] returns the
+//! changes that have yet to be stored. Nothing is rolled back: after a failed write the state is
+//! loaded again. Locks are never stored, and the state knows nothing of the batches in the log.
+//!
+//! An offset is *done* once it is acknowledged or archived. A group's *window* is the span from the
+//! start offset in which records are handed out (`share.partition.max.record.locks`).
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
+use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements, Run};
 use super::{Acquired, DeliveryState, RangeMap, ShareGroupConfig, StateBatch, StoredState};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 #[cfg(test)]
 mod tests;
 
-/// Rounding up to a batch's end may exceed a group's window, but not this span. So a state always
-/// fits one record, even if each of its offsets has another outcome than the one before.
+/// The greatest span of offsets in flight. Rounding up to a batch's end may exceed a group's
+/// window, but not this span. So a state always fits into one record, even if no two neighbouring
+/// offsets have the same outcome.
 pub const SPAN_MAX: u64 = 10_000;
 
 /// One group's progress in one partition.
@@ -25,13 +29,16 @@ pub struct SharePartition {
     leader_epoch: LeaderEpoch,
     /// All earlier offsets are done, and this one is not.
     start: Offset,
-    /// The offsets from the start on. Those in a hole are available, and were never delivered.
-    offsets: RangeMap<(Status, i16)>,
+    /// The offsets from the start offset on. An offset in a hole is available, and was never
+    /// delivered.
+    offsets: RangeMap<Delivery>,
     /// The start offset of the last change that was taken.
     taken_start: Option<Offset>,
-    untaken: RangeMap<(DeliveryState, i16)>,
-    /// Nothing is acquired until a release is taken, so a write raises an available record's count
-    /// by one at most. A failed write that arrives late could otherwise outrank an acceptance.
+    /// The offsets that have changed since the last change was taken.
+    untaken: RangeMap<StoredDelivery>,
+    /// Whether `untaken` has a release. Nothing is acquired until that release is taken, so one
+    /// write raises an available record's delivery count by at most one. Otherwise a failed write
+    /// that arrives late could have a higher count than an acceptance, and override it.
     has_untaken_release: bool,
     outcomes: Outcomes,
     given_up: Vec<GivenUp>,
@@ -44,10 +51,25 @@ struct Lock<'a> {
     deadline: Timestamp,
 }
 
+/// The state of an offset in memory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Delivery {
+    status: Status,
+    /// The number of times that the offset has been handed out.
+    count: i16,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Status {
     Stored(DeliveryState),
-    Locked(Owner, Timestamp),
+    Locked { owner: Owner, deadline: Timestamp },
+}
+
+/// The state of an offset as the share coordinator stores it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct StoredDelivery {
+    state: DeliveryState,
+    count: i16,
 }
 
 /// The holder of a lock.
@@ -55,22 +77,22 @@ enum Status {
 pub struct Owner {
     /// The member, which may also acknowledge in a later session.
     pub member: Arc<str>,
-    /// The number of its session. Later sessions have greater numbers.
+    /// The number of the member's session. Later sessions have greater numbers.
     pub session: u64,
 }
 
-/// The limits of one fetch, as far as it has not used them up in this or other partitions.
+/// The remaining limits of one fetch, which all of its partitions share.
 #[derive(Clone, Debug)]
 pub struct Demand {
     /// The member that fetches.
     pub owner: Owner,
-    /// Its group's settings.
+    /// The settings of the member's group.
     pub config: ShareGroupConfig,
-    /// The records that it still takes.
+    /// The number of records that the fetch may still acquire.
     pub records_left: u64,
-    /// Whether that limit holds within a batch too.
+    /// Whether `records_left` also holds within a batch. Otherwise the fetch gets whole batches.
     pub is_exact: bool,
-    /// Whether it has acquired anything.
+    /// Whether the fetch has acquired any record.
     pub has_records: bool,
     /// The span from the start offset that there is memory for, at most [`SPAN_MAX`].
     pub span_max: u64,
@@ -79,15 +101,15 @@ pub struct Demand {
 /// The number of records whose deliveries have ended in each way.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Outcomes {
-    /// A consumer has accepted them.
+    /// Records that a consumer has accepted.
     pub accepted: u64,
-    /// A consumer has released them, or its session has ended.
+    /// Records that a consumer has released, or held when its session ended.
     pub released: u64,
-    /// A consumer has rejected them.
+    /// Records that a consumer has rejected.
     pub rejected: u64,
-    /// Their locks have timed out.
+    /// Records whose locks have timed out.
     pub expired: u64,
-    /// They were released or timed out in their last attempt, and so archived.
+    /// Records that were archived because they were released or timed out in their last attempt.
     pub exhausted: u64,
 }
 
@@ -112,7 +134,7 @@ pub enum GivenUpCause {
 impl SharePartition {
     /// Continues a stored state. `reset` is the start offset if that state has none.
     pub fn load(stored: &StoredState, leader_epoch: LeaderEpoch, reset: Offset) -> SharePartition {
-        let mut loaded = SharePartition {
+        let mut partition = SharePartition {
             state_epoch: stored.state_epoch,
             leader_epoch,
             start: stored.start.unwrap_or(reset),
@@ -124,10 +146,11 @@ impl SharePartition {
             given_up: Vec::new(),
         };
         for StateBatch { offsets, state, count } in &stored.batches {
-            loaded.offsets.set(offsets.clone(), (Status::Stored(*state), *count));
+            let delivery = Delivery { status: Status::Stored(*state), count: *count };
+            partition.offsets.set(offsets.clone(), delivery);
         }
-        loaded.skip_done();
-        loaded
+        partition.skip_done();
+        partition
     }
 
     /// Whether a stored state is the result of the changes that were taken, and not of a reset.
@@ -163,27 +186,38 @@ impl SharePartition {
         }
         // A fetch that is not exact gets the whole batch, even beyond its limit and the window.
         let span = if demand.is_exact { demand.window() } else { demand.span_max };
-        let mut left = if demand.is_exact { demand.records_left } else { SPAN_MAX };
-        let lock = lock(&demand.owner, &demand.config, now);
-        while let Some(run) = self.next_run(batch.clone(), demand, span, left) {
-            self.offsets.set(run.offsets.clone(), (lock.clone(), run.count));
-            let used =
-                if goes_alone(run.count, &demand.config) { u64::MAX } else { length(&run.offsets) };
-            left = left.saturating_sub(used);
+        let mut records_left = if demand.is_exact { demand.records_left } else { SPAN_MAX };
+        let lock = new_lock(&demand.owner, &demand.config, now);
+
+        while let Some(run) = self.next_run(batch.clone(), demand, span, records_left) {
+            self.offsets
+                .set(run.offsets.clone(), Delivery { status: lock.clone(), count: run.count });
             batch.start = run.offsets.end;
-            demand.records_left = demand.records_left.saturating_sub(used);
+
+            // A record that is delivered alone uses up the whole fetch.
+            let records_used = if is_delivered_alone(run.count, &demand.config) {
+                u64::MAX
+            } else {
+                length(&run.offsets)
+            };
+            records_left = records_left.saturating_sub(records_used);
+            demand.records_left = demand.records_left.saturating_sub(records_used);
             demand.has_records = true;
-            match acquired.last_mut() {
-                Some(last) if last.offsets.end == run.offsets.start && last.count == run.count => {
-                    last.offsets.end = run.offsets.end;
-                }
-                Some(_) | None => acquired.push(run),
+
+            if let Some(last) = acquired.last_mut()
+                && last.offsets.end == run.offsets.start
+                && last.count == run.count
+            {
+                last.offsets.end = run.offsets.end;
+            } else {
+                acquired.push(run);
             }
         }
         true
     }
 
-    /// Archives the available ones of offsets that have no records for consumers.
+    /// Archives those of `offsets` that are available. It is for offsets that have no records for
+    /// consumers.
     pub fn pass_over(&mut self, mut offsets: Range<Offset>) {
         while let Some((run, count)) = self.first_available(offsets.clone()) {
             offsets.start = run.end;
@@ -198,8 +232,8 @@ impl SharePartition {
         if log_start <= self.start {
             return;
         }
-        for (offsets, found) in self.offsets.within(self.start..log_start) {
-            if !found.is_some_and(is_done) {
+        for (offsets, delivery) in self.offsets.within(self.start..log_start) {
+            if !delivery.is_some_and(is_done) {
                 self.given_up.push(GivenUp { offsets, cause: GivenUpCause::Deleted });
             }
         }
@@ -214,11 +248,12 @@ impl SharePartition {
     pub fn acknowledge(
         &mut self,
         owner: &Owner,
-        all: &Acknowledgements,
+        acknowledgements: &Acknowledgements,
         config: &ShareGroupConfig,
         now: Timestamp,
     ) -> Result<(), AcknowledgeError> {
-        for (Acquired { offsets, count }, kind) in self.check(owner, all, config)? {
+        let locked_runs = self.split_along_locks(owner, acknowledgements, config)?;
+        for (Acquired { offsets, count }, kind) in locked_runs {
             match kind {
                 AcknowledgeType::Gap => self.store(offsets, DeliveryState::Archived, count),
                 AcknowledgeType::Accept => {
@@ -226,14 +261,16 @@ impl SharePartition {
                     self.store(offsets, DeliveryState::Acknowledged, count);
                 }
                 AcknowledgeType::Release => {
-                    self.outcomes.released += self.unlock(offsets, count, config)
+                    let records = self.unlock(offsets, count, config);
+                    self.outcomes.released += records;
                 }
                 AcknowledgeType::Reject => {
                     self.outcomes.rejected += length(&offsets);
                     self.store(offsets, DeliveryState::Archived, count);
                 }
                 AcknowledgeType::Renew => {
-                    self.offsets.set(offsets, (lock(owner, config, now), count))
+                    let status = new_lock(owner, config, now);
+                    self.offsets.set(offsets, Delivery { status, count });
                 }
             }
         }
@@ -243,15 +280,17 @@ impl SharePartition {
 
     /// Releases the locks of a session that has ended, and of its member's earlier sessions.
     pub fn release(&mut self, ended: &Owner, config: &ShareGroupConfig) {
-        let is_over = |lock: &Lock<'_>| {
+        let has_ended = |lock: &Lock<'_>| {
             lock.owner.member == ended.member && lock.owner.session <= ended.session
         };
-        self.outcomes.released += self.unlock_all(&is_over, config);
+        let records = self.unlock_all(&has_ended, config);
+        self.outcomes.released += records;
     }
 
     /// Releases the locks that have timed out.
     pub fn expire(&mut self, now: Timestamp, config: &ShareGroupConfig) {
-        self.outcomes.expired += self.unlock_all(&|lock| lock.deadline <= now, config);
+        let records = self.unlock_all(&|lock| lock.deadline <= now, config);
+        self.outcomes.expired += records;
     }
 
     /// The time at which the next lock times out, if there is a lock.
@@ -261,11 +300,12 @@ impl SharePartition {
 
     /// The time at which the next lock of one session times out, if that session has a lock.
     pub fn deadline_of(&self, session: u64) -> Option<Timestamp> {
-        let own = self.locks().filter(|lock| lock.owner.session == session);
-        own.map(|lock| lock.deadline).min()
+        let session_locks = self.locks().filter(|lock| lock.owner.session == session);
+        session_locks.map(|lock| lock.deadline).min()
     }
 
-    /// The first lock, if the window is full and so keeps back records before `end`.
+    /// Returns the first lock and its owner, if the window is full and so holds back records before
+    /// `end`.
     pub fn holder(&self, end: Offset, config: &ShareGroupConfig) -> Option<(Acquired, &Owner)> {
         let in_flight = self.in_flight();
         let is_full = u64::from(config.locks_max) <= length(&in_flight) && in_flight.end < end;
@@ -278,7 +318,7 @@ impl SharePartition {
 
     /// The number of acknowledged and archived offsets from the start offset on.
     pub fn done_count(&self) -> i32 {
-        let done = self.offsets.iter().filter(|(_, entry)| is_done(entry));
+        let done = self.offsets.iter().filter(|(_, delivery)| is_done(delivery));
         let count: u64 = done.map(|(offsets, _)| length(&offsets)).sum();
         i32::try_from(count).unwrap_or(i32::MAX)
     }
@@ -288,7 +328,7 @@ impl SharePartition {
         self.has_untaken_release
     }
 
-    /// Whether [`SharePartition::take_change`] has something to give.
+    /// Whether [`SharePartition::take_change`] would return a change.
     pub fn has_change(&self) -> bool {
         self.taken_start != Some(self.start) || self.untaken.count() != 0
     }
@@ -308,7 +348,11 @@ impl SharePartition {
             done_count: self.done_count(),
             batches: untaken
                 .iter()
-                .map(|(offsets, &(state, count))| StateBatch { offsets, state, count })
+                .map(|(offsets, &StoredDelivery { state, count })| StateBatch {
+                    offsets,
+                    state,
+                    count,
+                })
                 .collect(),
         })
     }
@@ -323,10 +367,11 @@ impl SharePartition {
         std::mem::take(&mut self.given_up)
     }
 
-    /// Moves the start offset over the offsets that are done, and forgets all before it.
+    /// Moves the start offset past the offsets that are done, and forgets all offsets before the
+    /// new start.
     fn skip_done(&mut self) {
-        for (offsets, found) in self.offsets.within(self.in_flight()) {
-            if !found.is_some_and(is_done) {
+        for (offsets, delivery) in self.offsets.within(self.in_flight()) {
+            if !delivery.is_some_and(is_done) {
                 break;
             }
             self.start = offsets.end;
@@ -335,90 +380,109 @@ impl SharePartition {
         self.untaken.remove(Offset(0)..self.start);
     }
 
-    /// The first available offsets with one count, up to `left` of them. The `span` limits only new
-    /// offsets, since those in flight must be done before it has room again.
+    /// Returns the first run of available offsets that the fetch may acquire, with the delivery
+    /// count that it would get. The run has at most `records_max` offsets.
+    ///
+    /// `span` limits only offsets that were never handed out. Offsets in flight stay available,
+    /// because the window has room again only when they are done.
     fn next_run(
         &self,
         within: Range<Offset>,
         demand: &Demand,
         span: u64,
-        left: u64,
+        records_max: u64,
     ) -> Option<Acquired> {
-        let end = within.end.min(self.in_flight().end.max(self.start + span));
-        let end = end.min(self.start + demand.span_max);
-        let (run, count) = self.first_available(within.start..end)?;
-        let count = count.saturating_add(1);
-        let most = if goes_alone(count, &demand.config) {
-            u64::from(!demand.has_records)
+        let window_end = self.in_flight().end.max(self.start + span);
+        let memory_end = self.start + demand.span_max;
+        let end = within.end.min(window_end).min(memory_end);
+        let (available, previous_count) = self.first_available(within.start..end)?;
+        let count = previous_count.saturating_add(1);
+
+        let records = if !is_delivered_alone(count, &demand.config) {
+            length(&available)
+        } else if demand.has_records {
+            return None;
         } else {
-            length(&run)
+            1
         };
-        let offsets = run.start..run.start + most.min(left);
+        let offsets = available.start..available.start + records.min(records_max);
         if offsets.is_empty() { None } else { Some(Acquired { offsets, count }) }
     }
 
+    /// Returns the first run of available offsets, and how often they have been delivered.
     fn first_available(&self, within: Range<Offset>) -> Option<(Range<Offset>, i16)> {
-        self.offsets.within(within.start.max(self.start)..within.end).find_map(|(run, found)| {
-            match found {
-                None => Some((run, 0)),
-                Some((Status::Stored(DeliveryState::Available), count)) => Some((run, *count)),
-                Some(_) => None,
+        let start = within.start.max(self.start);
+        for (offsets, delivery) in self.offsets.within(start..within.end) {
+            let Some(delivery) = delivery else { return Some((offsets, 0)) };
+            if matches!(delivery.status, Status::Stored(DeliveryState::Available)) {
+                return Some((offsets, delivery.count));
             }
-        })
+        }
+        None
     }
 
-    /// Splits acknowledgements along the locks, all of which have to be the member's.
-    fn check(
+    /// Splits acknowledgements at the edges of the locks, all of which have to be the member's.
+    fn split_along_locks(
         &self,
         owner: &Owner,
-        all: &Acknowledgements,
+        acknowledgements: &Acknowledgements,
         config: &ShareGroupConfig,
     ) -> Result<Vec<(Acquired, AcknowledgeType)>, AcknowledgeError> {
         let in_flight = self.in_flight();
-        let mut unlocked_to = self.start;
-        let mut checked = Vec::new();
-        for (run, kind, end) in all.runs_from(self.start) {
-            if in_flight.is_empty() || run.start < unlocked_to {
+        // Earlier runs of this request end the member's locks before this offset.
+        let mut unlocked_end = self.start;
+        let mut locked_runs = Vec::new();
+        for Run { offsets: run, kind, acknowledgement_end } in
+            acknowledgements.runs_from(self.start)
+        {
+            if in_flight.is_empty() || run.start < unlocked_end {
                 return Err(AcknowledgeError::NotHeld);
             }
-            if in_flight.end < end {
+            if in_flight.end < acknowledgement_end {
                 return Err(AcknowledgeError::NotHandedOut);
             }
-            for (offsets, found) in self.offsets.within(run.clone()) {
-                match found {
-                    Some((Status::Locked(holder, _), count)) if holder.member == owner.member => {
-                        checked.push((Acquired { offsets, count: *count }, kind));
-                    }
-                    Some(_) | None => return Err(AcknowledgeError::NotHeld),
+
+            for (offsets, delivery) in self.offsets.within(run.clone()) {
+                let Some(Delivery { status: Status::Locked { owner: holder, .. }, count }) =
+                    delivery
+                else {
+                    return Err(AcknowledgeError::NotHeld);
+                };
+                if holder.member != owner.member {
+                    return Err(AcknowledgeError::NotHeld);
                 }
+                locked_runs.push((Acquired { offsets, count: *count }, kind));
             }
+
             if kind != AcknowledgeType::Renew {
-                unlocked_to = run.end;
+                unlocked_end = run.end;
             } else if !config.may_renew {
                 return Err(AcknowledgeError::RenewalIsOff);
             }
         }
-        Ok(checked)
+        Ok(locked_runs)
     }
 
     fn locks(&self) -> impl Iterator<Item = Lock<'_>> {
-        self.offsets.iter().filter_map(|(offsets, (status, count))| match status {
-            Status::Locked(owner, deadline) => {
-                let acquired = Acquired { offsets, count: *count };
+        self.offsets.iter().filter_map(|(offsets, delivery)| match &delivery.status {
+            Status::Locked { owner, deadline } => {
+                let acquired = Acquired { offsets, count: delivery.count };
                 Some(Lock { acquired, owner, deadline: *deadline })
             }
             Status::Stored(_) => None,
         })
     }
 
+    /// Releases the locks that have ended, and returns the number of their records.
     fn unlock_all(
         &mut self,
-        is_over: &dyn Fn(&Lock<'_>) -> bool,
+        has_ended: &dyn Fn(&Lock<'_>) -> bool,
         config: &ShareGroupConfig,
     ) -> u64 {
-        let over = Vec::from_iter(self.locks().filter(is_over).map(|lock| lock.acquired));
+        let ended_locks: Vec<_> =
+            self.locks().filter(has_ended).map(|lock| lock.acquired).collect();
         let mut records = 0;
-        for Acquired { offsets, count } in over {
+        for Acquired { offsets, count } in ended_locks {
             records += self.unlock(offsets, count, config);
         }
         self.skip_done();
@@ -440,9 +504,10 @@ impl SharePartition {
         records
     }
 
+    /// Sets the state of offsets, and notes them for the next change.
     fn store(&mut self, offsets: Range<Offset>, state: DeliveryState, count: i16) {
-        self.offsets.set(offsets.clone(), (Status::Stored(state), count));
-        self.untaken.set(offsets, (state, count));
+        self.offsets.set(offsets.clone(), Delivery { status: Status::Stored(state), count });
+        self.untaken.set(offsets, StoredDelivery { state, count });
     }
 }
 
@@ -453,18 +518,20 @@ impl Demand {
     }
 }
 
-/// A record's last attempt is the only record of its fetch, so that a record that crashes its
-/// consumer takes no other with it. With a limit of two, every second attempt would be so slow.
-fn goes_alone(count: i16, config: &ShareGroupConfig) -> bool {
+/// Whether the delivery with this count is the only record of its fetch. That holds for a record's
+/// last attempt, so that a record that crashes its consumer does not use up the attempts of other
+/// records. A limit of two attempts is exempt, since every retry would then be that slow.
+fn is_delivered_alone(count: i16, config: &ShareGroupConfig) -> bool {
     2 < config.delivery_count_max && config.delivery_count_max <= count
 }
 
-fn lock(owner: &Owner, config: &ShareGroupConfig, now: Timestamp) -> Status {
-    Status::Locked(owner.clone(), Timestamp(now.0 + i64::from(config.lock_duration_ms)))
+fn new_lock(owner: &Owner, config: &ShareGroupConfig, now: Timestamp) -> Status {
+    let deadline = Timestamp(now.0 + i64::from(config.lock_duration_ms));
+    Status::Locked { owner: owner.clone(), deadline }
 }
 
-fn is_done((status, _): &(Status, i16)) -> bool {
-    matches!(status, Status::Stored(state) if *state != DeliveryState::Available)
+fn is_done(delivery: &Delivery) -> bool {
+    matches!(delivery.status, Status::Stored(state) if state != DeliveryState::Available)
 }
 
 fn length(offsets: &Range<Offset>) -> u64 {

@@ -8,8 +8,16 @@ use crate::units::Offset;
 /// Disjoint ranges of offsets with their values. Neighbours with equal values are joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RangeMap<V> {
-    /// The start and value of each range, by its end.
-    by_end: BTreeMap<Offset, (Offset, V)>,
+    /// The ranges by their exclusive ends, so that the first key above an offset belongs to the
+    /// range that contains the offset or follows it.
+    by_end: BTreeMap<Offset, Entry<V>>,
+}
+
+/// A range without its end, which is its key in the map.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Entry<V> {
+    start: Offset,
+    value: V,
 }
 
 impl<V> Default for RangeMap<V> {
@@ -31,17 +39,21 @@ impl<V: Clone + PartialEq> RangeMap<V> {
 
     /// All ranges in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (Range<Offset>, &V)> {
-        self.by_end.iter().map(|(end, (start, value))| (*start..*end, value))
+        self.by_end.iter().map(|(end, entry)| (entry.start..*end, &entry.value))
     }
 
-    /// The longest start of `offsets` that has one value, or none. `offsets` must not be empty.
+    /// Returns the longest prefix of `offsets` that lies in one range or in one hole, with the
+    /// range's value. `offsets` must not be empty.
     pub fn first_in(&self, offsets: Range<Offset>) -> (Range<Offset>, Option<&V>) {
-        let (end, value) = match self.by_end.range(offsets.start + 1..).next() {
-            Some((end, (start, value))) if *start <= offsets.start => (*end, Some(value)),
-            Some((_, (start, _))) => (*start, None),
-            None => (offsets.end, None),
+        let Some((&end, entry)) = self.by_end.range(offsets.start + 1..).next() else {
+            return (offsets, None);
         };
-        (offsets.start..end.min(offsets.end), value)
+        if entry.start <= offsets.start {
+            (offsets.start..end.min(offsets.end), Some(&entry.value))
+        } else {
+            // The offsets begin in the hole before that range.
+            (offsets.start..entry.start.min(offsets.end), None)
+        }
     }
 
     /// Splits `offsets` into the ranges and the holes between them.
@@ -50,9 +62,12 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         mut offsets: Range<Offset>,
     ) -> impl Iterator<Item = (Range<Offset>, Option<&V>)> {
         std::iter::from_fn(move || {
-            let first = (!offsets.is_empty()).then(|| self.first_in(offsets.clone()))?;
-            offsets.start = first.0.end;
-            Some(first)
+            if offsets.is_empty() {
+                return None;
+            }
+            let (prefix, value) = self.first_in(offsets.clone());
+            offsets.start = prefix.end;
+            Some((prefix, value))
         })
     }
 
@@ -61,29 +76,47 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         if offsets.is_empty() {
             return;
         }
-        let Range { mut start, end } = offsets;
-        self.remove(start..end);
-        if let Some(&(earlier, _)) = self.by_end.get(&start).filter(|it| it.1 == value) {
-            self.by_end.remove(&std::mem::replace(&mut start, earlier));
+        self.remove(offsets.clone());
+
+        // Absorb a range with the same value that ends where the new one starts.
+        let mut start = offsets.start;
+        if let Some(previous) = self.by_end.get(&offsets.start)
+            && previous.value == value
+        {
+            start = previous.start;
+            self.by_end.remove(&offsets.start);
         }
-        match self.by_end.range_mut(end..).next() {
-            Some((_, next)) if next.0 == end && next.1 == value => next.0 = start,
-            Some(_) | None => drop(self.by_end.insert(end, (start, value))),
+
+        // Extend a range with the same value that starts where the new one ends.
+        if let Some((_, next)) = self.by_end.range_mut(offsets.end..).next()
+            && next.start == offsets.end
+            && next.value == value
+        {
+            next.start = start;
+        } else {
+            self.by_end.insert(offsets.end, Entry { start, value });
         }
     }
 
     /// Makes `offsets` a hole.
     pub fn remove(&mut self, offsets: Range<Offset>) {
-        while !offsets.is_empty()
-            && let Some((&end, (start, value))) = self.by_end.range_mut(offsets.start + 1..).next()
-            && *start < offsets.end
+        if offsets.is_empty() {
+            return;
+        }
+        // Each pass cuts the first range that overlaps `offsets`.
+        while let Some((&end, entry)) = self.by_end.range_mut(offsets.start + 1..).next()
+            && entry.start < offsets.end
         {
-            let head = (*start < offsets.start).then(|| (offsets.start, (*start, value.clone())));
-            *start = offsets.end;
-            if end <= offsets.end {
+            let part_before = (entry.start < offsets.start).then(|| entry.clone());
+            if offsets.end < end {
+                // The part after the hole keeps the range's key.
+                entry.start = offsets.end;
+            } else {
                 self.by_end.remove(&end);
             }
-            self.by_end.extend(head);
+            if let Some(part_before) = part_before {
+                self.by_end.insert(offsets.start, part_before);
+            }
         }
     }
 }

@@ -7,27 +7,29 @@ use std::sync::Arc;
 
 use super::NamedPartition;
 
-/// A session counts as so many partitions by itself, beside the bytes of its group's id.
+/// The weight of an empty session. Weights measure memory, in units of one partition's name.
 const SESSION_WEIGHT: usize = 16;
 
-/// Names a session.
+/// Identifies a session.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SessionKey {
     /// The share group.
     pub group: Arc<str>,
-    /// The member, which nobody checks against the group.
+    /// The member's id. It is not checked against the group's members.
     pub member: Arc<str>,
 }
 
 /// One member's session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Session {
-    /// Later sessions have greater numbers.
+    /// The session's number. Later sessions have greater numbers.
     pub number: u64,
     /// The partitions to fetch, in ascending order.
     pub partitions: Arc<[NamedPartition]>,
-    /// The partition that gave the session's latest records. The next fetch begins behind it.
+    /// The partition from which the session last got records. The next fetch begins after that
+    /// partition.
     pub last_served: Option<NamedPartition>,
+    /// The token of the connection that opened the session.
     connection: u64,
     next_epoch: i32,
 }
@@ -48,7 +50,7 @@ pub enum SessionError {
     NotFound,
     /// The session expects another epoch.
     WrongEpoch,
-    /// The broker has `group.share.max.share.sessions`.
+    /// The broker already has `group.share.max.share.sessions` sessions.
     TooManySessions,
     /// The sessions together would have too many partitions.
     TooManyPartitions,
@@ -59,7 +61,7 @@ pub enum SessionError {
 pub struct SessionLimits {
     /// The number of sessions.
     pub sessions: usize,
-    /// The number of their partitions.
+    /// The number of partitions in all sessions.
     pub partitions: usize,
 }
 
@@ -67,8 +69,9 @@ pub struct SessionLimits {
 #[derive(Default, Debug)]
 pub struct ShareSessions {
     by_key: BTreeMap<SessionKey, Session>,
-    /// The sessions by their connections and numbers.
+    /// The keys of the sessions, by connection token and session number.
     by_connection: BTreeMap<(u64, u64), SessionKey>,
+    /// The sum of the sessions' weights, which [`SessionLimits::partitions`] limits.
     weight: usize,
     last_number: u64,
 }
@@ -84,7 +87,8 @@ impl ShareSessions {
         self.by_key.get(key).is_some_and(|session| session.number == number)
     }
 
-    /// Stores [`Session::last_served`] of a copy, unless its session has ended.
+    /// Writes [`Session::last_served`] back from a copy of a session, unless that session has
+    /// ended.
     pub fn note_last_served(&mut self, key: &SessionKey, copy: &Session) {
         if let Some(session) = self.by_key.get_mut(key)
             && session.number == copy.number
@@ -93,7 +97,8 @@ impl ShareSessions {
         }
     }
 
-    /// Opens or replaces a session. A connection gets its `token` with its first session.
+    /// Opens or replaces a session. `token` identifies the connection, and is set when the
+    /// connection opens its first session.
     ///
     /// # Errors
     /// A limit is reached, and nothing has changed.
@@ -112,7 +117,7 @@ impl ShareSessions {
         Ok(self.replace(key, session))
     }
 
-    /// Takes a session's next request.
+    /// Applies a session's next request, which may add and remove partitions.
     ///
     /// # Errors
     /// [`SessionError`], and nothing has changed.
@@ -120,7 +125,7 @@ impl ShareSessions {
         &mut self,
         key: &SessionKey,
         epoch: i32,
-        named: &[NamedPartition],
+        requested: &[NamedPartition],
         forgotten: &[NamedPartition],
         limits: SessionLimits,
     ) -> Result<Continued, SessionError> {
@@ -128,13 +133,15 @@ impl ShareSessions {
         if session.next_epoch != epoch {
             return Err(SessionError::WrongEpoch);
         }
+
         let next_epoch = epoch.checked_add(1).unwrap_or(1);
-        let added = named.iter().filter(|name| session.partitions.binary_search(name).is_err());
-        let added = Vec::from_iter(added.copied());
+        let is_new = |name: &NamedPartition| session.partitions.binary_search(name).is_err();
+        let added: Vec<_> = requested.iter().copied().filter(is_new).collect();
         if added.is_empty() && forgotten.is_empty() {
             session.next_epoch = next_epoch;
             return Ok(Continued { session: session.clone(), added });
         }
+
         let mut partitions = BTreeSet::new();
         partitions.extend(session.partitions.iter().chain(&added).copied());
         for name in forgotten {
@@ -142,7 +149,8 @@ impl ShareSessions {
         }
         let next = Session { partitions: partitions.into_iter().collect(), next_epoch, ..*session };
         self.check_room(key, &next.partitions, limits)?;
-        Ok(Continued { session: self.replace(key, next), added })
+        let session = self.replace(key, next);
+        Ok(Continued { session, added })
     }
 
     /// Ends a session.
@@ -155,26 +163,31 @@ impl ShareSessions {
 
     /// Ends the sessions that a connection has opened, and returns their keys and numbers.
     pub fn close_connection(&mut self, token: u64) -> Vec<(SessionKey, u64)> {
-        let own = self.by_connection.range((token, 0)..=(token, u64::MAX));
-        let own = Vec::from_iter(own.map(|((_, number), key)| (key.clone(), *number)));
-        for (key, _) in &own {
+        let entries = self.by_connection.range((token, 0)..=(token, u64::MAX));
+        let sessions: Vec<_> = entries.map(|((_, number), key)| (key.clone(), *number)).collect();
+        for (key, _) in &sessions {
             self.close(key);
         }
-        own
+        sessions
     }
 
+    /// Checks that the limits allow the session of `key` to have these partitions.
     fn check_room(
         &self,
         key: &SessionKey,
         partitions: &[NamedPartition],
         limits: SessionLimits,
     ) -> Result<(), SessionError> {
-        let before = self.by_key.get(key).map(|session| weight(key, &session.partitions));
-        if before.is_none() && limits.sessions <= self.count() {
+        let old_weight = self.by_key.get(key).map(|session| weight(key, &session.partitions));
+        if old_weight.is_none() && limits.sessions <= self.count() {
             return Err(SessionError::TooManySessions);
         }
-        let after = self.weight - before.unwrap_or(0) + weight(key, partitions);
-        if after <= limits.partitions { Ok(()) } else { Err(SessionError::TooManyPartitions) }
+        let total_weight = self.weight - old_weight.unwrap_or(0) + weight(key, partitions);
+        if total_weight <= limits.partitions {
+            Ok(())
+        } else {
+            Err(SessionError::TooManyPartitions)
+        }
     }
 
     fn replace(&mut self, key: &SessionKey, session: Session) -> Session {
@@ -205,10 +218,10 @@ mod tests {
     fn the_end_of_an_old_connection_leaves_the_new_session() {
         let mut sessions = ShareSessions::default();
         let mut open = |member| sessions.open(&key(member), &mut None, Arc::new([]), LIMITS);
-        let opened = ["a", "a", "b"].map(|member| open(member).map(|it| it.connection));
+        let opened = ["a", "a", "b"].map(|member| open(member).map(|session| session.connection));
         assert_eq!(opened, [Ok(1), Ok(2), Err(SessionError::TooManySessions)]);
         assert_eq!(sessions.close_connection(1), []);
-        assert_eq!([1, 2].map(|it| sessions.is_open(&key("a"), it)), [false, true]);
+        assert_eq!([1, 2].map(|number| sessions.is_open(&key("a"), number)), [false, true]);
         assert_eq!(sessions.close_connection(2), [(key("a"), 2)]);
         assert_eq!((sessions.count(), sessions.weight), (0, 0));
     }
@@ -216,7 +229,7 @@ mod tests {
     #[test]
     fn a_refused_request_changes_neither_epoch_nor_partitions() {
         let mut sessions = ShareSessions::default();
-        let [a, b, c] = [0, 1, 2].map(|it| (TopicId::ZERO, it));
+        let [a, b, c] = [0, 1, 2].map(|index| (TopicId::ZERO, index));
         sessions.open(&key("a"), &mut None, Arc::new([b]), LIMITS).expect("there is room");
         let mut advance = |epoch, named: &[_], forgotten: &[_]| {
             let advanced = sessions.advance(&key("a"), epoch, named, forgotten, LIMITS);

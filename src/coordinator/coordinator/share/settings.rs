@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::OffsetReset;
 use crate::coordinator::group::settings::Bounds;
 
-/// A member whose heartbeat interval outlasts its session is asked for so many in a session.
+/// The heartbeats in one session timeout, for a group whose heartbeat interval is not shorter than
+/// that timeout.
 const HEARTBEATS_PER_SESSION: i32 = 3;
 
 /// The broker's settings for share groups and the share coordinator.
@@ -40,6 +41,17 @@ pub struct Overridable {
     pub default: i32,
     /// The least and the greatest value that a group may set.
     pub bounds: Bounds,
+}
+
+impl Overridable {
+    /// Returns a group's stored value within the bounds, or the default if it is not a number.
+    fn resolve(self, stored: &str) -> i32 {
+        let (least, most) = self.bounds;
+        match stored.parse::<i32>() {
+            Ok(value) => value.min(most).max(least),
+            Err(_) => self.default,
+        }
+    }
 }
 
 /// The settings that apply to one group: its own within the broker's bounds, or else the broker's.
@@ -77,14 +89,14 @@ impl ShareSettings {
         ]
     }
 
-    /// The settings of a group with these stored configs. They may have been stored under other
-    /// rules, so a number counts as the nearest within its bounds, and nonsense as unset.
+    /// Returns the settings of a group with these stored configs. The configs may have been stored
+    /// under other rules, so a number is clamped to its bounds, and an invalid value counts as
+    /// unset.
     pub fn of_group(&self, stored: &BTreeMap<String, String>) -> ShareGroupConfig {
-        let text = |name: &str| stored.get(name).map_or("", |it| it.trim());
+        let text = |name: &str| stored.get(name).map_or("", |value| value.trim());
+        let numbers = self.overridable().map(|(name, setting)| setting.resolve(text(name)));
         let [lock_duration_ms, deliveries, locks, session_timeout_ms, mut heartbeat_interval_ms] =
-            self.overridable().map(|(name, Overridable { default, bounds: (least, most) })| {
-                text(name).parse().map_or(default, |own: i32| own.min(most).max(least))
-            });
+            numbers;
         if session_timeout_ms <= heartbeat_interval_ms {
             heartbeat_interval_ms = (session_timeout_ms / HEARTBEATS_PER_SESSION).max(1);
         }

@@ -52,7 +52,8 @@ fn fetch(state: &mut SharePartition, mut demand: Demand, now: i64) -> Vec<(u64, 
     for base in (0..LOG_END).step_by(5) {
         state.acquire(span(base..base + 5), &mut demand, Timestamp(now), &mut acquired);
     }
-    let each = |it: Acquired| (it.offsets.start.0..it.offsets.end.0).map(move |at| (at, it.count));
+    let each =
+        |run: Acquired| (run.offsets.start.0..run.offsets.end.0).map(move |at| (at, run.count));
     acquired.into_iter().flat_map(each).collect()
 }
 
@@ -94,17 +95,18 @@ fn a_failed_write_that_arrives_late_undoes_no_acceptance() {
     fetch(&mut next, demand(0, 2, true), 0);
     let accepted = acknowledgements(&[(1, 1, &[ACCEPT])]).expect("it is well-formed");
     assert_eq!(next.acknowledge(&owner(0), &accepted, &config(), Timestamp(0)), Ok(()));
-    [next.take_change(), failed.take_change()]
-        .iter()
-        .flatten()
-        .for_each(|it| merge(&mut durable, it));
+    for change in [next.take_change(), failed.take_change()].iter().flatten() {
+        merge(&mut durable, change);
+    }
     assert_eq!(fetch(&mut load(&durable), demand(0, 2, true), 0), [(0, 2), (2, 1)]);
 }
 
 #[test]
 fn a_bad_acknowledgement_changes_nothing() {
     let mut state = load(&stored(Some(Offset(0)), Vec::new()));
-    (0..2).for_each(|member| drop(fetch(&mut state, demand(member, 5, true), 0)));
+    for member in 0..2 {
+        fetch(&mut state, demand(member, 5, true), 0);
+    }
     let before = state.clone();
     let config = ShareGroupConfig { may_renew: false, ..config() };
     for (bad, expected) in [
@@ -120,7 +122,7 @@ fn a_bad_acknowledgement_changes_nothing() {
         ((2, 2, &[RENEW]), Some(AcknowledgeError::RenewalIsOff)),
     ] {
         let all = acknowledgements(&[(-1, 1, &[ACCEPT]), bad]);
-        let outcome = all.map(|it| state.acknowledge(&owner(0), &it, &config, Timestamp(0)));
+        let outcome = all.map(|all| state.acknowledge(&owner(0), &all, &config, Timestamp(0)));
         assert_eq!((outcome, &state), (expected.map(Err), &before), "{bad:?}");
     }
 }
@@ -174,29 +176,34 @@ impl Entry {
 
 impl Model {
     fn start(&self) -> u64 {
-        (0..).zip(&self.0).find(|it| !it.1.is_done).map_or(LOG_END, |it| it.0)
+        let first_open = (0..).zip(&self.0).find(|(_, entry)| !entry.is_done);
+        first_open.map_or(LOG_END, |(offset, _)| offset)
     }
 
     fn entries(&mut self, offsets: Range<u64>) -> impl Iterator<Item = &mut Entry> {
-        (0..).zip(&mut self.0).filter(move |it| offsets.contains(&it.0)).map(|it| it.1)
+        let numbered = (0..).zip(&mut self.0);
+        numbered.filter(move |(offset, _)| offsets.contains(offset)).map(|(_, entry)| entry)
     }
 
     fn fetch(&mut self, member: u64, mut left: u64, is_exact: bool, now: i64) -> Vec<(u64, i16)> {
-        if self.0.iter().any(|it| it.has_untaken_release) {
+        if self.0.iter().any(|entry| entry.has_untaken_release) {
             return Vec::new();
         }
-        let touched = (1..).zip(&self.0).filter(|(_, it)| it.is_done || it.count != 0).last();
-        let end = touched.map_or(0, |it| it.0).max(self.start() + 12);
+        let touched =
+            (1..).zip(&self.0).filter(|(_, entry)| entry.is_done || entry.count != 0).last();
+        let end = touched.map_or(0, |(end, _)| end).max(self.start() + 12);
         let mut taken = Vec::<(u64, i16)>::new();
         let mut skipped_batch = None;
-        for (at, entry) in (0..).zip(&mut self.0).filter(|(_, it)| !it.is_done && it.lock.is_none())
+        for (at, entry) in
+            (0..).zip(&mut self.0).filter(|(_, entry)| !entry.is_done && entry.lock.is_none())
         {
-            let rounds_up = !is_exact && taken.last().is_some_and(|it| it.0 / 5 == at / 5);
+            let rounds_up =
+                !is_exact && taken.last().is_some_and(|(previous, _)| previous / 5 == at / 5);
             if entry.count == 2 && !taken.is_empty() {
                 skipped_batch = Some(at / 5);
             }
             if skipped_batch != Some(at / 5) && (rounds_up || (left != 0 && at < end)) {
-                entry.count = entry.count + 1;
+                entry.count += 1;
                 entry.lock = Some((member, now + 30));
                 taken.push((at, entry.count));
                 left = left.saturating_sub(1);
@@ -216,7 +223,7 @@ impl Model {
         {
             match *kind {
                 _ if at < start => {}
-                _ if entry.lock.is_none_or(|it| it.0 != member) => return false,
+                _ if entry.lock.is_none_or(|(holder, _)| holder != member) => return false,
                 RENEW => entry.lock = Some((member, now + 30)),
                 kind => entry.unlock(kind != RELEASE),
             }
@@ -226,18 +233,19 @@ impl Model {
     }
 
     fn unlock_all(&mut self, is_over: impl Fn((u64, i64)) -> bool) {
-        self.0
-            .iter_mut()
-            .filter(|it| it.lock.is_some_and(&is_over))
-            .for_each(|it| it.unlock(false));
+        for entry in &mut self.0 {
+            if entry.lock.is_some_and(&is_over) {
+                entry.unlock(false);
+            }
+        }
     }
 
     /// A running delivery is not stored, and so not counted.
     fn stored(&self) -> Model {
-        let unlocked = |it: &Entry| Entry {
-            count: it.count - i16::from(it.lock.is_some()),
+        let unlocked = |entry: &Entry| Entry {
+            count: entry.count - i16::from(entry.lock.is_some()),
             lock: None,
-            ..*it
+            ..*entry
         };
         Model(self.0.iter().map(unlocked).collect())
     }
@@ -271,7 +279,7 @@ fn check_history(seed: u64) -> u64 {
             }
             10..30 => {
                 let each = offsets.clone().take(if below(2) == 0 { 1 } else { 4 });
-                let types = Vec::from_iter(each.map(|_| below(5).to_le_bytes()[0]));
+                let types: Vec<_> = each.map(|_| below(5).to_le_bytes()[0]).collect();
                 let all = [(first.cast_signed(), offsets.end.cast_signed() - 1, &types[..])];
                 let all = acknowledgements(&all).expect("they are well-formed");
                 let outcome = state.acknowledge(&owner(member), &all, &config(), Timestamp(now));
@@ -283,31 +291,40 @@ fn check_history(seed: u64) -> u64 {
             }
             30 | 31 => {
                 state.release(&owner(member), &config());
-                model.unlock_all(|it| it.0 == member);
+                model.unlock_all(|(holder, _)| holder == member);
             }
             32 => {
                 state.pass_over(span(offsets.clone()));
-                model.entries(offsets).for_each(|it| it.is_done |= it.lock.is_none());
+                for entry in model.entries(offsets) {
+                    entry.is_done |= entry.lock.is_none();
+                }
             }
             33 => {
                 state.advance_start(Offset(first));
-                model.entries(0..first).for_each(|it| it.unlock(true));
+                for entry in model.entries(0..first) {
+                    entry.unlock(true);
+                }
             }
             34 | 35 => {
                 state = load(&durable);
                 model = durable_model.clone();
             }
             _ => {
-                state.take_change().iter().for_each(|it| merge(&mut durable, it));
-                model.0.iter_mut().for_each(|it| it.has_untaken_release = false);
+                if let Some(change) = state.take_change() {
+                    merge(&mut durable, &change);
+                }
+                for entry in &mut model.0 {
+                    entry.has_untaken_release = false;
+                }
                 durable_model = model.stored();
-                let done = model.entries(model.start()..LOG_END).map(|it| i32::from(it.is_done));
+                let done =
+                    model.entries(model.start()..LOG_END).map(|entry| i32::from(entry.is_done));
                 assert_eq!(durable.done_count, done.sum::<i32>(), "seed {seed}");
             }
         }
         state.expire(Timestamp(now), &config());
-        model.unlock_all(|it| it.1 <= now);
-        let deadline = model.0.iter().filter_map(|it| Some(Timestamp(it.lock?.1))).min();
+        model.unlock_all(|(_, deadline)| deadline <= now);
+        let deadline = model.0.iter().filter_map(|entry| Some(Timestamp(entry.lock?.1))).min();
         assert_eq!((state.start.0, state.deadline()), (model.start(), deadline), "seed {seed}");
     }
     model.start()

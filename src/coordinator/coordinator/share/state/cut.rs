@@ -1,4 +1,4 @@
-//! The part of a stored state that still holds after its log was cut.
+//! The part of a stored state that still holds after the partition's log was truncated.
 
 use super::deliveries::Deliveries;
 use crate::coordinator::share::{StateBatch, StoredState};
@@ -8,8 +8,8 @@ use crate::units::Offset;
 /// if the state has no such offsets.
 pub fn below_cut(stored: &StoredState, cut: Offset) -> Option<StoredState> {
     let start = stored.start?;
-    let reached = stored.batches.iter().map(|batch| batch.offsets.end).fold(start, Offset::max);
-    if reached <= cut {
+    let state_end = stored.batches.iter().map(|batch| batch.offsets.end).fold(start, Offset::max);
+    if state_end <= cut {
         return None;
     }
     let mut batches = Vec::new();

@@ -14,31 +14,36 @@ struct Delivery {
 
 /// The stored deliveries of one share-partition.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Deliveries(RangeMap<Delivery>);
+pub(super) struct Deliveries {
+    ranges: RangeMap<Delivery>,
+}
 
 impl Deliveries {
-    /// Takes the part of `batches` from `start` on. They may overlap, and be in any order.
+    /// Merges the parts of `batches` from `start` on. The batches may overlap, and be in any order.
     pub fn of(batches: &[StateBatch], start: Option<Offset>) -> Deliveries {
         let delivery = |batch: &StateBatch| Delivery { count: batch.count, state: batch.state };
-        let mut rising = Vec::from_iter(batches);
-        rising.dyn_sort_by_key(|batch| delivery(batch));
-        let mut map = RangeMap::default();
-        for batch in rising {
+        // In this order, the batch that wins an offset is the last one to set it.
+        let mut winners_last: Vec<_> = batches.iter().collect();
+        winners_last.dyn_sort_by_key(|batch| delivery(batch));
+
+        let mut ranges = RangeMap::default();
+        for batch in winners_last {
             let first = batch.offsets.start.max(start.unwrap_or_default());
-            map.set(first..batch.offsets.end, delivery(batch));
+            ranges.set(first..batch.offsets.end, delivery(batch));
         }
-        Deliveries(map)
+        Deliveries { ranges }
     }
 
     /// Merges `batches` in, and cuts off the offsets below `start`.
     pub fn merge(&mut self, batches: &[StateBatch], start: Option<Offset>) {
-        self.0.remove(Offset(0)..start.unwrap_or_default());
-        for (mut left, new) in Deliveries::of(batches, start).0.iter() {
-            while !left.is_empty() {
-                let (offsets, old) = self.0.first_in(left.clone());
-                left.start = offsets.end;
-                if old < Some(new) {
-                    self.0.set(offsets, *new);
+        self.ranges.remove(Offset(0)..start.unwrap_or_default());
+        let incoming = Deliveries::of(batches, start);
+        for (mut remaining, new) in incoming.ranges.iter() {
+            while !remaining.is_empty() {
+                let (offsets, old) = self.ranges.first_in(remaining.clone());
+                remaining.start = offsets.end;
+                if old.is_none_or(|old| old < new) {
+                    self.ranges.set(offsets, *new);
                 }
             }
         }
@@ -46,19 +51,20 @@ impl Deliveries {
 
     pub fn batches(&self) -> Vec<StateBatch> {
         let mut batches = Vec::new();
-        for (offsets, &Delivery { count, state }) in self.0.iter() {
+        for (offsets, &Delivery { count, state }) in self.ranges.iter() {
             batches.push(StateBatch { offsets, state, count });
         }
         batches
     }
 
     pub fn range_count(&self) -> usize {
-        self.0.count()
+        self.ranges.count()
     }
 
     /// The number of offsets that will not be delivered again.
     pub fn done_count(&self) -> i32 {
-        let done = self.0.iter().filter(|(_, delivery)| delivery.state != DeliveryState::Available);
+        let done =
+            self.ranges.iter().filter(|(_, delivery)| delivery.state != DeliveryState::Available);
         let count: u64 = done.map(|(offsets, _)| offsets.end - offsets.start).sum();
         i32::try_from(count).unwrap_or(i32::MAX)
     }

@@ -9,9 +9,10 @@ use crate::units::{LeaderEpoch, Offset, Timestamp};
 /// A request with this epoch is never fenced.
 const ANY_EPOCH: i32 = -1;
 
+/// The state of one share-partition, which is the result of all records with its key.
 #[derive(Clone, Debug)]
 pub(super) struct KeyState {
-    /// Has no batches, which are in `deliveries`.
+    /// The stored state without its batches, which are in `deliveries`.
     fields: StoredState,
     deliveries: Deliveries,
     /// The highest epochs in the key's records. An initialization may store lower ones.
@@ -20,7 +21,7 @@ pub(super) struct KeyState {
     snapshot_epoch: i32,
     created: Timestamp,
     updates_since_snapshot: u32,
-    /// The offset of the last record that was loaded, until a write or an initialization follows.
+    /// The offset of the last record that was loaded. A later write or initialization clears it.
     pub replayed_at: Option<Offset>,
 }
 
@@ -66,6 +67,7 @@ impl KeyState {
         self.fields.clone()
     }
 
+    /// The state with its batches.
     pub fn whole(&self) -> StoredState {
         StoredState { batches: self.deliveries.batches(), ..self.fields }
     }
@@ -84,16 +86,19 @@ impl KeyState {
         if is_current { Ok(()) } else { Err(StateError::FencedState) }
     }
 
-    /// The change that fences earlier leaders, unless they are fenced already.
+    /// Returns the change that fences earlier leaders, or `None` if they are fenced already.
     pub fn change_of_leader(&self, leader_epoch: LeaderEpoch) -> Option<StoredState> {
-        (self.leader_epoch_max < leader_epoch)
-            .then(|| StoredState { leader_epoch, ..self.fields() })
+        if leader_epoch <= self.leader_epoch_max {
+            return None;
+        }
+        Some(StoredState { leader_epoch, ..self.fields() })
     }
 
     /// The change that a write stands for. A write that timed out may arrive after later ones, so
     /// it must not lower the start offset: the accepted records in between would come again.
     pub fn change_of_write(&self, write: &StoredState) -> StoredState {
         let start = if write.start.is_some() { write.start.max(self.fields.start) } else { None };
+        // The writer's count of done offsets is valid only for the writer's start offset.
         let done_count =
             if start == write.start { write.done_count } else { self.merged(write).done_count() };
         let batches = Deliveries::of(&write.batches, start).batches();
@@ -102,22 +107,30 @@ impl KeyState {
 
     /// Whether the state has at most `ranges_max` ranges after a change.
     pub fn fits(&self, change: &StoredState, ranges_max: usize) -> bool {
-        // Each merged range begins at an edge of an old or a new one.
-        2 * (self.range_count() + change.batches.len()) <= ranges_max
-            || self.merged(change).range_count() <= ranges_max
+        // Each merged range begins at an edge of an old or a new range. This bound is cheap, and
+        // usually saves the merge.
+        let upper_bound = 2 * (self.range_count() + change.batches.len());
+        upper_bound <= ranges_max || self.merged(change).range_count() <= ranges_max
     }
 
+    /// Returns the snapshot that initializes the state.
     pub fn initialization(
         &self,
-        wanted: Initialization,
+        request: Initialization,
         leader_epoch: LeaderEpoch,
         now: Timestamp,
     ) -> ShareRecord {
-        let Initialization { state_epoch, start } = wanted;
+        let Initialization { state_epoch, start } = request;
+        // Without a start offset the count is unknown, which is stored as -1.
         let done_count = if start.is_some() { 0 } else { -1 };
         let batches = Vec::new();
         let state = StoredState { state_epoch, leader_epoch, start, done_count, batches };
-        ShareRecord::Snapshot { epoch: self.next_epoch(), state, created: now, written: now }
+        ShareRecord::Snapshot {
+            epoch: self.next_snapshot_epoch(),
+            state,
+            created: now,
+            written: now,
+        }
     }
 
     /// The record for a change: an update, or a snapshot after `updates_max` updates.
@@ -127,7 +140,12 @@ impl KeyState {
         }
         let mut state = self.whole();
         merge(&mut state, &change);
-        ShareRecord::Snapshot { epoch: self.next_epoch(), state, created: now, written: now }
+        ShareRecord::Snapshot {
+            epoch: self.next_snapshot_epoch(),
+            state,
+            created: now,
+            written: now,
+        }
     }
 
     /// A snapshot that replaces all earlier records, and therefore has their highest epochs.
@@ -135,13 +153,19 @@ impl KeyState {
         let state_epoch = self.state_epoch_max.max(self.fields.state_epoch);
         let state =
             StoredState { state_epoch, leader_epoch: self.leader_epoch_max, ..self.whole() };
-        ShareRecord::Snapshot { epoch: self.next_epoch(), state, created: self.created, written }
+        ShareRecord::Snapshot {
+            epoch: self.next_snapshot_epoch(),
+            state,
+            created: self.created,
+            written,
+        }
     }
 
-    fn next_epoch(&self) -> i32 {
+    fn next_snapshot_epoch(&self) -> i32 {
         self.snapshot_epoch.wrapping_add(1)
     }
 
+    /// Returns the deliveries as they would be after a change.
     fn merged(&self, change: &StoredState) -> Deliveries {
         let mut merged = self.deliveries.clone();
         merged.merge(&change.batches, change.start.max(self.fields.start));

@@ -10,7 +10,7 @@ mod key_state;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -27,10 +27,11 @@ use crate::format::share_state::{
 };
 use crate::units::{LeaderEpoch, Offset, ProducerId, Sequence, Timestamp, TopicId};
 
-/// The share-partitions of one coordinator. A memory budget can lower it.
+/// The most share-partitions in one coordinator. A memory budget can lower this limit.
 pub const SHARE_STATES_MAX: usize = 20_000;
 
-/// A share-partition counts once more for every so many bytes of its group's name.
+/// A share-partition's *weight* is the number of times that it counts against that limit: once, and
+/// once more for every so many bytes of its group's name.
 const NAME_BYTES_PER_STATE: usize = 512;
 
 /// A coordinator has room for the ranges of one wholly fragmented window of the usual maximum size.
@@ -39,8 +40,10 @@ const RANGES_MIN: usize = 4096;
 /// The further ranges that a coordinator has room for, for each share-partition that it allows.
 pub const RANGES_PER_STATE: usize = 8;
 
-/// The memory of a state without its ranges, and that of a range.
+/// The memory of a state without its ranges.
 const STATE_BYTES: usize = 512;
+
+/// The memory of one range.
 const RANGE_BYTES: usize = 32;
 
 /// The settings of a share coordinator, and the topics that exist.
@@ -59,7 +62,7 @@ pub struct StateContext {
 pub enum StateRequest {
     /// An operation on one share-partition.
     Operate(ShareKey, StateOperation),
-    /// Deletes the state of these topics, whose ids ascend.
+    /// Deletes the states of these topics. The ids must be in ascending order.
     TopicsDeleted(Arc<[TopicId]>),
     /// Writes records that make all earlier ones unnecessary.
     SnapshotAll,
@@ -102,10 +105,11 @@ impl ShareCoordinator {
         self.states.len()
     }
 
-    /// The first state whose key comes after this one, so that monitoring can pause between two.
+    /// Returns the first state after `key`, so that monitoring can pause between two states.
     pub fn summary_after(&self, key: Option<&ShareKey>) -> Option<(ShareKey, StateSummary)> {
-        let rest = (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (key, state) = self.states.range::<ShareKey, _>(rest).next()?;
+        let lower_bound = key.map_or(Bound::Unbounded, Bound::Excluded);
+        let (key, state) =
+            self.states.range::<ShareKey, _>((lower_bound, Bound::Unbounded)).next()?;
         Some((key.clone(), state.fields().summary()))
     }
 
@@ -116,7 +120,7 @@ impl ShareCoordinator {
         replayed_at.is_some_and(|replayed_at| replayed_at < offset)
     }
 
-    /// How much of the limit of share-partitions is used, and that limit.
+    /// Returns the total weight of the share-partitions, and its limit.
     pub fn usage(&self) -> (usize, usize) {
         (self.weight, self.context.states_max)
     }
@@ -139,16 +143,18 @@ impl ShareCoordinator {
             self.write(key, &record, output);
         }
         let Some(state) = self.states.get_mut(key) else { return Ok(StoredState::UNKNOWN) };
-        Ok(match operation {
+        let response = match operation {
             StateOperation::Read(_) => state.whole(),
             StateOperation::Summarize => state.fields(),
             StateOperation::Initialize(_) | StateOperation::Write(_) | StateOperation::Delete => {
                 state.replayed_at = None;
                 StoredState::UNKNOWN
             }
-        })
+        };
+        Ok(response)
     }
 
+    /// Checks an operation, and returns the record that carries it out, if it needs one.
     fn decide(
         &self,
         key: &ShareKey,
@@ -156,11 +162,11 @@ impl ShareCoordinator {
         now: Timestamp,
     ) -> Result<Option<ShareRecord>, StateError> {
         let updates_max = self.context.updates_per_snapshot;
-        Ok(match (operation, self.states.get(key)) {
-            (StateOperation::Initialize(wanted), None) => Some(self.admit(key, *wanted, now)?),
-            (StateOperation::Initialize(wanted), Some(state)) => {
-                state.check_state_epoch(wanted.state_epoch)?;
-                Some(state.initialization(*wanted, self.leader_epoch(key), now))
+        let record = match (operation, self.states.get(key)) {
+            (StateOperation::Initialize(request), None) => Some(self.admit(key, *request, now)?),
+            (StateOperation::Initialize(request), Some(state)) => {
+                state.check_state_epoch(request.state_epoch)?;
+                Some(state.initialization(*request, self.leader_epoch(key), now))
             }
             (StateOperation::Read(epoch), Some(state)) => {
                 state.check_leader_epoch(*epoch)?;
@@ -177,15 +183,17 @@ impl ShareCoordinator {
             (StateOperation::Read(_) | StateOperation::Write(_), None) => {
                 return Err(StateError::Invalid);
             }
-            (StateOperation::Delete, state) => state.map(|_| ShareRecord::Tombstone),
-            (StateOperation::Summarize, _) => None,
-        })
+            (StateOperation::Delete, Some(_)) => Some(ShareRecord::Tombstone),
+            (StateOperation::Delete, None) | (StateOperation::Summarize, _) => None,
+        };
+        Ok(record)
     }
 
+    /// Returns the first record of a new share-partition, if the limits allow another one.
     fn admit(
         &self,
         key: &ShareKey,
-        wanted: Initialization,
+        request: Initialization,
         now: Timestamp,
     ) -> Result<ShareRecord, StateError> {
         if TEXT_BYTES_MAX < key.group.len() {
@@ -195,28 +203,34 @@ impl ShareCoordinator {
         if !has_memory || self.context.states_max < self.weight + weight(key) {
             return Err(StateError::TooManyStates);
         }
-        Ok(KeyState::default().initialization(wanted, self.leader_epoch(key), now))
+        Ok(KeyState::default().initialization(request, self.leader_epoch(key), now))
     }
 
-    /// An initialization stores the partition's leader epoch, where Kafka stores 0. A later leader
-    /// can then tell whether the start offset was chosen before or after a cut of the log.
+    /// Returns the leader epoch to store in an initialization, where Kafka stores 0. With the real
+    /// epoch, a later leader can tell whether the start offset was chosen before or after a
+    /// truncation of the log.
     fn leader_epoch(&self, key: &ShareKey) -> LeaderEpoch {
         let epoch = self.context.topics.leader_epoch(key.topic, key.partition);
         epoch.unwrap_or(LeaderEpoch(0))
     }
 
-    /// A state may always keep its size or stay small, so a full coordinator can drain, and the
+    /// Checks that a change keeps the number of ranges within the limits.
+    ///
+    /// A state may always keep its size or stay small. So a full coordinator can drain, and the
     /// fragmented states of some groups do not stop the other groups.
     fn check_ranges(&self, state: &KeyState, change: &StoredState) -> Result<(), StateError> {
-        let all_max = RANGES_MIN + RANGES_PER_STATE * self.context.states_max;
-        let own = state.range_count();
-        let free = all_max.saturating_sub(self.ranges);
-        let own_max = (own + free).clamp(RANGES_PER_STATE, STATE_RANGES_MAX).max(own);
-        let fits = change.batches.len() <= STATE_RANGES_MAX && state.fits(change, own_max);
+        let coordinator_max = RANGES_MIN + RANGES_PER_STATE * self.context.states_max;
+        let free_ranges = coordinator_max.saturating_sub(self.ranges);
+        let state_ranges = state.range_count();
+        let growth_max = (state_ranges + free_ranges).clamp(RANGES_PER_STATE, STATE_RANGES_MAX);
+        let state_max = growth_max.max(state_ranges);
+
+        let fits = change.batches.len() <= STATE_RANGES_MAX && state.fits(change, state_max);
         if fits { Ok(()) } else { Err(StateError::TooManyRanges) }
     }
 
-    /// A partition that a loss of metadata has taken may be added again, so only its topic counts.
+    /// Whether the key's topic exists. The partition is not checked, because a partition that
+    /// vanished in a loss of metadata may be added again.
     fn has_topic(&self, key: &ShareKey) -> bool {
         self.context.topics.by_id(key.topic).is_some()
     }
@@ -227,14 +241,16 @@ impl ShareCoordinator {
     }
 
     fn delete_topics(&mut self, topics: &[TopicId], output: &mut StateOutput) {
-        let keys = self.states.keys().filter(|key| topics.binary_search(&key.topic).is_ok());
-        for key in Vec::from_iter(keys.cloned()) {
+        let is_deleted = |key: &&ShareKey| topics.binary_search(&key.topic).is_ok();
+        let deleted_keys: Vec<_> = self.states.keys().filter(is_deleted).cloned().collect();
+        for key in deleted_keys {
             self.write(&key, &ShareRecord::Tombstone, output);
         }
     }
 
     fn snapshot_all(&mut self, now: Timestamp, output: &mut StateOutput) {
-        for key in Vec::from_iter(self.states.keys().cloned()) {
+        let keys: Vec<_> = self.states.keys().cloned().collect();
+        for key in keys {
             let record = if self.has_topic(&key) {
                 self.states[&key].snapshot(now)
             } else {
@@ -244,17 +260,21 @@ impl ShareCoordinator {
         }
     }
 
-    /// Each record is a batch of its own, so a damaged batch affects one share-partition.
+    /// Writes a record and applies it. Each record is a batch of its own, so a damaged batch
+    /// affects only one share-partition.
     fn write(&mut self, key: &ShareKey, record: &ShareRecord, output: &mut StateOutput) {
         output.write(vec![Record { key: record.encode_key(key), value: record.encode_value() }]);
         self.apply(key, record);
     }
 
     fn apply(&mut self, key: &ShareKey, record: &ShareRecord) {
-        let state = self.states.entry(key.clone()).or_insert_with(|| {
-            self.weight += weight(key);
-            KeyState::default()
-        });
+        let state = match self.states.entry(key.clone()) {
+            btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            btree_map::Entry::Vacant(entry) => {
+                self.weight += weight(key);
+                entry.insert(KeyState::default())
+            }
+        };
         self.ranges -= state.range_count();
         state.apply(record);
         self.ranges += state.range_count();
@@ -297,12 +317,12 @@ impl Coordinator for ShareCoordinator {
     }
 
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
-        let decoded = ShareRecord::decode(entry.key, entry.value);
-        if let Some((key, record)) = decoded.map_err(|error| ReplayError(error.to_string()))? {
-            self.apply(&key, &record);
-            if let Some(state) = self.states.get_mut(&key) {
-                state.replayed_at = Offset::from_wire(entry.offset);
-            }
+        let decoded = ShareRecord::decode(entry.key, entry.value)
+            .map_err(|error| ReplayError(error.to_string()))?;
+        let Some((key, record)) = decoded else { return Ok(()) };
+        self.apply(&key, &record);
+        if let Some(state) = self.states.get_mut(&key) {
+            state.replayed_at = Offset::from_wire(entry.offset);
         }
         Ok(())
     }

@@ -148,7 +148,7 @@ fn the_records_are_kafkas() {
         ),
         (0, "tombstone"),
     ];
-    let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|it| format!("{it:02x}")));
+    let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
     assert_eq!(world.log.len(), kafkas.len());
     for (record, (kind, value)) in world.log.iter().zip(kafkas) {
         let key = format!("000{kind}00046a6f627369f3a159c9334552889585cd90fb899700000001");
@@ -182,7 +182,8 @@ fn a_snapshot_follows_so_many_updates_across_reloads() {
         world.ok(&key(0), write(start, 0, Vec::new()));
         world.reload();
     }
-    assert_eq!(Vec::from_iter(world.log.iter().map(|it| it.key[1])), [0, 1, 1, 0, 1, 1, 0]);
+    let record_types: Vec<_> = world.log.iter().map(|record| record.key[1]).collect();
+    assert_eq!(record_types, [0, 1, 1, 0, 1, 1, 0]);
 }
 
 #[test]
@@ -256,13 +257,16 @@ fn the_largest_state_fits_a_batch_and_can_shrink_but_not_grow() {
     let mut world = World::new(500, (STATE_RANGES_MAX - RANGES_MIN) / RANGES_PER_STATE + 65);
     let large = ShareKey { group: "g".repeat(TEXT_BYTES_MAX).into(), ..key(0) };
     let apart = |count: usize| {
-        Vec::from_iter((1..).take(count).map(|it: u64| batch(2 * it..2 * it + 1, Archived, 1)))
+        Vec::from_iter(
+            (1..).take(count).map(|index: u64| batch(2 * index..2 * index + 1, Archived, 1)),
+        )
     };
     world.ok(&large, initialize(1, None));
     world.ok(&key(0), initialize(1, None));
     world.ok(&large, write(0, 0, apart(STATE_RANGES_MAX)));
     world.snapshot_all();
-    let largest = world.log.iter().map(|it| byte_count(BatchSize::default().with(it))).max();
+    let largest =
+        world.log.iter().map(|record| byte_count(BatchSize::default().with(record))).max();
     assert!(largest <= Some(SNAPSHOT_BYTES_MAX));
     let free = 65 * RANGES_PER_STATE;
     let refused = Err(StateError::TooManyRanges);
@@ -292,8 +296,9 @@ struct Model {
 }
 
 fn entries(batches: &[StateBatch]) -> impl Iterator<Item = (u64, (i16, DeliveryState))> {
-    batches.iter().flat_map(|it| {
-        (it.offsets.start.0..it.offsets.end.0).map(move |offset| (offset, (it.count, it.state)))
+    batches.iter().flat_map(|batch| {
+        (batch.offsets.start.0..batch.offsets.end.0)
+            .map(move |offset| (offset, (batch.count, batch.state)))
     })
 }
 
@@ -323,8 +328,13 @@ impl Model {
     }
 
     fn check(&self, state_epoch: i32, leader_epoch: LeaderEpoch) -> Result<(), StateError> {
-        (self.leader_epoch <= leader_epoch).then_some(()).ok_or(StateError::FencedLeader)?;
-        (self.state_epoch <= state_epoch).then_some(()).ok_or(StateError::FencedState)
+        if leader_epoch < self.leader_epoch {
+            return Err(StateError::FencedLeader);
+        }
+        if state_epoch < self.state_epoch {
+            return Err(StateError::FencedState);
+        }
+        Ok(())
     }
 
     fn write(&mut self, change: &StoredState) -> Result<(), StateError> {
@@ -336,7 +346,8 @@ impl Model {
         self.done_count = change.done_count;
         self.offsets = self.offsets.split_off(&self.start.unwrap_or_default().0);
         if change.start.is_some() && change.start < self.start {
-            self.done_count = self.offsets.values().map(|it| i32::from(it.1 != Available)).sum();
+            self.done_count =
+                self.offsets.values().map(|(_, state)| i32::from(*state != Available)).sum();
         }
         Ok(())
     }
@@ -365,7 +376,9 @@ impl Dice {
         let state_epoch = near(model.state_epoch);
         let leader_epoch = near(model.leader_epoch.0);
         let base = model.start.unwrap_or_default().0.saturating_sub(2);
-        let start = Some(base + self.below(7)).filter(|_| self.below(8) != 0);
+        let offset = base + self.below(7);
+        let has_start = self.below(8) != 0;
+        let start = has_start.then_some(offset);
         let batches = Vec::from_iter((0..self.below(4)).map(|_| {
             let first = base + self.below(24);
             let state = self.among(&[Available, Acknowledged, Archiving, Archived]);
@@ -419,11 +432,21 @@ fn any_history_matches_the_model() {
                 disturb(&mut world, &mut dice);
             }
             let found = world.ask(&key, Read(LeaderEpoch::NONE)).ok();
-            let found = found.map(|it| {
-                (it.state_epoch, it.start, it.done_count, Vec::from_iter(entries(&it.batches)))
+            let found = found.map(|state| {
+                (
+                    state.state_epoch,
+                    state.start,
+                    state.done_count,
+                    Vec::from_iter(entries(&state.batches)),
+                )
             });
-            let wanted = slot.as_ref().map(|it| {
-                (it.state_epoch, it.start, it.done_count, Vec::from_iter(it.offsets.clone()))
+            let wanted = slot.as_ref().map(|model| {
+                (
+                    model.state_epoch,
+                    model.start,
+                    model.done_count,
+                    Vec::from_iter(model.offsets.clone()),
+                )
             });
             assert_eq!(found, wanted, "seed {seed}");
         }

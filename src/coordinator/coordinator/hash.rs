@@ -1,13 +1,13 @@
-//! Which partition of an internal topic a group or a transactional id belongs to.
+//! Maps a group or a transactional id to its partition of an internal topic.
 
 use crate::format::java_text::java_hash;
 use crate::units::PartitionId;
 
-/// The partition of a key among `count`: Java's `String.hashCode`, made positive as Kafka does
-/// (`Utils.abs`, which maps the lowest number to 0), modulo the number of partitions.
+/// Returns the partition of a key among `count` partitions. It is Java's `String.hashCode`, made
+/// positive as by Kafka's `Utils.abs` (which maps the lowest number to 0), modulo `count`.
 ///
 /// # Panics
-/// When there is no partition.
+/// If `count` is 0.
 pub fn partition_for(key: &str, count: u32) -> PartitionId {
     let positive = java_hash(key).checked_abs().unwrap_or(0);
     PartitionId(positive.unsigned_abs() % count)

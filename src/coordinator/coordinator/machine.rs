@@ -1,4 +1,7 @@
-//! The face that every coordinator shows to its driver.
+//! The interface between a coordinator and its driver.
+//!
+//! The *driver* is the part of the broker that feeds events to a coordinator, appends its records
+//! and sends its responses.
 
 use crate::coordinator::Room;
 use crate::format::batch::HEADER_BYTES;
@@ -6,20 +9,20 @@ use crate::format::record::{self, NewRecord};
 use crate::log::producers::Marker;
 use crate::units::{ByteCount, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// A request that awaits its response; drawn by the driver, never twice.
+/// Identifies a request that awaits its response. The driver never issues a ticket twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
 /// A record for the internal topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Its key.
+    /// The record's key.
     pub key: Vec<u8>,
-    /// Its value; `None` is a tombstone.
+    /// The record's value; `None` is a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
-/// Counts what the batch of some records has, in bytes.
+/// Computes the size of a batch while records are added to it.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct BatchSize {
     records: i32,
@@ -27,17 +30,19 @@ pub struct BatchSize {
 }
 
 impl BatchSize {
-    /// Bytes of the batch with one more record.
+    /// Returns the size in bytes that the batch would have with this further record.
     pub fn with(self, record: &Record) -> usize {
-        let Record { key, value } = record;
-        let key = Some(key.as_slice());
-        let value = value.as_deref();
-        // All have the time of the batch.
-        let record = NewRecord { timestamp: Timestamp(0), key, value, headers: &[] };
-        self.bytes.max(HEADER_BYTES) + record::size(self.records, 0, &record)
+        // All records have the batch's timestamp, so their timestamp delta is 0.
+        let new_record = NewRecord {
+            timestamp: Timestamp(0),
+            key: Some(record.key.as_slice()),
+            value: record.value.as_deref(),
+            headers: &[],
+        };
+        self.bytes.max(HEADER_BYTES) + record::size(self.records, 0, &new_record)
     }
 
-    /// Adds a record; returns what the batch has then.
+    /// Adds a record, and returns the new size of the batch in bytes.
     pub fn add(&mut self, record: &Record) -> usize {
         self.bytes = self.with(record);
         self.records += 1;
@@ -45,19 +50,19 @@ impl BatchSize {
     }
 }
 
-/// What is to be appended to the partition. Each is one batch: all of it or nothing.
+/// One batch to append to the partition. The log takes all of a batch or nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
-    /// Records of the coordinator's own. The state says already what they say.
+    /// The coordinator's own records. The state already includes them.
     Records(Vec<Record>),
-    /// Records that are part of a producer's transaction. The state doesn't know of them: should
-    /// the log take them the driver replays them, with their [`Origin`].
+    /// Records that are part of a producer's transaction. The state does not include them yet. If
+    /// the log accepts them, the driver replays them with their [`Origin`].
     Transactional {
         /// The producer of the transaction.
         producer_id: ProducerId,
         /// The producer's epoch.
         producer_epoch: ProducerEpoch,
-        /// What is written.
+        /// The records to append.
         records: Vec<Record>,
     },
     /// The end of a producer's transaction. The driver replays it when the log has taken it.
@@ -75,19 +80,19 @@ impl Write {
     }
 }
 
-/// What an event leads to.
+/// The results of one event.
 ///
-/// Answers and effects are held until everything that was written up to them is as durable as the
-/// partition's mode promises. When the log refuses a [`Write::Transactional`] or a
-/// [`Write::Marker`] for the producer's fault, the responses of this output are the error, and
-/// nothing else happens.
+/// The driver holds responses and effects back until all writes up to this output are as durable as
+/// the partition's mode promises. If the log refuses a [`Write::Transactional`] or a
+/// [`Write::Marker`] through the producer's fault, the driver sends that error in place of this
+/// output's responses, and nothing else happens.
 #[derive(Debug)]
 pub struct Output<A, F> {
-    /// For the log, in this order.
+    /// The batches to append, in this order.
     pub writes: Vec<Write>,
-    /// Answers to the requests with these tickets, each at most once.
+    /// The responses to the requests with these tickets. A ticket gets at most one response.
     pub responses: Vec<(Ticket, A)>,
-    /// What is to be done elsewhere afterwards.
+    /// The work for other parts of the broker, which begins after the writes.
     pub effects: Vec<F>,
 }
 
@@ -98,12 +103,12 @@ impl<A, F> Default for Output<A, F> {
 }
 
 impl<A, F> Output<A, F> {
-    /// Nothing happens.
+    /// An output without writes, responses or effects.
     pub fn nothing() -> Output<A, F> {
         Output::default()
     }
 
-    /// One response and nothing else.
+    /// An output with one response and nothing else.
     pub fn respond(ticket: Ticket, response: A) -> Output<A, F> {
         Output { responses: vec![(ticket, response)], ..Output::default() }
     }
@@ -115,7 +120,7 @@ impl<A, F> Output<A, F> {
         }
     }
 
-    /// Adds what another event leads to, behind this.
+    /// Appends the output of a later event.
     pub fn append(&mut self, mut other: Output<A, F>) {
         self.writes.append(&mut other.writes);
         self.responses.append(&mut other.responses);
@@ -123,80 +128,81 @@ impl<A, F> Output<A, F> {
     }
 }
 
-/// Where a replayed record comes from.
+/// The writer of a replayed record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// The coordinator's own.
+    /// The coordinator itself has written the record.
     Own,
-    /// A transaction of this producer: it counts when that is committed.
+    /// The record belongs to a transaction of this producer, and counts only once that commits.
     Transaction(ProducerId),
 }
 
-/// A record as it stands in the log.
+/// A record that was read from the log.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its key; records without one mean nothing here.
+    /// The record's key. Records without a key mean nothing to a coordinator.
     pub key: &'a [u8],
-    /// Its value; `None` is a tombstone.
+    /// The record's value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Who wrote it.
+    /// The record's writer.
     pub origin: Origin,
-    /// Its offset in the partition.
+    /// The record's offset in the partition.
     pub offset: i64,
 }
 
-/// A record that can't be read; the state is as before.
+/// A record could not be decoded. The state is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ReplayError(pub String);
 
 /// The state machine of one partition of an internal topic.
 ///
-/// Methods run to their end. `now` is the wall clock in milliseconds.
+/// No method blocks or waits. `now` is the wall clock in milliseconds.
 pub trait Coordinator: Sized + 'static {
-    /// The sequence that batches of [`Write::Records`] carry, which have no producer: as Kafka's
-    /// coordinator of this kind writes it.
+    /// The base sequence for batches of [`Write::Records`], which have no producer. It is the value
+    /// that Kafka's coordinator of the same kind writes.
     const SEQUENCE: Sequence;
 
-    /// What it is configured with.
+    /// The coordinator's configuration.
     type Settings;
-    /// What it is asked; carries what is needed to answer, random ids included.
+    /// A request. It carries all inputs for its response, including random ids.
     type Request: Send + 'static;
-    /// What it answers, errors included.
+    /// A response, which may be an error.
     type Response: Send + 'static;
-    /// What it wants done elsewhere.
+    /// Work that the coordinator hands to other parts of the broker.
     type Effect: 'static;
 
     /// The state of an empty partition.
     fn new(settings: &Self::Settings) -> Self;
 
-    /// Follows a change of what it was made with.
+    /// Applies changed settings.
     fn configure(&mut self, _settings: &Self::Settings) {}
 
-    /// A batch may have so many bytes from now on: what the partition takes, which may change.
+    /// Sets the size limit for later batches. It is the partition's limit, which may change.
     fn limit_batches(&mut self, _bytes_max: ByteCount) {}
 
-    /// The state may grow by so much in the next event.
+    /// Sets how much the state may grow in the next event.
     fn limit_growth(&mut self, room: Room);
 
     /// An estimate of the memory that the state takes, with the copies that monitoring makes. A
     /// state that is loaded from the log counts for no more than the state that wrote the log.
     fn memory_bytes(&mut self) -> usize;
 
-    /// Takes one record of the log: while the partition is loaded, and later those of
-    /// [`Write::Transactional`].
+    /// Applies one record of the log. The driver calls this for every record while it loads the
+    /// partition, and later for the records of a [`Write::Transactional`].
     ///
     /// # Errors
-    /// [`ReplayError`]: the driver says so and goes on with the next record.
+    /// [`ReplayError`], which the driver logs before it goes on with the next record.
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError>;
 
-    /// Takes the end of a producer's transaction.
+    /// Applies the marker that ends a producer's transaction.
     fn replay_marker(&mut self, producer_id: ProducerId, commits: bool);
 
-    /// All records have been replayed: timers start, what was under way goes on.
+    /// Called when all records have been replayed. Starts the timers and resumes unfinished work.
     fn loaded(&mut self, now: Timestamp) -> Output<Self::Response, Self::Effect>;
 
-    /// Whether the request may write: it is refused when the partition takes no records.
+    /// Whether the request may write. Such a request is refused while the partition takes no
+    /// records.
     fn may_write(request: &Self::Request) -> bool;
 
     /// Carries out a request. Its response may come later, with another event's output.
@@ -207,12 +213,12 @@ pub trait Coordinator: Sized + 'static {
         now: Timestamp,
     ) -> Output<Self::Response, Self::Effect>;
 
-    /// The clock was set by so much: timers keep the time that they had left.
+    /// Called when the wall clock has jumped by `by_ms`. Timers keep the time that they had left.
     fn shift_timers(&mut self, by_ms: i64);
 
-    /// When [`Coordinator::expire`] is to be called; `None` when no timer runs.
+    /// The time at which to call [`Coordinator::expire`]; `None` if no timer runs.
     fn deadline(&self) -> Option<Timestamp>;
 
-    /// Does what is due. Afterwards the deadline lies behind `now`.
+    /// Fires the timers that are due. Afterwards the deadline is later than `now`.
     fn expire(&mut self, now: Timestamp) -> Output<Self::Response, Self::Effect>;
 }

@@ -1,10 +1,10 @@
 //! Kafka's group and transaction coordinators as pure state machines.
 //!
-//! An event and the time go in; records for an internal topic and answers come out.
-//! `broker::coordinators` appends those records, waits for them and owns the clock.
+//! An event and the time go in; records for an internal topic and responses come out.
+//! `broker::coordinators` appends those records, waits until they are durable, and owns the clock.
 //!
-//! There is one state machine for each partition of an internal topic, a [`Coordinator`]. It knows
-//! nothing but what its records say, so that reading the partition from its start brings it back.
+//! Each partition of an internal topic has one state machine, a [`Coordinator`]. The state follows
+//! from the partition's records alone, so reading the partition from its start restores it.
 //!
 //! This module is not a stable interface.
 

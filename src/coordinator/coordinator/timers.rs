@@ -1,13 +1,13 @@
-//! Timers of a state machine: what is due when.
+//! The timers of a state machine, ordered by their deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::units::Timestamp;
 
-/// Timers by key; each key has one at most.
+/// A set of timers. Each key has at most one timer.
 #[derive(Clone, Debug)]
 pub struct Timers<K> {
-    // Both say the same.
+    // Both collections hold the same timers.
     by_key: BTreeMap<K, Timestamp>,
     by_time: BTreeSet<(Timestamp, K)>,
 }
@@ -19,43 +19,45 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Ord + Clone> Timers<K> {
-    /// Starts a timer, or starts it anew. It is never due at once: what a timer that is due starts
-    /// is for another time.
+    /// Starts or restarts a timer. The timer runs for at least 1 ms, so a timer that is started
+    /// while due timers are being handled does not fire in the same pass.
     pub fn start(&mut self, key: K, now: Timestamp, after_ms: i64) {
         self.cancel(&key);
-        let at = Timestamp(now.0.saturating_add(after_ms.max(1)));
-        self.by_time.insert((at, key.clone()));
-        self.by_key.insert(key, at);
+        let deadline = Timestamp(now.0.saturating_add(after_ms.max(1)));
+        self.by_time.insert((deadline, key.clone()));
+        self.by_key.insert(key, deadline);
     }
 
     /// Stops a timer, if it runs.
     pub fn cancel(&mut self, key: &K) {
-        if let Some(at) = self.by_key.remove(key) {
-            let was_there = self.by_time.remove(&(at, key.clone()));
+        if let Some(deadline) = self.by_key.remove(key) {
+            let was_there = self.by_time.remove(&(deadline, key.clone()));
             assert!(was_there);
         }
     }
 
-    /// Moves all timers.
+    /// Moves the deadlines of all timers.
     pub fn shift(&mut self, by_ms: i64) {
-        self.by_key.values_mut().for_each(|at| at.0 = at.0.saturating_add(by_ms));
-        self.by_time = self.by_key.iter().map(|(key, at)| (*at, key.clone())).collect();
+        for deadline in self.by_key.values_mut() {
+            deadline.0 = deadline.0.saturating_add(by_ms);
+        }
+        self.by_time = self.by_key.iter().map(|(key, deadline)| (*deadline, key.clone())).collect();
     }
 
-    /// Whether a timer runs.
+    /// Whether this key has a running timer.
     pub fn runs(&self, key: &K) -> bool {
         self.by_key.contains_key(key)
     }
 
-    /// When the first one is due.
+    /// The earliest deadline of all timers.
     pub fn deadline(&self) -> Option<Timestamp> {
-        self.by_time.first().map(|(at, _)| *at)
+        self.by_time.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes one that is due.
+    /// Removes the earliest timer and returns its key, if that timer is due.
     pub fn take_due(&mut self, now: Timestamp) -> Option<K> {
-        let (at, _) = self.by_time.first()?;
-        if now < *at {
+        let (deadline, _) = self.by_time.first()?;
+        if now < *deadline {
             return None;
         }
         let (_, key) = self.by_time.pop_first()?;

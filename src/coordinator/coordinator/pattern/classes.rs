@@ -4,12 +4,14 @@ use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 use super::{PatternError, Subject};
 
-/// The ranges looked up, characters case-folded and bytes searched for one pattern, in all.
+/// The limit of work for one pattern. A step is one range that is looked up, one character that is
+/// case-folded, or one byte that is searched.
 const STEPS_MAX: usize = 1_000_000;
 
 const UNKNOWN_CLASS: PatternError = PatternError::Syntax("unknown character class");
 
-/// ASCII, and the long s and the Kelvin sign, whose other cases are in ASCII.
+/// ASCII, the long s and the Kelvin sign, in the form that [`from_pairs`] takes. The last two
+/// become ASCII letters when case is ignored.
 const FOLDING_TO_ASCII: &str = "\0\x7f\u{17f}\u{17f}\u{212a}\u{212a}";
 
 /// Builds the classes of one pattern within a limit of work.
@@ -23,6 +25,7 @@ impl Classes {
         Classes { subject, steps_left: STEPS_MAX }
     }
 
+    /// Counts `steps` against the limit of work.
     pub(super) fn spend(&mut self, steps: usize) -> Result<(), PatternError> {
         self.steps_left = self.steps_left.checked_sub(steps).ok_or(PatternError::TooLarge)?;
         Ok(())
@@ -36,7 +39,7 @@ impl Classes {
     ) -> Result<ClassUnicode, PatternError> {
         self.spend(class.ranges().len())?;
         if self.subject == Subject::TopicName {
-            class.intersect(&of_pairs(FOLDING_TO_ASCII));
+            class.intersect(&from_pairs(FOLDING_TO_ASCII));
         }
         if ignores_case {
             self.spend(class.iter().map(ClassUnicodeRange::len).sum())?;
@@ -45,35 +48,39 @@ impl Classes {
         Ok(class)
     }
 
-    /// The expression for one character of a class.
+    /// Returns the expression that matches one character of a class.
     pub(super) fn finish(&self, mut class: ClassUnicode) -> Hir {
         if self.subject == Subject::TopicName {
-            class.intersect(&of_pairs("\0\x7f"));
+            class.intersect(&from_pairs("\0\x7f"));
         }
         Hir::class(Class::Unicode(class))
     }
 }
 
-/// The characters from one code point to another. Surrogates are no characters.
+/// Returns the characters from code point `first` to `last`, without the surrogates.
 pub(super) fn range(first: u32, last: u32) -> ClassUnicode {
+    // A bound that is a surrogate moves inwards to the nearest character.
     let first = char::from_u32(first).unwrap_or('\u{e000}');
     let last = char::from_u32(last).unwrap_or('\u{d7ff}');
-    ClassUnicode::new((first <= last).then(|| ClassUnicodeRange::new(first, last)))
+    if last < first {
+        return ClassUnicode::empty();
+    }
+    ClassUnicode::new([ClassUnicodeRange::new(first, last)])
 }
 
 /// The class of `\d`, `\s` or `\w`, by its letter in either case.
 pub(super) fn perl(letter: char) -> Option<ClassUnicode> {
     match letter {
-        'd' | 'D' => Some(of_pairs("09")),
-        's' | 'S' => Some(of_pairs("\t\n\x0c\r  ")),
-        'w' | 'W' => Some(of_pairs("09AZ__az")),
+        'd' | 'D' => Some(from_pairs("09")),
+        's' | 'S' => Some(from_pairs("\t\n\x0c\r  ")),
+        'w' | 'W' => Some(from_pairs("09AZ__az")),
         _ => None,
     }
 }
 
 /// The class of `[:name:]`.
 pub(super) fn posix(name: &str) -> Result<ClassUnicode, PatternError> {
-    Ok(of_pairs(match name {
+    let pairs = match name {
         "alnum" => "09AZaz",
         "alpha" => "AZaz",
         "ascii" => "\0\x7f",
@@ -89,17 +96,19 @@ pub(super) fn posix(name: &str) -> Result<ClassUnicode, PatternError> {
         "word" => "09AZ__az",
         "xdigit" => "09AFaf",
         _ => return Err(UNKNOWN_CLASS),
-    }))
+    };
+    Ok(from_pairs(pairs))
 }
 
 /// The class of `\p{name}`: a general category or a script.
 pub(super) fn unicode(name: &str) -> Result<ClassUnicode, PatternError> {
     let is_word = name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_');
     let is_capitalized = name.starts_with(|first: char| first.is_ascii_uppercase());
-    // The crate would skip the "Is" of Java's `\p{IsLatin}`, which RE2/J refuses.
+    // `regex_syntax` would skip the "Is" of Java's `\p{IsLatin}`, which RE2/J refuses.
     if !is_word || !is_capitalized || name.starts_with("Is") {
         return Err(UNKNOWN_CLASS);
     }
+    // General categories (gc) have at most two letters. Yi is the only such script (sc).
     let property = match name {
         "Any" => return Ok(range(0, char::MAX.into())),
         "Cs" => return Ok(ClassUnicode::empty()),
@@ -110,13 +119,16 @@ pub(super) fn unicode(name: &str) -> Result<ClassUnicode, PatternError> {
     match parsed.map(Hir::into_kind) {
         Ok(HirKind::Class(Class::Unicode(class))) => Ok(class),
         // A category of one character, such as Zl, comes back as a literal.
-        Ok(HirKind::Literal(only)) => Ok(of_pairs(&String::from_utf8_lossy(&only.0).repeat(2))),
+        Ok(HirKind::Literal(literal)) => {
+            let character = String::from_utf8_lossy(&literal.0);
+            Ok(from_pairs(&character.repeat(2)))
+        }
         _ => Err(UNKNOWN_CLASS),
     }
 }
 
-/// A class from the first and the last character of each of its ranges.
-fn of_pairs(pairs: &str) -> ClassUnicode {
+/// Builds a class from the first and the last character of each range: "09az" is `[0-9a-z]`.
+fn from_pairs(pairs: &str) -> ClassUnicode {
     let firsts = pairs.chars().step_by(2);
     let lasts = pairs.chars().skip(1).step_by(2);
     ClassUnicode::new(firsts.zip(lasts).map(|(first, last)| ClassUnicodeRange::new(first, last)))

@@ -23,7 +23,8 @@ pub const PATTERN_DEPTH_MAX: usize = 80;
 /// The memory for the DFA's states.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// How often one pattern may fill that memory, over all names that it is matched against.
+/// The number of times that one pattern may fill that memory, summed over all names that it is
+/// matched against.
 const CACHE_CLEARS_MAX: usize = 8;
 
 /// The kind of names that a pattern is for.
@@ -66,13 +67,15 @@ impl Pattern {
             return Err(PatternError::TooLarge);
         }
         let tree = parse::parse(text, subject)?;
-        let whole = Hir::concat(vec![Hir::look(Look::Start), tree, Hir::look(Look::End)]);
+        let anchored = Hir::concat(vec![Hir::look(Look::Start), tree, Hir::look(Look::End)]);
+
         let nfa_config = thompson::Config::new()
             .utf8(false)
             .which_captures(WhichCaptures::None)
             .nfa_size_limit(Some(PATTERN_BYTES_MAX));
-        let nfa = thompson::Compiler::new().configure(nfa_config).build_from_hir(&whole);
+        let nfa = thompson::Compiler::new().configure(nfa_config).build_from_hir(&anchored);
         let nfa = nfa.map_err(|_| PatternError::TooLarge)?;
+
         let dfa_config = DFA::config()
             .cache_capacity(CACHE_BYTES)
             .minimum_cache_clear_count(Some(CACHE_CLEARS_MAX));
@@ -87,7 +90,9 @@ impl Pattern {
     /// [`PatternError::TooSlow`].
     pub fn matches(&mut self, name: &str) -> Result<bool, PatternError> {
         let input = Input::new(name).anchored(Anchored::Yes);
-        let found = self.dfa.try_search_fwd(&mut self.cache, &input);
-        Ok(found.map_err(|_| PatternError::TooSlow)?.is_some())
+        match self.dfa.try_search_fwd(&mut self.cache, &input) {
+            Ok(half_match) => Ok(half_match.is_some()),
+            Err(_) => Err(PatternError::TooSlow),
+        }
     }
 }

@@ -4,7 +4,6 @@
 //! repetitions are the same.
 
 use std::collections::BTreeSet;
-use std::mem;
 
 use regex_syntax::hir::{ClassUnicode, Hir, Look, Repetition};
 
@@ -29,7 +28,27 @@ struct Flags {
     dot_takes_newline: bool,
 }
 
-/// How often something is repeated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FlagChange {
+    Set,
+    Clear,
+}
+
+impl Flags {
+    fn change(&mut self, letters: &str, change: FlagChange) {
+        let is_set = change == FlagChange::Set;
+        for letter in letters.chars() {
+            match letter {
+                'i' => self.ignores_case = is_set,
+                'm' => self.is_multi_line = is_set,
+                's' => self.dot_takes_newline = is_set,
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The least and the greatest number of repetitions of an item.
 #[derive(Clone, Copy)]
 struct Count {
     min: u32,
@@ -37,9 +56,11 @@ struct Count {
 }
 
 struct Parser<'a> {
+    /// The part of the pattern that has not been read yet.
     rest: &'a str,
     subject: Subject,
     flags: Flags,
+    /// The number of open parentheses.
     depth: usize,
     group_names: BTreeSet<&'a str>,
     classes: Classes,
@@ -72,9 +93,11 @@ impl<'a> Parser<'a> {
         let mut may_repeat = false;
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             if let Some(count) = self.count()? {
-                if !mem::take(&mut may_repeat) {
+                if !may_repeat {
                     return Err(Syntax("a repetition follows nothing that can be repeated"));
                 }
+                may_repeat = false;
+                // A question mark after the operator makes it lazy, which changes nothing here.
                 self.skip("?");
                 let item = items.pop().expect("an item may be repeated");
                 items.push(self.repeated(item, count));
@@ -91,7 +114,8 @@ impl<'a> Parser<'a> {
         Ok(Hir::concat(items))
     }
 
-    /// Reads a repetition operator, if one is next. A brace that begins none is a literal.
+    /// Reads a repetition operator, if one is next. A brace that does not begin a count is a
+    /// literal.
     fn count(&mut self) -> Result<Option<Count>, PatternError> {
         for (operator, min, max) in [("*", 0, None), ("+", 1, None), ("?", 0, Some(1))] {
             if self.skip(operator) {
@@ -107,22 +131,30 @@ impl<'a> Parser<'a> {
         Ok(Some(count))
     }
 
-    /// A count beyond the length of any topic name needs no copies of the item.
-    fn repeated(&self, item: Hir, Count { min, mut max }: Count) -> Hir {
+    /// Builds the repetition of an item. The compiler copies the item for each counted repetition,
+    /// so counts beyond the length of any topic name are simplified away.
+    fn repeated(&self, item: Hir, count: Count) -> Hir {
+        let Count { min, mut max } = count;
         if self.subject == Subject::TopicName {
             let item_bytes = item.properties().minimum_len().unwrap_or(0);
-            if TOPIC_NAME_BYTES_MAX < item_bytes.saturating_mul(usize_of(min.into())) {
+            let shortest_match_bytes = item_bytes.saturating_mul(usize_of(min.into()));
+            if TOPIC_NAME_BYTES_MAX < shortest_match_bytes {
                 return Hir::fail();
             }
-            max = max.filter(|max| usize_of((*max).into()) < TOPIC_NAME_BYTES_MAX);
+            if max.is_some_and(|max| TOPIC_NAME_BYTES_MAX <= usize_of(max.into())) {
+                max = None;
+            }
         }
         Hir::repetition(Repetition { min, max, greedy: true, sub: Box::new(item) })
     }
 
-    /// Appends the next item. Flags are no item, and `\Q..\E` is one for each character.
+    /// Reads the next item and appends it to `items`. A group that only sets flags appends nothing,
+    /// and `\Q..\E` appends one item for each character.
     fn item(&mut self, items: &mut Vec<Hir>) -> Result<(), PatternError> {
         if self.skip("(") {
-            items.extend(self.group()?);
+            if let Some(group) = self.group()? {
+                items.push(group);
+            }
         } else if self.skip(r"\Q") {
             let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
             self.rest = rest;
@@ -139,6 +171,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
+    /// Reads an assertion such as `^` or `\b`, if one is next.
     fn assertion(&mut self) -> Option<Look> {
         let is_multi_line = self.flags.is_multi_line;
         let assertions = [
@@ -149,8 +182,12 @@ impl<'a> Parser<'a> {
             (r"\b", Look::WordAscii),
             (r"\B", Look::WordAsciiNegate),
         ];
-        let (_, look) = assertions.into_iter().find(|(text, _)| self.skip(text))?;
-        Some(look)
+        for (text, look) in assertions {
+            if self.skip(text) {
+                return Some(look);
+            }
+        }
+        None
     }
 
     /// Reads what follows an opening parenthesis. The result is `None` if it only sets flags.
@@ -167,6 +204,7 @@ impl<'a> Parser<'a> {
                 return Err(INVALID_GROUP);
             }
         }
+
         if self.depth == PATTERN_DEPTH_MAX {
             return Err(PatternError::TooLarge);
         }
@@ -185,26 +223,24 @@ impl<'a> Parser<'a> {
         if self.group_names.insert(name) { Ok(()) } else { Err(Syntax("two groups have one name")) }
     }
 
+    /// Reads the letters of the flags to set, and after a hyphen those of the flags to clear.
     fn set_flags(&mut self) -> Result<(), PatternError> {
-        self.set_flags_to(true);
-        if self.skip("-") && self.set_flags_to(false).is_empty() {
-            return Err(INVALID_GROUP);
+        let letters_to_set = self.flag_letters();
+        self.flags.change(letters_to_set, FlagChange::Set);
+        if self.skip("-") {
+            let letters_to_clear = self.flag_letters();
+            if letters_to_clear.is_empty() {
+                return Err(INVALID_GROUP);
+            }
+            self.flags.change(letters_to_clear, FlagChange::Clear);
         }
         Ok(())
     }
 
-    /// Reads the letters of flags, and returns them.
-    fn set_flags_to(&mut self, value: bool) -> &'a str {
-        let letters = self.take_while(|letter| "imsU".contains(letter));
-        for letter in letters.chars() {
-            match letter {
-                'i' => self.flags.ignores_case = value,
-                'm' => self.flags.is_multi_line = value,
-                's' => self.flags.dot_takes_newline = value,
-                _ => {}
-            }
-        }
-        letters
+    /// Reads the letters of flags. `U` swaps greedy and lazy repetitions, and so has no effect
+    /// here.
+    fn flag_letters(&mut self) -> &'a str {
+        self.take_while(|letter| "imsU".contains(letter))
     }
 
     /// Reads an item that matches one character.
@@ -249,27 +285,31 @@ impl<'a> Parser<'a> {
             return Ok(class);
         }
         let first = self.code_point()?;
-        let is_range = !self.rest.starts_with("-]") && self.skip("-");
-        let last = if is_range { self.code_point()? } else { first };
+        let mut last = first;
+        if !self.rest.starts_with("-]") && self.skip("-") {
+            last = self.code_point()?;
+        }
         if last < first {
             return Err(Syntax("a range of characters is out of order"));
         }
         self.range(first, last)
     }
 
+    /// Reads a class such as `[:alpha:]` or `[:^digit:]`, if one is next.
     fn posix_class(&mut self) -> Result<Option<ClassUnicode>, PatternError> {
         if !self.rest.starts_with("[:") {
             return Ok(None);
         }
-        let Some((opened, rest)) = self.rest.split_once(":]") else {
+        let Some((opening_and_name, rest)) = self.rest.split_once(":]") else {
+            // The search has scanned the whole rest of the pattern.
             self.classes.spend(self.rest.len())?;
             return Ok(None);
         };
         self.rest = rest;
-        let name = opened.strip_prefix("[:").unwrap_or_default();
-        let negated = name.strip_prefix('^');
-        let class = classes::posix(negated.unwrap_or(name))?;
-        self.named(class, negated.is_some()).map(Some)
+        let name = opening_and_name.strip_prefix("[:").unwrap_or_default();
+        let after_caret = name.strip_prefix('^');
+        let class = classes::posix(after_caret.unwrap_or(name))?;
+        self.fold_and_negate(class, after_caret.is_some()).map(Some)
     }
 
     /// Reads a class such as `\w`, `\pL` or `\P{Greek}`, if one is next.
@@ -279,21 +319,26 @@ impl<'a> Parser<'a> {
         let is_negated = letter.is_ascii_uppercase();
         if let Some(class) = classes::perl(letter) {
             self.rest = &escaped[1..];
-            return self.named(class, is_negated).map(Some);
+            return self.fold_and_negate(class, is_negated).map(Some);
         }
-        let Some(named) = escaped.strip_prefix(['p', 'P']) else { return Ok(None) };
-        let split = match named.strip_prefix('{') {
+        // A Unicode class has a name of one letter, or a name in braces.
+        let Some(after_letter) = escaped.strip_prefix(['p', 'P']) else { return Ok(None) };
+        let name_and_rest = match after_letter.strip_prefix('{') {
             Some(braced) => braced.split_once('}'),
-            None => named.split_at_checked(1),
+            None => after_letter.split_at_checked(1),
         };
-        let (name, rest) = split.ok_or(INVALID_ESCAPE)?;
+        let (name, rest) = name_and_rest.ok_or(INVALID_ESCAPE)?;
         self.rest = rest;
-        let negated = name.strip_prefix('^');
-        let class = classes::unicode(negated.unwrap_or(name))?;
-        self.named(class, is_negated != negated.is_some()).map(Some)
+
+        // Both `\P` and a caret before the name negate the class, so together they cancel out.
+        let after_caret = name.strip_prefix('^');
+        let class = classes::unicode(after_caret.unwrap_or(name))?;
+        let has_caret = after_caret.is_some();
+        self.fold_and_negate(class, is_negated != has_caret).map(Some)
     }
 
-    fn named(
+    /// Applies the flag `i` to a named class, and then the negation.
+    fn fold_and_negate(
         &mut self,
         class: ClassUnicode,
         is_negated: bool,
@@ -315,6 +360,7 @@ impl<'a> Parser<'a> {
         if character == '\\' { self.escape().ok_or(INVALID_ESCAPE) } else { Ok(character.into()) }
     }
 
+    /// Reads what follows a backslash, and returns the code point that it stands for.
     fn escape(&mut self) -> Option<u32> {
         let character = match self.take()? {
             'a' => '\x07',
@@ -331,16 +377,21 @@ impl<'a> Parser<'a> {
         Some(character.into())
     }
 
+    /// Reads what follows `\x`: two digits, or any number of digits in braces.
     fn hexadecimal(&mut self) -> Option<u32> {
         if !self.skip("{") {
-            return Some(self.digit(16)? * 16 + self.digit(16)?);
+            let high = self.digit(16)?;
+            let low = self.digit(16)?;
+            return Some(high * 16 + low);
         }
         let digits = self.take_while(|digit| digit.is_ascii_hexdigit());
         let code = u32::from_str_radix(digits, 16).ok()?;
-        (self.skip("}") && code <= char::MAX.into()).then_some(code)
+        let is_closed = self.skip("}");
+        (is_closed && code <= char::MAX.into()).then_some(code)
     }
 
-    /// A single digit other than 0 would be a backreference, which RE2/J lacks.
+    /// Reads the rest of an octal escape of up to three digits. A single digit other than 0 would
+    /// be a backreference, which RE2/J lacks.
     fn octal(&mut self, first: char) -> Option<u32> {
         let first = first.to_digit(8)?;
         let Some(second) = self.digit(8) else { return (first == 0).then_some(0) };
@@ -360,8 +411,8 @@ impl<'a> Parser<'a> {
         Some(character)
     }
 
-    fn take_while(&mut self, is_wanted: fn(char) -> bool) -> &'a str {
-        let rest = self.rest.trim_start_matches(is_wanted);
+    fn take_while(&mut self, predicate: fn(char) -> bool) -> &'a str {
+        let rest = self.rest.trim_start_matches(predicate);
         let taken = &self.rest[..self.rest.len() - rest.len()];
         self.rest = rest;
         taken
@@ -392,6 +443,9 @@ fn count_in_braces(text: &str) -> Option<(Count, &str)> {
 fn number(text: &str) -> Option<(u32, &str)> {
     let rest = text.trim_start_matches(|digit: char| digit.is_ascii_digit());
     let digits = &text[..text.len() - rest.len()];
-    let is_number = digits == "0" || !(digits.is_empty() || digits.starts_with('0'));
-    is_number.then(|| (digits.parse().unwrap_or(u32::MAX), rest))
+    let has_leading_zero = digits.starts_with('0') && digits != "0";
+    if digits.is_empty() || has_leading_zero {
+        return None;
+    }
+    Some((digits.parse().unwrap_or(u32::MAX), rest))
 }

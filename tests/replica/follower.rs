@@ -112,7 +112,7 @@ impl Rig {
         let next = last.last_offset().expect("valid") + 1;
         let last_epoch = last.leader_epoch;
         self.logs.0.insert(task.ticket.key, Ends { next, stored_end: next, last_epoch, ..ENDS });
-        self.follower.done(task.ticket, Ok(()), self.moment.now);
+        self.follower.done(task.ticket, Ok::<(), std::convert::Infallible>(()), self.moment.now);
     }
 }
 
@@ -247,7 +247,7 @@ fn a_lost_session_begins_anew_with_the_partitions_that_were_not_served() {
 fn a_high_watermark_that_was_not_taken_is_asked_for_in_a_full_request() {
     let mut rig = Rig::new(2);
     let tasks = rig.round(vec![diverging(2, 10)]);
-    rig.follower.done(tasks[0].ticket, Ok(()), rig.moment.now);
+    rig.follower.done(tasks[0].ticket, Ok::<(), std::convert::Infallible>(()), rig.moment.now);
     let fetch = rig.fetch();
     assert_eq!(fetch.session_epoch, 0);
     rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS });

@@ -1,4 +1,4 @@
-//! Whether this node, with this data directory, may join this cluster.
+//! Decides whether this node, with this data directory, may join this cluster.
 //!
 //! The controller checks little: it lets a broker take a controller's id, and it believes what a
 //! directory claims. So the node compares its directory and settings with the cluster's metadata
@@ -9,76 +9,77 @@ use crate::format::properties::{DirectoryId, MetaProperties};
 use crate::sorting::DynSort;
 use crate::units::BrokerId;
 
-/// What a data directory says about itself.
+/// The facts that a data directory records about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DirectoryFacts {
-    /// Its `meta.properties`.
+    /// The directory's `meta.properties`.
     pub identity: Option<MetaProperties>,
-    /// Who has used it.
+    /// The directory's previous use.
     pub kind: DirectoryKind,
-    /// The broker epoch in its clean marker, which may be -1; `None` without a marker.
+    /// The broker epoch in the marker of the last clean stop, which may be -1; `None` without a
+    /// marker.
     pub clean_epoch: Option<i64>,
 }
 
-/// Who has used a data directory.
+/// The previous use of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DirectoryKind {
-    /// Nobody: it is missing, empty or only formatted.
+    /// The directory is missing, empty or only formatted.
     Unused,
-    /// A broker of a cluster, Apache Kafka or uringlog.
+    /// A broker of a cluster has used the directory, either Apache Kafka or uringlog.
     Member,
-    /// A standalone uringlog.
+    /// A standalone uringlog has used the directory.
     Standalone,
-    /// It is a backup, or was restored from one.
+    /// The directory is a backup, or was restored from one.
     Backup,
 }
 
 /// The node that wants to join.
 #[derive(Clone, Debug)]
 pub struct Applicant<'a> {
-    /// Its id.
+    /// The node's id.
     pub node: BrokerId,
-    /// The cluster id in its settings.
+    /// The cluster id in the node's settings.
     pub cluster_id: Option<&'a str>,
     /// The name of the listener by which brokers reach each other.
     pub inter_broker_listener: &'a str,
-    /// Whether it obeys ACLs, or has been told that it need not.
+    /// Whether the node enforces ACLs, or is configured to ignore them.
     pub handles_acls: bool,
-    /// The features that it knows, each with its lowest and highest level.
+    /// The features that the node knows: the name, the lowest level and the highest level of each.
     pub features: &'a [(&'a str, i16, i16)],
 }
 
-/// What the cluster's metadata says.
+/// The facts in the cluster's metadata that matter for joining.
 #[derive(Clone, Default, Debug)]
 pub struct ClusterFacts {
-    /// Its id.
+    /// The cluster id.
     pub id: String,
-    /// The ids of its controllers.
+    /// The ids of the controllers.
     pub controllers: Vec<BrokerId>,
-    /// Its registered brokers.
+    /// The registered brokers.
     pub brokers: Vec<BrokerFacts>,
-    /// Its finalized features.
+    /// The finalized features with their levels.
     pub features: Vec<(String, i16)>,
-    /// Whether it has ACLs.
+    /// Whether the cluster has ACLs.
     pub has_acls: bool,
 }
 
 /// A broker's registration.
 #[derive(Clone, Debug)]
 pub struct BrokerFacts {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Its broker epoch.
+    /// The epoch of the registration.
     pub epoch: i64,
-    /// Its data directories.
+    /// The ids of the broker's data directories.
     pub directories: Vec<DirectoryId>,
-    /// The names of its listeners.
+    /// The names of the broker's listeners.
     pub listeners: Vec<String>,
-    /// Whether it is neither fenced nor shutting down.
+    /// Whether the broker is neither fenced nor shutting down.
     pub is_active: bool,
 }
 
-/// Why the node stays out, and what to do about it.
+/// Why the node may not join. Each message tells the operator what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotAdmitted {
     /// The directory has another node's id.
@@ -143,7 +144,7 @@ pub enum NotAdmitted {
     Copied {
         /// The directory's id.
         id: DirectoryId,
-        /// Who has it.
+        /// The broker that has registered that id.
         owner: BrokerId,
     },
     /// The node has run elsewhere since the directory's last stop.
@@ -154,9 +155,9 @@ pub enum NotAdmitted {
          another broker"
     )]
     Restored {
-        /// In the clean marker.
+        /// The broker epoch in the marker of the last clean stop.
         stopped: i64,
-        /// In the registration.
+        /// The broker epoch in the node's registration.
         registered: i64,
     },
     /// The controllers' metadata log does not continue the one that the directory has followed.
@@ -175,9 +176,9 @@ pub enum NotAdmitted {
     TooOld {
         /// The feature.
         name: String,
-        /// Its level.
+        /// The feature's level in the cluster.
         level: i16,
-        /// The lowest that is supported.
+        /// The lowest level that the node supports.
         needed: i16,
     },
     /// A feature's level is above what the node supports.
@@ -188,9 +189,9 @@ pub enum NotAdmitted {
     TooNew {
         /// The feature.
         name: String,
-        /// Its level.
+        /// The feature's level in the cluster.
         level: i16,
-        /// The highest that is supported.
+        /// The highest level that the node supports.
         supported: i16,
     },
     /// No other broker has the inter-broker listener.
@@ -201,7 +202,7 @@ pub enum NotAdmitted {
     Listener {
         /// The name in the settings.
         wanted: String,
-        /// The names that the others have.
+        /// The names of the other brokers' listeners.
         found: Vec<String>,
     },
     /// The node would let clients do what the other brokers forbid.
@@ -221,7 +222,7 @@ pub enum NotAdmitted {
 }
 
 impl Applicant<'_> {
-    /// What can be told without the cluster.
+    /// Makes the checks that need no contact with the cluster.
     ///
     /// # Errors
     /// The first reason against the directory.
@@ -230,12 +231,14 @@ impl Applicant<'_> {
             (DirectoryKind::Backup, _) => Err(NotAdmitted::Backup),
             (DirectoryKind::Standalone, _) => Err(NotAdmitted::Standalone),
             (DirectoryKind::Member, None) => Err(NotAdmitted::Unidentified),
-            (_, Some(it)) if it.node_id != self.node => Err(NotAdmitted::OtherNode(it.node_id)),
+            (_, Some(identity)) if identity.node_id != self.node => {
+                Err(NotAdmitted::OtherNode(identity.node_id))
+            }
             (DirectoryKind::Member | DirectoryKind::Unused, _) => Ok(()),
         }
     }
 
-    /// What can be told before the cluster's metadata is read.
+    /// Checks the controllers' cluster id, which is known before the cluster's metadata is read.
     ///
     /// # Errors
     /// The settings or the directory name another cluster.
@@ -244,17 +247,26 @@ impl Applicant<'_> {
         directory: &DirectoryFacts,
         id: &str,
     ) -> Result<(), NotAdmitted> {
-        let found = id.to_owned();
-        if let Some(wanted) = self.cluster_id.filter(|it| *it != id) {
-            return Err(NotAdmitted::OtherClusterWanted { wanted: wanted.to_owned(), found });
+        if let Some(configured_id) = self.cluster_id
+            && configured_id != id
+        {
+            return Err(NotAdmitted::OtherClusterWanted {
+                wanted: configured_id.to_owned(),
+                found: id.to_owned(),
+            });
         }
-        match directory.identity.as_ref().filter(|it| it.cluster_id != id) {
-            Some(it) => Err(NotAdmitted::OtherCluster { own: it.cluster_id.clone(), found }),
-            None => Ok(()),
+        if let Some(identity) = &directory.identity
+            && identity.cluster_id != id
+        {
+            return Err(NotAdmitted::OtherCluster {
+                own: identity.cluster_id.clone(),
+                found: id.to_owned(),
+            });
         }
+        Ok(())
     }
 
-    /// All checks.
+    /// Makes all checks.
     ///
     /// # Errors
     /// The first reason against joining.
@@ -273,53 +285,68 @@ impl Applicant<'_> {
         self.check_listener(cluster)
     }
 
-    /// What has to stay true while the node runs.
+    /// Checks the conditions that have to stay true while the node runs.
     ///
     /// # Errors
     /// The first reason against staying.
     pub fn check_staying(&self, cluster: &ClusterFacts) -> Result<(), NotAdmitted> {
-        cluster.features.iter().try_for_each(|(name, level)| self.check_feature(name, *level))?;
+        for (name, level) in &cluster.features {
+            self.check_feature(name, *level)?;
+        }
         if cluster.has_acls && !self.handles_acls { Err(NotAdmitted::Acls) } else { Ok(()) }
     }
 
-    /// Level 0 means that a feature is off, so that is all that is supported of an unknown one.
+    /// Checks that the node supports a feature at the cluster's level.
     fn check_feature(&self, name: &str, level: i16) -> Result<(), NotAdmitted> {
-        let known = self.features.iter().find(|it| it.0 == name);
-        let (needed, supported) = known.map_or((0, 0), |it| (it.1, it.2));
-        match name.to_owned() {
-            name if level < needed => Err(NotAdmitted::TooOld { name, level, needed }),
-            name if supported < level => Err(NotAdmitted::TooNew { name, level, supported }),
-            _ => Ok(()),
+        let feature = self.features.iter().find(|(known_name, _, _)| *known_name == name);
+        // An unknown feature is supported only at level 0, which means that it is off.
+        let (_, lowest, highest) = feature.copied().unwrap_or((name, 0, 0));
+        if level < lowest {
+            return Err(NotAdmitted::TooOld { name: name.to_owned(), level, needed: lowest });
         }
+        if highest < level {
+            return Err(NotAdmitted::TooNew { name: name.to_owned(), level, supported: highest });
+        }
+        Ok(())
     }
 
+    /// Checks that the directory is neither a copy of another broker's nor an old copy of this
+    /// node's.
     fn check_origin(
         &self,
         directory: &DirectoryFacts,
         cluster: &ClusterFacts,
     ) -> Result<(), NotAdmitted> {
-        let id = directory.identity.as_ref().and_then(|it| it.directory_id);
-        let stopped = directory.clean_epoch.filter(|it| EPOCH_NONE < *it);
-        cluster.brokers.iter().try_for_each(|broker| match (id, stopped) {
-            (Some(id), _) if broker.id != self.node && broker.directories.contains(&id) => {
-                Err(NotAdmitted::Copied { id, owner: broker.id })
+        let directory_id = directory.identity.as_ref().and_then(|identity| identity.directory_id);
+        let clean_epoch = directory.clean_epoch.filter(|epoch| EPOCH_NONE < *epoch);
+        for broker in &cluster.brokers {
+            if broker.id == self.node {
+                if let Some(stopped) = clean_epoch
+                    && stopped < broker.epoch
+                {
+                    return Err(NotAdmitted::Restored { stopped, registered: broker.epoch });
+                }
+            } else if let Some(id) = directory_id
+                && broker.directories.contains(&id)
+            {
+                return Err(NotAdmitted::Copied { id, owner: broker.id });
             }
-            (_, Some(stopped)) if broker.id == self.node && stopped < broker.epoch => {
-                Err(NotAdmitted::Restored { stopped, registered: broker.epoch })
-            }
-            _ => Ok(()),
-        })
+        }
+        Ok(())
     }
 
     fn check_listener(&self, cluster: &ClusterFacts) -> Result<(), NotAdmitted> {
         // A stopped broker may come back with other listeners than it has registered.
-        let others = cluster.brokers.iter().filter(|it| it.id != self.node && it.is_active);
-        let mut found = Vec::from_iter(others.flat_map(|it| it.listeners.iter().cloned()));
-        if found.is_empty() || found.iter().any(|it| it == self.inter_broker_listener) {
+        let active_peers =
+            cluster.brokers.iter().filter(|broker| broker.id != self.node && broker.is_active);
+        let mut names: Vec<_> =
+            active_peers.flat_map(|broker| broker.listeners.iter().cloned()).collect();
+        if names.is_empty() || names.iter().any(|name| name == self.inter_broker_listener) {
             return Ok(());
         }
-        found.dyn_sort();
-        found.dedup();
-        Err(NotAdmitted::Listener { wanted: self.inter_broker_listener.to_owned(), found })
+
+        names.dyn_sort();
+        names.dedup();
+        Err(NotAdmitted::Listener { wanted: self.inter_broker_listener.to_owned(), found: names })
     }
 }

@@ -1,14 +1,16 @@
-//! Which AssignReplicasToDirs requests the broker owes the controller, and when a replica that has
-//! failed may be repaired.
+//! Decides which AssignReplicasToDirs requests the broker sends to the controller, and when a
+//! failed replica may be repaired.
 //!
 //! A replica that is assigned to the directory LOST counts as offline: it leaves the ISR and is not
-//! elected. Assigning it to the real directory takes it back.
+//! elected. Assigning the replica to its real directory brings it back. To *cut* a failed replica
+//! is to drop the damaged part of its log, which it then fetches again from the leader.
 //!
 //! ```text
 //! Sound -> Failed -> LOST, out of the ISR, another leader -> cut -> Refilling -> Sound
 //! ```
 //!
-//! What is wanted follows from the newest image alone, so a lost request or answer does no harm.
+//! The requests follow from the newest *image* of the cluster's metadata alone, so a lost request
+//! or response does no harm.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,7 @@ use crate::units::{BrokerId, PartitionId, TopicId};
 /// The controller refuses a request with more partitions.
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 2250;
 
-/// How long the image may take to show an assignment before it is sent again.
+/// An assignment is sent again if the image does not show it after this time.
 const SEND_AGAIN_MS: u64 = 2000;
 
 /// The pause after a failed request.
@@ -37,7 +39,7 @@ pub struct Election<'a> {
     pub leader: Option<BrokerId>,
     /// The in-sync replicas, from which the controller elects first.
     pub isr: &'a [BrokerId],
-    /// The eligible leader replicas, which count if the ISR is empty.
+    /// The eligible leader replicas (ELR), which count if the ISR is empty.
     pub elr: &'a [BrokerId],
     /// The last known ELR, which counts if the ISR and the ELR are empty.
     pub last_known_elr: &'a [BrokerId],
@@ -46,65 +48,69 @@ pub struct Election<'a> {
 /// One replica of this broker, as the image and its shard describe it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replica {
-    /// Which one.
+    /// The replica's partition.
     pub id: ReplicaId,
-    /// Grows with each change of the partition's registration.
+    /// The partition epoch, which rises with each change of the partition's registration.
     pub partition_epoch: i32,
-    /// Who leads.
+    /// The partition's leader.
     pub leader: Leader,
-    /// Its directory in the image; `None` if that is unassigned or one that the broker lacks.
+    /// The replica's directory in the image; `None` if it is unassigned or the broker has no such
+    /// directory.
     pub directory: Option<Directory>,
-    /// Whether it is in the ISR.
+    /// Whether the replica is in the ISR.
     pub is_in_isr: bool,
-    /// Whether it is among the eligible leader replicas.
+    /// Whether the replica is among the eligible leader replicas.
     pub is_in_elr: bool,
     /// Whether another replica is in the ISR.
     pub has_other_in_isr: bool,
-    /// Whether the controller would elect it without a leader, as long as it is not LOST.
+    /// Whether the controller would elect this replica if the partition had no leader and the
+    /// replica were not LOST.
     pub is_next_leader: bool,
-    /// What its shard knows.
+    /// The health of the replica's log, as its shard reports it.
     pub health: Health,
 }
 
-/// Whether a replica may be elected, as far as its log goes.
+/// The state of a replica's log, which decides whether the replica may be elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    /// It has all that it has confirmed.
+    /// The log has all records that the replica has confirmed to a leader.
     Sound,
-    /// Its log is damaged or can't be written. It does not follow.
+    /// The log is damaged or cannot be written. The replica does not fetch.
     Failed,
-    /// It was cut, and fetches again what it had confirmed. The controller may still take it for
-    /// complete, so it stays LOST.
+    /// The log was cut, and the replica fetches again what it had confirmed. The controller may
+    /// still consider the replica complete, so it stays LOST.
     Refilling,
 }
 
-/// Who leads a partition.
+/// The leader of a partition, as this broker sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leader {
     /// This broker.
     This,
     /// Another broker.
     Other,
-    /// Nobody.
+    /// The partition has no leader.
     None,
 }
 
-/// Where a replica is assigned.
+/// The directory that a replica is assigned to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Directory {
-    /// To the reserved id LOST.
+    /// The reserved id LOST.
     Lost,
-    /// To the directory that has its folder.
+    /// The directory that has the replica's folder.
     Own,
 }
 
 impl Health {
     /// A replica that fails again while it refills counts as failed.
     pub fn of(is_failed: bool, is_refilling: bool) -> Health {
-        match (is_failed, is_refilling) {
-            (true, _) => Health::Failed,
-            (false, true) => Health::Refilling,
-            (false, false) => Health::Sound,
+        if is_failed {
+            Health::Failed
+        } else if is_refilling {
+            Health::Refilling
+        } else {
+            Health::Sound
         }
     }
 }
@@ -125,7 +131,9 @@ impl Replica {
             Some(_) => Leader::Other,
             None => Leader::None,
         };
-        let candidates = [isr, elr, last_known_elr].into_iter().find(|it| !it.is_empty());
+        // The controller elects from the first of these sets that is not empty.
+        let candidates = [isr, elr, last_known_elr].into_iter().find(|set| !set.is_empty());
+        let is_candidate = candidates.is_some_and(|set| set.contains(&broker));
         Replica {
             id,
             partition_epoch,
@@ -133,70 +141,86 @@ impl Replica {
             directory,
             is_in_isr: isr.contains(&broker),
             is_in_elr: elr.contains(&broker),
-            has_other_in_isr: isr.iter().any(|it| *it != broker),
-            is_next_leader: is_active && candidates.is_some_and(|it| it.contains(&broker)),
+            has_other_in_isr: isr.iter().any(|member| *member != broker),
+            is_next_leader: is_active && is_candidate,
             health,
         }
     }
 
-    /// The assignment to ask for, if any.
+    /// The assignment to ask the controller for, if any.
     pub fn wanted(&self) -> Option<Directory> {
-        let (wanted, is_needed_again) = match (self.health, self.leader) {
-            (Health::Refilling, Leader::Other) => (Directory::Lost, false),
-            // A fetch may have brought it back. Producers would wait for it then, and without a
-            // leader it would keep the eligible replicas from being elected.
-            (Health::Failed | Health::Refilling, _) => (Directory::Lost, self.is_in_isr),
-            // The controller elects with each assignment, but by the directory before it.
-            (Health::Sound, Leader::None) => (Directory::Own, self.is_next_leader),
-            (Health::Sound, _) => (Directory::Own, false),
+        let directory = match self.health {
+            Health::Sound => Directory::Own,
+            Health::Failed | Health::Refilling => Directory::Lost,
         };
-        (self.directory != Some(wanted) || is_needed_again).then_some(wanted)
+        (self.directory != Some(directory) || self.must_repeat_assignment()).then_some(directory)
     }
 
-    /// Whether a log that only lacks space is to fail. Without another replica to take over it is
-    /// of more use as it is: it serves consumers and followers, and deletes records.
+    /// Whether the assignment has to be sent although the image already shows it.
+    fn must_repeat_assignment(&self) -> bool {
+        match (self.health, self.leader) {
+            (Health::Refilling, Leader::Other) => false,
+            // A fetch may have brought the replica back into the ISR. Producers would then wait for
+            // it, and without a leader it would keep the eligible replicas from being elected.
+            (Health::Failed | Health::Refilling, _) => self.is_in_isr,
+            // Each assignment makes the controller hold an election, but that election still uses
+            // the previous directory. So only a second assignment gets the replica elected.
+            (Health::Sound, Leader::None) => self.is_next_leader,
+            (Health::Sound, _) => false,
+        }
+    }
+
+    /// Whether another replica can take over, so that a log that only lacks space may be failed.
+    /// Otherwise the log is of more use as it is: it serves consumers and followers, and deletes
+    /// records.
     pub fn is_dispensable(&self) -> bool {
         self.leader == Leader::Other || (self.leader == Leader::This && self.has_other_in_isr)
     }
 
-    /// Whether a failed replica may lose records. Until then the leader counts on them, or they
-    /// may be the last copy.
+    /// Whether a failed replica may drop records. Before this holds, the leader counts on those
+    /// records, or they may be the last copy.
     pub fn may_be_cut(&self) -> bool {
         self.leader == Leader::Other && !self.is_in_isr && self.directory == Some(Directory::Lost)
     }
 
-    /// Whether a replica that was cut is sound again. `lag` is behind the leader's high watermark,
-    /// by a response after the cut.
+    /// Whether a replica that was cut is sound again. `lag` is its distance from the leader's high
+    /// watermark, according to a response after the cut.
     ///
-    /// That high watermark may be an old one, so only the ISR ends a place in the ELR. The ISR
-    /// alone is no proof either, because a fetch from before the cut may have led there.
+    /// That high watermark may be out of date, so a member of the ELR also has to leave the ELR by
+    /// joining the ISR. Being in the ISR is no proof by itself, because a fetch from before the cut
+    /// may have brought the replica there.
     pub fn is_refilled(&self, lag: Option<u64>) -> bool {
+        if self.is_in_elr {
+            return false;
+        }
         match self.leader {
-            _ if self.is_in_elr => false,
             Leader::Other => lag == Some(0),
             Leader::This | Leader::None => !self.is_in_isr,
         }
     }
 }
 
-/// Gives up the replicas of a broker whose disk hangs, and says whether it is to be fenced.
+/// Gives up the replicas of a broker whose disk hangs. Returns whether the broker is to be fenced.
 ///
-/// Fencing also keeps clients and new partitions away. But a last in-sync replica can still serve
-/// reads from memory, so a broker that has one stays, and reports its other replicas as failed.
+/// Fencing also keeps clients and new partitions away. But the last in-sync replica of a partition
+/// can still serve reads from memory. So a broker that has such a replica stays unfenced, and
+/// reports its other replicas as failed.
 pub fn withdraw(replicas: &mut [Replica]) -> bool {
-    let stays = replicas.iter().any(|it| it.leader == Leader::This && !it.has_other_in_isr);
+    let has_last_in_sync_replica =
+        replicas.iter().any(|replica| replica.leader == Leader::This && !replica.has_other_in_isr);
     for replica in replicas {
-        if replica.directory == Some(Directory::Lost) || (stays && replica.is_dispensable()) {
+        let is_lost = replica.directory == Some(Directory::Lost);
+        if is_lost || (has_last_in_sync_replica && replica.is_dispensable()) {
             replica.health = Health::Failed;
         }
     }
-    !stays
+    !has_last_in_sync_replica
 }
 
 /// The assignments that the image does not show yet.
 #[derive(Default, Debug)]
 pub struct Assignments {
-    wanted: BTreeMap<ReplicaId, PendingAssignment>,
+    pending: BTreeMap<ReplicaId, PendingAssignment>,
     backoff_ms: u64,
     paused_until_ms: u64,
 }
@@ -205,65 +229,82 @@ pub struct Assignments {
 struct PendingAssignment {
     directory: Directory,
     partition_epoch: i32,
-    /// `None` until the controller has answered it.
-    again_at_ms: Option<u64>,
+    /// The time at which to send the assignment again; `None` until the controller has responded to
+    /// it.
+    resend_at_ms: Option<u64>,
+}
+
+impl PendingAssignment {
+    fn due_ms(&self) -> u64 {
+        self.resend_at_ms.unwrap_or(0)
+    }
 }
 
 impl Assignments {
-    /// Takes all replicas of a new image, or of the same one after a replica has failed or healed.
+    /// Recomputes the assignments from all replicas. To be called for each new image, and after a
+    /// replica has failed or healed.
     pub fn follow(&mut self, replicas: impl IntoIterator<Item = Replica>) {
-        let wanted = replicas.into_iter().filter_map(|replica| {
-            let directory = replica.wanted()?;
+        let mut pending = BTreeMap::new();
+        for replica in replicas {
+            let Some(directory) = replica.wanted() else { continue };
             let partition_epoch = replica.partition_epoch;
-            let is_same = |it: &&PendingAssignment| {
-                (it.directory, it.partition_epoch) == (directory, partition_epoch)
+            // An unchanged assignment keeps its timer.
+            let resend_at_ms = match self.pending.get(&replica.id) {
+                Some(old)
+                    if old.directory == directory && old.partition_epoch == partition_epoch =>
+                {
+                    old.resend_at_ms
+                }
+                Some(_) | None => None,
             };
-            let known = self.wanted.get(&replica.id).filter(is_same);
-            let again_at_ms = known.and_then(|it| it.again_at_ms);
-            Some((replica.id, PendingAssignment { directory, partition_epoch, again_at_ms }))
-        });
-        self.wanted = wanted.collect();
+            pending
+                .insert(replica.id, PendingAssignment { directory, partition_epoch, resend_at_ms });
+        }
+        self.pending = pending;
     }
 
-    /// When the next request is due, if one is wanted.
+    /// The time at which the next request is due, if an assignment is pending.
     pub fn due_ms(&self) -> Option<u64> {
-        let first = self.wanted.values().map(|it| it.again_at_ms.unwrap_or(0)).min()?;
-        Some(first.max(self.paused_until_ms))
+        let earliest_ms = self.pending.values().map(PendingAssignment::due_ms).min()?;
+        Some(earliest_ms.max(self.paused_until_ms))
     }
 
-    /// The request to send now; empty if there is none. Giving up comes first, because clients of
-    /// a partition with a failed replica are waiting.
+    /// Returns the assignments to send now, if any. Those to LOST come first, because the clients
+    /// of a partition with a failed replica are waiting.
     pub fn request(&self, now_ms: u64) -> Vec<(ReplicaId, Directory)> {
-        let is_due = |it: &PendingAssignment| {
-            it.again_at_ms.unwrap_or(0).max(self.paused_until_ms) <= now_ms
-        };
-        let due = self.wanted.iter().filter(|(_, it)| is_due(it));
-        let mut request = Vec::from_iter(due.map(|(id, it)| (*id, it.directory)));
+        let mut request = Vec::new();
+        for (id, assignment) in &self.pending {
+            if assignment.due_ms().max(self.paused_until_ms) <= now_ms {
+                request.push((*id, assignment.directory));
+            }
+        }
         request.dyn_sort_by_key(|(_, directory)| *directory != Directory::Lost);
         request.truncate(PARTITIONS_PER_REQUEST_MAX);
         request
     }
 
-    /// The controller has answered the request. Partitions that it has refused are sent again
-    /// later, like all that the image does not come to show.
+    /// Notes that the controller has responded to a request. Every assignment that the image does
+    /// not come to show is sent again later, which covers those that the controller has refused.
     pub fn complete(&mut self, request: &[(ReplicaId, Directory)], now_ms: u64) {
         self.backoff_ms = 0;
         for (id, directory) in request {
-            if let Some(wanted) = self.wanted.get_mut(id).filter(|it| it.directory == *directory) {
-                wanted.again_at_ms = Some(now_ms + SEND_AGAIN_MS);
+            if let Some(assignment) = self.pending.get_mut(id)
+                && assignment.directory == *directory
+            {
+                assignment.resend_at_ms = Some(now_ms + SEND_AGAIN_MS);
             }
         }
     }
 
-    /// The request has failed as a whole.
+    /// Pauses after a request has failed as a whole.
     pub fn back_off(&mut self, now_ms: u64) {
         self.backoff_ms = BACKOFF.after_ms(self.backoff_ms);
         self.paused_until_ms = now_ms + self.backoff_ms;
     }
 
-    /// Whether the controller has heard of all that is wanted. Elections take place at unfencing,
-    /// so the start waits for this.
+    /// Whether the controller has responded to all pending assignments. Elections take place when a
+    /// broker is unfenced, so a starting broker waits for this.
     pub fn is_settled(&self) -> bool {
-        self.wanted.values().all(|it| it.again_at_ms.is_some())
+        self.pending.values().all(|assignment| assignment.resend_at_ms.is_some())
     }
 }

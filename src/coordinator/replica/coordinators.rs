@@ -1,7 +1,7 @@
-//! When the coordinator of a partition of an internal topic is loaded, kept or unloaded.
+//! Decides when the coordinator of a partition of an internal topic is loaded, kept or unloaded.
 //!
-//! Leading the partition is being its coordinator. The state belongs to one leadership, because
-//! another broker may have written to the log between two of them.
+//! The partition's leader is its coordinator. The coordinator's state is valid for one leadership
+//! only, because another broker may have written to the log between two leaderships.
 
 use crate::units::{LeaderEpoch, TopicId};
 
@@ -17,9 +17,10 @@ pub struct LeadershipId {
 /// This broker's present role for the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PartitionRole {
-    /// Its log leads.
+    /// This broker's replica leads.
     Leader(LeadershipId),
-    /// It has a replica that doesn't lead: it follows, has failed, or is still being opened.
+    /// This broker has a replica that does not lead: it follows, has failed, or is still being
+    /// opened.
     Follower,
     /// Only other brokers have a replica.
     NoReplica,
@@ -27,24 +28,25 @@ pub enum PartitionRole {
     Deleted,
 }
 
-/// What becomes of the partition's coordinator.
+/// The action to take on the partition's coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// It stays as it is, or absent.
+    /// The coordinator stays as it is, whether it is loaded or not.
     Keep,
-    /// A new one is loaded. One that is there is unloaded first, even in the middle of its load.
+    /// A new coordinator is loaded. An existing one is unloaded first, even while it is still
+    /// loading.
     Load(LeadershipId),
-    /// Its state is dropped, and whoever waits for it is told NOT_COORDINATOR.
+    /// The coordinator's state is dropped, and waiting requests get NOT_COORDINATOR.
     Unload,
 }
 
-/// Decides by the present state alone, so it may be asked after any change. `current` is the
+/// Decides from the present state alone, so it may be called after any change. `current` is the
 /// leadership whose coordinator is loaded or being loaded.
 pub fn decide(current: Option<LeadershipId>, role: PartitionRole) -> Decision {
     match (current, role) {
         // A change of the ISR or of the replicas is no election (KAFKA-15468).
-        (Some(current), PartitionRole::Leader(now)) if current == now => Decision::Keep,
-        (_, PartitionRole::Leader(now)) => Decision::Load(now),
+        (Some(current), PartitionRole::Leader(latest)) if current == latest => Decision::Keep,
+        (_, PartitionRole::Leader(latest)) => Decision::Load(latest),
         (None, _) => Decision::Keep,
         // No epochs are compared: a deletion (KAFKA-19274), a reassignment (KAFKA-13198) and a
         // failure of the log can each end a leadership without a higher one being seen here.

@@ -1,4 +1,5 @@
-//! When a broker registers anew to take a faulty replica out of the eligible leader replicas.
+//! Decides when a broker registers anew to take a faulty replica out of the eligible leader
+//! replicas (ELR).
 //!
 //! The controller elects a partition's last leader after a crash only if the ELR is empty. A
 //! faulty replica stays in the ELR until it has caught up, for which it needs a leader. The only
@@ -11,9 +12,9 @@ use crate::units::BrokerId;
 /// The effect of such a registration on one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// The replica here stops blocking the election of the last leader.
+    /// This broker's replica stops blocking the election of the last leader.
     Unblocks,
-    /// The replica here may be the most complete one, and would not be elected.
+    /// This broker's replica may be the most complete one, and would no longer be elected.
     Endangers,
     /// At most, the partition has an election, and the replica rejoins the ISR.
     Harmless,
@@ -30,7 +31,8 @@ pub enum Peer {
     Lost,
 }
 
-/// The effect on a partition whose replica on `broker` has this health.
+/// Returns the effect of a new registration on a partition whose replica on `broker` has this
+/// health.
 pub fn effect(
     election: Election<'_>,
     broker: BrokerId,
@@ -38,16 +40,22 @@ pub fn effect(
     peer: impl Fn(BrokerId) -> Peer,
 ) -> Effect {
     let Election { leader, isr, elr, last_known_elr, .. } = election;
+    // The partition has no leader, and waits for a member of the ELR such as this replica.
     let is_awaited = leader.is_none() && isr.is_empty() && elr.contains(&broker);
+
     if health == Health::Sound {
-        // The controller would prefer the ELR, whose members may be down for good.
-        let would_yield = isr == [broker] && !elr.is_empty();
-        return if is_awaited || would_yield { Effect::Endangers } else { Effect::Harmless };
+        // If this replica left the ISR, the controller would prefer the ELR, whose members may be
+        // down for good.
+        let would_yield_to_elr = isr == [broker] && !elr.is_empty();
+        return if is_awaited || would_yield_to_elr { Effect::Endangers } else { Effect::Harmless };
     }
-    let is_last_leader_back =
-        matches!(*last_known_elr, [last] if last != broker && peer(last) == Peer::Online);
-    let are_all_lost = elr.iter().all(|it| *it == broker || peer(*it) == Peer::Lost);
-    if is_awaited && is_last_leader_back && are_all_lost {
+
+    let is_last_leader_back = match *last_known_elr {
+        [last_leader] => last_leader != broker && peer(last_leader) == Peer::Online,
+        _ => false,
+    };
+    let are_others_lost = elr.iter().all(|member| *member == broker || peer(*member) == Peer::Lost);
+    if is_awaited && is_last_leader_back && are_others_lost {
         Effect::Unblocks
     } else {
         Effect::Harmless

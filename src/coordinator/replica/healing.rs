@@ -1,4 +1,5 @@
-//! When a replica whose log has a fault counts as failed, is cut, and is sound again.
+//! Decides when a replica whose log has a fault counts as failed, when its damaged records are
+//! dropped (it is *cut*), and when it is sound again.
 //!
 //! The caller checks such replicas periodically. Apart from the delays, each check decides from
 //! the present state alone. Times are milliseconds of a monotonic clock.
@@ -12,8 +13,8 @@ use crate::backoff::Backoff;
 /// The delays of healing.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// A log that has been read-only for so long is failed. Until then retention may free space,
-    /// and producers with `acks=all` wait for it.
+    /// A log that has been read-only for this long is failed. Until then retention may free space,
+    /// and producers with `acks=all` wait for the replica.
     pub read_only_ms_max: u64,
     /// The pause after the first attempt to heal a replica. Each further attempt doubles it.
     pub pause_ms_min: u64,
@@ -51,14 +52,17 @@ pub enum Transition {
 pub struct Healing {
     timing: Timing,
     read_only_since_ms: BTreeMap<ReplicaId, u64>,
-    /// Kept beyond a success, so that a failing disk does not flap in and out of the ISR.
+    /// The last attempt to heal each replica. It is kept after a success, so that a failing disk
+    /// does not flap in and out of the ISR.
     attempts: BTreeMap<ReplicaId, Attempt>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
+    /// The earliest time of the next attempt.
     next_ms: u64,
     pause_ms: u64,
+    /// Whether this attempt was allowed to cut the log.
     may_cut: bool,
 }
 
@@ -71,7 +75,7 @@ impl Healing {
     /// Forgets old attempts, and the read-only times of the replicas that are not `faulty`.
     pub fn prune(&mut self, faulty: &BTreeSet<ReplicaId>, now_ms: u64) {
         self.read_only_since_ms.retain(|id, _| faulty.contains(id));
-        self.attempts.retain(|_, it| now_ms < it.next_ms + self.timing.pause_ms_max);
+        self.attempts.retain(|_, attempt| now_ms < attempt.next_ms + self.timing.pause_ms_max);
     }
 
     /// Checks a replica whose log is open.
@@ -90,9 +94,12 @@ impl Healing {
         } else {
             self.read_only_since_ms.remove(&replica.id);
         }
-        let lag = follower.status(replica.id).and_then(|it| it.lag);
+        if condition == Condition::Broken {
+            return Some(Transition::Fail { is_loss: true });
+        }
+
+        let lag = follower.status(replica.id).and_then(|status| status.lag);
         match replica.health {
-            _ if condition == Condition::Broken => Some(Transition::Fail { is_loss: true }),
             Health::Failed => Some(Transition::EndFailure),
             Health::Refilling if replica.is_refilled(lag) => Some(Transition::EndRefill),
             Health::Refilling | Health::Sound => None,
@@ -102,26 +109,32 @@ impl Healing {
     /// Whether a failed replica is to be cut now, which makes it [`Health::Refilling`]. `follower`
     /// must already know of the failure.
     ///
-    /// A fetch that is on its way may still bring the replica into the ISR, and the leader would
-    /// count on records that are gone.
+    /// The cut waits for a fetch in flight. That fetch may still bring the replica into the ISR,
+    /// and the leader would then count on records that are gone.
     pub fn begin_cut(&mut self, replica: &Replica, follower: &Follower, now_ms: u64) -> bool {
         let is_quiet = !follower.has_task(replica.id) && !follower.is_confirming(replica.id);
-        replica.may_be_cut() && is_quiet && self.begin_attempt(replica, now_ms)
+        if !replica.may_be_cut() || !is_quiet {
+            return false;
+        }
+        self.begin_attempt(replica, now_ms)
     }
 
-    /// Whether an attempt to cut or reopen the replica is due, which then counts as made. The first
-    /// attempt that may cut does not wait for the pause.
+    /// Begins an attempt to cut or reopen the replica if one is due, and returns whether it did.
+    /// The first attempt that may cut does not wait for the pause.
     pub fn begin_attempt(&mut self, replica: &Replica, now_ms: u64) -> bool {
-        let last = self.attempts.get(&replica.id).copied();
+        let last_attempt = self.attempts.get(&replica.id).copied();
         let may_cut = replica.may_be_cut();
-        let is_due = last.is_none_or(|it| it.next_ms <= now_ms || (may_cut && !it.may_cut));
-        if is_due {
-            let Timing { pause_ms_min, pause_ms_max, .. } = self.timing;
-            let backoff = Backoff::from_millis(pause_ms_min, pause_ms_max);
-            let pause_ms = backoff.after_ms(last.map_or(0, |attempt| attempt.pause_ms));
-            let next_ms = now_ms + pause_ms;
-            self.attempts.insert(replica.id, Attempt { next_ms, pause_ms, may_cut });
+        if let Some(last_attempt) = last_attempt {
+            let is_first_cut = may_cut && !last_attempt.may_cut;
+            if now_ms < last_attempt.next_ms && !is_first_cut {
+                return false;
+            }
         }
-        is_due
+
+        let backoff = Backoff::from_millis(self.timing.pause_ms_min, self.timing.pause_ms_max);
+        let pause_ms = backoff.after_ms(last_attempt.map_or(0, |attempt| attempt.pause_ms));
+        let next_ms = now_ms + pause_ms;
+        self.attempts.insert(replica.id, Attempt { next_ms, pause_ms, may_cut });
+        true
     }
 }

@@ -1,8 +1,8 @@
 //! Tells a disk that hangs from one that is slow.
 //!
-//! A delay only starts a probe, which is one small sync. The disk hangs if the probe and every
-//! other sync stay unanswered for a session. Time is counted in checks, so a pause of the whole
-//! process is no hang.
+//! A delay only starts a probe, which is one small sync. The disk hangs if neither the probe nor
+//! any other sync completes within the broker's session timeout. Time is counted in checks, so a
+//! pause of the whole process does not count as a hang.
 
 /// The interval between two checks.
 pub const CHECK_EVERY_MS: u64 = 250;
@@ -10,11 +10,11 @@ pub const CHECK_EVERY_MS: u64 = 250;
 /// A delay of this length starts a probe. It is also the least interval between probes.
 const PROBE_AFTER_MS: u64 = 1000;
 
-/// A single write hangs after this time, even if the disk answers others. Clients give a request
-/// up after as long by default.
+/// A single write counts as hung after this time, even if the disk completes others. It is also the
+/// clients' default request timeout.
 const WRITE_MS_MAX: u64 = 30_000;
 
-/// A disk has to answer for so long before it is trusted again.
+/// A disk has to respond for this long before it is trusted again.
 const RECOVERY_MS: u64 = 2000;
 
 /// The findings of one check.
@@ -28,7 +28,7 @@ pub struct Sample {
     pub completions: u64,
     /// Whether the device has requests in flight, from any process.
     pub is_device_busy: bool,
-    /// Whether the last probe is unanswered.
+    /// Whether the last probe is still in flight.
     pub is_probing: bool,
 }
 
@@ -37,11 +37,12 @@ pub struct Sample {
 pub struct Detector {
     session_ms: u64,
     completions: u64,
-    /// How long the device has been busy without a completion.
+    /// The time for which the device has been busy without a completion.
     busy_ms: u64,
-    /// How long the probe has been waiting without a completion.
+    /// The time for which the probe has been waiting without any completion.
     unanswered_ms: u64,
     since_probe_ms: u64,
+    /// The time until a disk that has hung is trusted again.
     recovery_left_ms: u64,
 }
 
@@ -51,30 +52,37 @@ impl Detector {
         Detector { session_ms: session_ms.max(PROBE_AFTER_MS), ..Detector::default() }
     }
 
-    /// Takes the next sample, and says whether to start a probe.
+    /// Takes the next sample, and returns whether to start a probe.
     pub fn check(&mut self, sample: Sample) -> bool {
-        let is_still = self.completions == sample.completions;
-        let extend = |ms: u64, lasts: bool| if lasts { ms + CHECK_EVERY_MS } else { 0 };
+        let is_stalled = self.completions == sample.completions;
         self.completions = sample.completions;
-        self.busy_ms = extend(self.busy_ms, is_still && sample.is_device_busy);
-        self.unanswered_ms = extend(self.unanswered_ms, is_still && sample.is_probing);
-        let hangs = self.session_ms <= self.unanswered_ms
-            || self.session_ms.max(WRITE_MS_MAX) <= sample.awaited_ms;
-        if hangs {
+        self.busy_ms = extend_or_reset(self.busy_ms, is_stalled && sample.is_device_busy);
+        self.unanswered_ms = extend_or_reset(self.unanswered_ms, is_stalled && sample.is_probing);
+
+        let probe_hangs = self.session_ms <= self.unanswered_ms;
+        let write_hangs = self.session_ms.max(WRITE_MS_MAX) <= sample.awaited_ms;
+        if probe_hangs || write_hangs {
             self.recovery_left_ms = RECOVERY_MS;
         } else if !sample.is_probing {
             self.recovery_left_ms = self.recovery_left_ms.saturating_sub(CHECK_EVERY_MS);
         }
-        self.since_probe_ms = extend(self.since_probe_ms, !sample.is_probing);
-        let probes = PROBE_AFTER_MS <= sample.delay_ms.max(self.busy_ms).min(self.since_probe_ms);
-        if probes {
+
+        self.since_probe_ms = extend_or_reset(self.since_probe_ms, !sample.is_probing);
+        let is_delayed = PROBE_AFTER_MS <= sample.delay_ms.max(self.busy_ms);
+        let starts_probe = is_delayed && PROBE_AFTER_MS <= self.since_probe_ms;
+        if starts_probe {
             self.since_probe_ms = 0;
         }
-        probes
+        starts_probe
     }
 
     /// Whether the broker is to give its replicas up.
     pub fn is_hung(&self) -> bool {
         0 < self.recovery_left_ms
     }
+}
+
+/// Returns the duration of a condition after one more check.
+fn extend_or_reset(duration_ms: u64, still_holds: bool) -> u64 {
+    if still_holds { duration_ms + CHECK_EVERY_MS } else { 0 }
 }

@@ -1,4 +1,4 @@
-//! A broker's life in the controllers' eyes: registration, heartbeats, fencing and the stop.
+//! A broker's lifecycle towards the controllers: registration, heartbeats, fencing and shutdown.
 //!
 //! ```text
 //! Registering -> Recovering -> Unfencing -> Running -> ShuttingDown -> Ended
@@ -8,99 +8,102 @@
 //! A running broker goes through `Reregistering` and `Unfencing` to [leave the
 //! ELRs](super::eligibility).
 //!
-//! One request is in flight at a time. The caller gives each heartbeat one interval to be
-//! answered, and reports every request's outcome. Times are milliseconds of a monotonic clock.
+//! One request is in flight at a time. The caller waits at most one interval for the response to a
+//! heartbeat, and reports every request's outcome. Times are milliseconds of a monotonic clock.
 
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::units::Offset;
 
-/// The pause before a registration is tried again. A restart waits here for its old session to
-/// end, so it is short.
+/// The pause before a registration is tried again. It is short, because a restarted broker repeats
+/// its registration until its old session has ended.
 const REGISTER_AGAIN_MS: u64 = 200;
 
-/// The interval of heartbeats while the start or the stop waits for a response to them.
+/// The interval of heartbeats while the broker waits to be unfenced or to be allowed to stop.
 const WAITING_INTERVAL_MS: u64 = 50;
 
-/// The settings that matter here.
+/// The intervals and timeouts of the lifecycle.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: u64,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: u64,
-    /// How long a controlled shutdown may take.
+    /// The time limit of a controlled shutdown.
     pub shutdown_timeout_ms: u64,
 }
 
-/// Where the broker stands.
+/// The stage of the broker's lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
-    /// It has no broker epoch for this incarnation.
+    /// The broker has no broker epoch for this incarnation yet.
     Registering,
-    /// It opens its logs, and asks to stay fenced.
+    /// The broker opens its logs, and asks to stay fenced.
     Recovering,
-    /// It asks to be unfenced.
+    /// The broker asks to be unfenced.
     Unfencing,
-    /// It has been unfenced. If it is fenced later, its next heartbeat undoes that.
+    /// The broker has been unfenced. If it is fenced later, its next heartbeat undoes that.
     Running,
-    /// It serves, but sends registrations of a new incarnation in place of heartbeats. The
-    /// controller accepts one when the session has ended.
+    /// The broker serves, but sends registrations of a new incarnation in place of heartbeats. The
+    /// controller accepts such a registration when the old session has ended.
     Reregistering,
-    /// It asks to be taken out of the ISRs.
+    /// The broker asks to be taken out of the ISRs.
     ShuttingDown,
-    /// It sends nothing more.
+    /// The broker sends no more requests.
     Ended(End),
 }
 
-/// Why nothing more is sent.
+/// Why the broker sends no more requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It was asked to stop, and the controller has agreed or has nothing to hand over.
+    /// The broker was asked to stop, and either the controller has agreed or the broker has nothing
+    /// to hand over.
     Stopped,
-    /// It was asked to stop, and no controller has agreed in time.
+    /// The broker was asked to stop, and no controller has agreed in time.
     ShutdownTimedOut,
     /// The registration was refused for a reason that waiting does not change.
     Refused,
     /// No registration was accepted in time.
     RegistrationTimedOut,
-    /// Its registration was removed.
+    /// The broker's registration was removed.
     Unregistered,
-    /// Another process has registered with its id.
+    /// Another process has registered with the broker's id.
     Replaced,
 }
 
-/// What to do now.
+/// The caller's next action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Send a BrokerRegistration request.
     Register(Registration),
     /// Send a BrokerHeartbeat request.
     Heartbeat(Heartbeat),
-    /// Nothing before this time, or before the next event.
+    /// Wait until this time, or until the next event.
     WaitUntil(u64),
-    /// Nothing ever again.
+    /// Send no more requests.
     End(End),
 }
 
-/// What varies between registrations.
+/// The fields that vary between registrations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// Changes whenever a new incarnation id is to be sent.
+    /// A number that changes whenever a new incarnation id is to be sent.
     pub incarnation: u8,
-    /// The epoch of a clean stop, which promises that nothing confirmed was lost; else -1.
+    /// The broker epoch of the last clean stop, or -1. Sending an epoch promises that no confirmed
+    /// record was lost.
     pub previous_epoch: i64,
 }
 
-/// What came of a registration.
+/// The outcome of a registration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RegistrationOutcome {
-    /// With this broker epoch.
+    /// The controller has accepted the registration, and assigned this broker epoch.
     Accepted(i64),
-    /// Refused for now: another incarnation's session has not ended, or a right is missing.
+    /// The registration is refused for now: another incarnation's session has not ended, or the
+    /// broker lacks a permission.
     Deferred,
-    /// Refused for good.
+    /// The registration is refused for good.
     Refused,
-    /// No response: the controller may have accepted it.
+    /// No response has come, so the controller may have accepted the registration.
     Unknown,
 }
 
@@ -109,22 +112,22 @@ pub enum RegistrationOutcome {
 pub struct Heartbeat {
     /// The epoch of the broker's registration.
     pub broker_epoch: i64,
-    /// The last metadata record that has been applied; -1 before the first.
+    /// The offset of the last metadata record that has been applied; -1 before the first.
     pub metadata_offset: i64,
     /// Whether the broker is not ready for replicas.
     pub wants_fence: bool,
-    /// Whether it is stopping.
+    /// Whether the broker is stopping.
     pub wants_shutdown: bool,
 }
 
-/// What came of a heartbeat.
+/// The outcome of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HeartbeatOutcome {
-    /// The controller has taken it.
+    /// The controller has accepted the heartbeat.
     Accepted {
         /// Whether the broker is fenced now.
         is_fenced: bool,
-        /// Whether it may stop.
+        /// Whether the broker may stop.
         should_shut_down: bool,
     },
     /// The controller does not know the broker epoch.
@@ -133,28 +136,34 @@ pub enum HeartbeatOutcome {
     Failed,
 }
 
-/// The state machine.
+/// The state machine that decides which request a broker sends next.
 #[derive(Clone, Debug)]
 pub struct Lifecycle {
     timing: Timing,
     state: State,
     registration: Registration,
-    /// The epoch that the controller has for this id, as far as it is known to be ours.
+    /// The controller's broker epoch for this id, or -1 if that epoch is not known to be this
+    /// process's.
     broker_epoch: i64,
     is_recovered: bool,
     wants_fence: bool,
     wants_new_registration: bool,
+    /// All shards have applied the metadata before this offset.
     applied_end: Offset,
-    /// The end of the newest image, and the epoch that it has for this id.
-    observed: (Offset, Option<i64>),
+    /// The end of the newest image of the cluster's metadata.
+    image_end: Offset,
+    /// The broker epoch that this image has for the node's id.
+    image_epoch: Option<i64>,
     is_in_flight: bool,
+    /// The time at which the next request is due.
     due_ms: u64,
-    /// When registering or shutting down is given up.
+    /// The time at which registering or shutting down is given up.
     deadline_ms: u64,
 }
 
 impl Lifecycle {
-    /// `clean_epoch` is what the last clean stop has left, or -1.
+    /// Starts in [`State::Registering`]. `clean_epoch` is the broker epoch that the last clean stop
+    /// has stored, or -1.
     pub fn new(timing: Timing, clean_epoch: i64, now_ms: u64) -> Lifecycle {
         Lifecycle {
             timing,
@@ -165,25 +174,26 @@ impl Lifecycle {
             wants_fence: false,
             wants_new_registration: false,
             applied_end: Offset(0),
-            observed: (Offset(0), None),
+            image_end: Offset(0),
+            image_epoch: None,
             is_in_flight: false,
             due_ms: now_ms,
             deadline_ms: now_ms.saturating_add(timing.registration_timeout_ms),
         }
     }
 
-    /// Where the broker stands.
+    /// The current stage.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// The epoch for the marker of a stop that has closed every log. `has_loss` says whether a
-    /// replica has lost records or has failed since the recovery.
+    /// Returns the epoch for the marker file of a stop that has closed every log. `has_loss` says
+    /// whether a replica has lost records or has failed since the recovery.
     pub fn clean_epoch(&self, has_loss: bool) -> i64 {
         if has_loss { EPOCH_NONE } else { self.broker_epoch }
     }
 
-    /// What to do now. A request that it returns counts as sent.
+    /// Returns the next action. A request that is returned counts as sent.
     pub fn poll(&mut self, now_ms: u64) -> Action {
         if let State::Ended(end) = self.state {
             return Action::End(end);
@@ -191,15 +201,16 @@ impl Lifecycle {
         if self.is_in_flight {
             return Action::WaitUntil(u64::MAX);
         }
-        self.follow_wish_to_register();
+        self.begin_or_cancel_reregistration();
         if now_ms < self.due_ms {
             return Action::WaitUntil(self.due_ms);
         }
+
         self.is_in_flight = true;
         if matches!(self.state, State::Registering | State::Reregistering) {
             return Action::Register(self.registration);
         }
-        // From the sending on, so that a slow response does not stretch the interval.
+        // The interval counts from the sending, so that a slow response does not stretch it.
         self.due_ms = now_ms.saturating_add(self.interval_ms());
         Action::Heartbeat(Heartbeat {
             broker_epoch: self.broker_epoch,
@@ -209,32 +220,37 @@ impl Lifecycle {
         })
     }
 
-    /// The registration in flight is over.
+    /// Takes the outcome of the registration in flight.
     pub fn complete_registration(&mut self, outcome: RegistrationOutcome, now_ms: u64) {
         self.is_in_flight = false;
         match outcome {
             RegistrationOutcome::Accepted(epoch) => self.broker_epoch = epoch,
-            // Beside a newer registration the old epoch would look like a restored directory's.
+            // If the controller has accepted this registration, a marker with the old epoch would
+            // make the directory look like a restored copy.
             RegistrationOutcome::Unknown => self.broker_epoch = EPOCH_NONE,
             RegistrationOutcome::Deferred | RegistrationOutcome::Refused => {}
         }
         if !matches!(self.state, State::Registering | State::Reregistering) {
             return;
         }
-        self.wants_new_registration &= !matches!(outcome, RegistrationOutcome::Accepted(_));
+
+        if matches!(outcome, RegistrationOutcome::Accepted(_)) {
+            self.wants_new_registration = false;
+        }
         match outcome {
             RegistrationOutcome::Accepted(_) if self.is_recovered => self.enter(State::Unfencing),
             RegistrationOutcome::Accepted(_) => self.enter(State::Recovering),
             RegistrationOutcome::Refused => self.enter(State::Ended(End::Refused)),
             _ if self.deadline_ms <= now_ms => self.enter(State::Ended(End::RegistrationTimedOut)),
-            // With the same incarnation, so that one that was accepted unheard keeps its epoch.
+            // The retry has the same incarnation, so a registration whose response was lost keeps
+            // its epoch.
             RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
                 self.due_ms = now_ms + REGISTER_AGAIN_MS;
             }
         }
     }
 
-    /// The heartbeat in flight is over.
+    /// Takes the outcome of the heartbeat in flight.
     pub fn complete_heartbeat(&mut self, outcome: HeartbeatOutcome, now_ms: u64) {
         use HeartbeatOutcome::{Accepted, StaleEpoch};
         self.is_in_flight = false;
@@ -248,23 +264,27 @@ impl Lifecycle {
             }
             (State::Unfencing, Accepted { is_fenced: false, .. }) => self.state = State::Running,
             (_, StaleEpoch) => {
-                self.state = self.lost_registration().map_or(self.state, State::Ended)
+                if let Some(end) = self.lost_registration() {
+                    self.state = State::Ended(end);
+                }
             }
             _ => {}
         }
     }
 
-    /// An image ends at `end`, and has this broker epoch for the node's id.
+    /// Notes that the newest image ends at `end`, and has this broker epoch for the node's id.
     pub fn observe(&mut self, end: Offset, broker_epoch: Option<i64>) {
-        self.observed = (end, broker_epoch);
+        self.image_end = end;
+        self.image_epoch = broker_epoch;
     }
 
-    /// All shards have applied the metadata before `end`.
+    /// Notes that all shards have applied the metadata before `end`.
     pub fn note_applied(&mut self, end: Offset) {
         self.applied_end = end;
     }
 
-    /// All logs are open. `has_loss` says whether one lacks records that it may have confirmed.
+    /// Notes that all logs are open. `has_loss` says whether a log lacks records that it may have
+    /// confirmed. The claim of a clean stop is then retracted.
     pub fn note_recovered(&mut self, has_loss: bool, now_ms: u64) {
         self.is_recovered = true;
         let must_retract = has_loss && self.registration.previous_epoch != EPOCH_NONE;
@@ -282,21 +302,25 @@ impl Lifecycle {
         }
     }
 
-    /// Whether heartbeats ask for the broker to be fenced, as they do while its disk hangs.
+    /// Sets whether heartbeats ask for the broker to be fenced, as they do while its disk hangs.
     pub fn want_fence(&mut self, is_wanted: bool) {
-        self.wants_new_registration &= !is_wanted;
-        if std::mem::replace(&mut self.wants_fence, is_wanted) != is_wanted {
+        if is_wanted {
+            self.wants_new_registration = false;
+        }
+        if self.wants_fence != is_wanted {
+            self.wants_fence = is_wanted;
             self.due_ms = 0;
         }
     }
 
-    /// Whether a running broker is to register anew, without the claim of a clean stop. An
-    /// accepted registration ends the wish.
+    /// Sets whether a running broker is to register anew, without the claim of a clean stop. An
+    /// accepted registration clears this flag.
     pub fn want_new_registration(&mut self, is_wanted: bool) {
         self.wants_new_registration = is_wanted;
     }
 
-    /// The broker is to stop. One that has never asked to be unfenced has nothing to hand over.
+    /// Begins the shutdown. A broker that has never asked to be unfenced has nothing to hand over,
+    /// and ends at once.
     pub fn stop(&mut self, now_ms: u64) {
         match self.state {
             State::Registering if self.is_in_flight => {
@@ -312,43 +336,51 @@ impl Lifecycle {
         }
     }
 
-    fn follow_wish_to_register(&mut self) {
-        match (self.state, self.wants_new_registration && !self.wants_fence) {
-            (State::Running, true) => {
+    fn begin_or_cancel_reregistration(&mut self) {
+        let should_reregister = self.wants_new_registration && !self.wants_fence;
+        match self.state {
+            State::Running if should_reregister => {
                 let incarnation = self.registration.incarnation.wrapping_add(1);
                 self.registration = Registration { incarnation, previous_epoch: EPOCH_NONE };
-                // A running broker outlasts any absence of the controllers.
+                // A running broker does not give up, however long the controllers are away.
                 self.deadline_ms = u64::MAX;
                 self.enter(State::Reregistering);
             }
             // After an unanswered registration the old epoch may be void, so there is no way back.
-            (State::Reregistering, false) if self.broker_epoch != EPOCH_NONE => {
+            State::Reregistering if !should_reregister && self.broker_epoch != EPOCH_NONE => {
                 self.enter(State::Running);
             }
             _ => {}
         }
     }
 
-    /// The controller hears of a change of intent at once.
+    /// Changes the state, and makes the next request due at once so that the controller learns of
+    /// it.
     fn enter(&mut self, state: State) {
         self.state = state;
         self.due_ms = 0;
     }
 
     fn interval_ms(&self) -> u64 {
-        let usual = self.timing.heartbeat_interval_ms;
+        let configured_ms = self.timing.heartbeat_interval_ms;
         let is_waiting = matches!(self.state, State::Unfencing | State::ShuttingDown);
-        if is_waiting { usual.min(WAITING_INTERVAL_MS) } else { usual }
+        if is_waiting { configured_ms.min(WAITING_INTERVAL_MS) } else { configured_ms }
     }
 
-    /// A controller that is no longer active may not know a new registration, so the image has to
-    /// agree. A broker epoch is the offset of the batch that holds the registration.
+    /// Returns why the broker has lost its registration, if the image confirms a stale epoch.
+    ///
+    /// The response alone is no proof, because a controller that is no longer active may not know
+    /// a new registration.
     fn lost_registration(&self) -> Option<End> {
-        let (end, epoch) = self.observed;
-        match epoch {
-            _ if end.to_wire() <= self.broker_epoch => None,
+        // A broker epoch is the offset of the batch that holds the registration.
+        let image_has_reached_registration = self.broker_epoch < self.image_end.to_wire();
+        if !image_has_reached_registration {
+            return None;
+        }
+        match self.image_epoch {
             None => Some(End::Unregistered),
-            Some(epoch) => (epoch != self.broker_epoch).then_some(End::Replaced),
+            Some(epoch) if epoch != self.broker_epoch => Some(End::Replaced),
+            Some(_) => None,
         }
     }
 }

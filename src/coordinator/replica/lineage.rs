@@ -1,4 +1,5 @@
-//! Whether the controllers' metadata log continues the one that a data directory has followed.
+//! Decides whether the controllers' metadata log continues the one that a data directory has
+//! followed.
 //!
 //! Controllers that are formatted again keep their cluster id, and a metadata log has no id of its
 //! own. If the leader still has the last batch of the node's copy, that batch decides. A snapshot
@@ -51,53 +52,75 @@ pub struct Followed {
     pub last_batch: LastBatch,
     /// The topics of which the node has replicas.
     pub topics: BTreeSet<TopicId>,
-    /// Whether an earlier run has found another log.
+    /// Whether an earlier run has found that the controllers have a different log.
     pub is_marked: bool,
 }
 
 impl Followed {
-    /// Whether the controllers' log has what the followed one had.
+    /// Whether the controllers' log, which `current` summarizes, has everything that the followed
+    /// log had.
     ///
-    /// Topics are deleted and brokers unregistered on purpose too. So their absence counts only
-    /// beside another sign, or if the two logs have nothing in common.
-    pub fn is_continued_by(&self, found: &Summary) -> bool {
+    /// Operators also delete topics and unregister brokers on purpose. So a missing topic or broker
+    /// counts only together with other evidence, or if the two logs have nothing in common.
+    pub fn is_continued_by(&self, current: &Summary) -> bool {
         if self.last_batch == LastBatch::Confirmed {
             return true;
         }
-        // A copy without this directory is not the node's own, and proves nothing.
-        let copy = self.copy.as_ref().filter(|it| it.has_directory);
-        if copy.is_some_and(|it| found.is_behind(it)) {
+        // A copy that does not name this directory is not the node's own, and proves nothing.
+        let copy = self.copy.as_ref().filter(|copy| copy.has_directory);
+        if copy.is_some_and(|copy| current.contradicts(copy)) {
             return false;
         }
-        let is_known = |topic| found.topics.contains_key(topic);
-        if self.is_marked || (copy.is_some() && self.last_batch == LastBatch::Contradicted) {
-            return found.has_directory && self.topics.iter().all(is_known);
+
+        let still_exists = |topic| current.topics.contains_key(topic);
+        let is_copy_contradicted = copy.is_some() && self.last_batch == LastBatch::Contradicted;
+        if self.is_marked || is_copy_contradicted {
+            return current.has_directory && self.topics.iter().all(still_exists);
         }
-        found.has_directory
+
+        // Without evidence against the log, anything in common is enough.
+        current.has_directory
             || self.topics.is_empty()
-            || self.topics.iter().any(is_known)
-            || copy.is_some_and(|it| found.overlaps(it))
+            || self.topics.iter().any(still_exists)
+            || copy.is_some_and(|copy| current.overlaps(copy))
     }
 }
 
 impl Summary {
     /// Whether this log says something that no continuation of `earlier` can say.
-    fn is_behind(&self, earlier: &Summary) -> bool {
-        let is_unheard_of = |(id, it): (&BrokerId, &Incarnation)| {
-            it.epoch < earlier.end.to_wire() && earlier.brokers.get(id) != Some(it)
-        };
-        let has_fallen = |(id, now): (&TopicId, &Vec<i32>)| {
-            earlier.topics.get(id).is_some_and(|then| {
-                now.len() < then.len() || now.iter().zip(then).any(|(now, then)| now < then)
-            })
-        };
+    fn contradicts(&self, earlier: &Summary) -> bool {
         self.end < earlier.end
-            || self.brokers.iter().any(is_unheard_of)
-            || self.topics.iter().any(has_fallen)
+            || self.has_registration_unknown_to(earlier)
+            || self.has_older_topic_than(earlier)
     }
 
+    /// Whether this log has a registration at an offset that `earlier` covers, and `earlier` lacks
+    /// that registration.
+    fn has_registration_unknown_to(&self, earlier: &Summary) -> bool {
+        self.brokers.iter().any(|(id, incarnation)| {
+            incarnation.epoch < earlier.end.to_wire()
+                && earlier.brokers.get(id) != Some(incarnation)
+        })
+    }
+
+    /// Whether a topic has fewer partitions, or a lower partition epoch, than it has in `earlier`.
+    fn has_older_topic_than(&self, earlier: &Summary) -> bool {
+        self.topics.iter().any(|(id, epochs)| {
+            let Some(earlier_epochs) = earlier.topics.get(id) else { return false };
+            epochs.len() < earlier_epochs.len()
+                || epochs
+                    .iter()
+                    .zip(earlier_epochs)
+                    .any(|(epoch, earlier_epoch)| epoch < earlier_epoch)
+        })
+    }
+
+    /// Whether the two logs have a topic or a registration in common.
     fn overlaps(&self, other: &Summary) -> bool {
         self.topics.keys().any(|id| other.topics.contains_key(id))
-            || self.brokers.iter().any(|(id, it)| other.brokers.get(id) == Some(it))
+            || self
+                .brokers
+                .iter()
+                .any(|(id, incarnation)| other.brokers.get(id) == Some(incarnation))
     }
 }

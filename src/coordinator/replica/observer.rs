@@ -1,14 +1,16 @@
-//! Follows the controllers' metadata log without a vote.
+//! The observer, which follows the controllers' metadata log without being a voter.
 //!
 //! ```text
 //!   applied: below the high watermark  |  pending: may still be replaced  |  to be fetched
 //! ```
 //!
-//! The leader also sends records that no majority has. They wait here and are handed out once the
-//! high watermark has passed them, so neither the image nor the files are ever truncated.
+//! The leader also sends records that no majority has yet. Such records wait here, and are handed
+//! out once the high watermark has passed them. So neither the image of the metadata nor the node's
+//! files are ever truncated.
 //!
 //! A log from an earlier run is not trusted: it may have an uncommitted tail, or be another
-//! cluster's. Its last batch is fetched again, and the log counts only if the leader has the same.
+//! cluster's. Its last batch is fetched again, and the log counts only if the leader sends the same
+//! batch.
 
 mod messages;
 mod search;
@@ -18,7 +20,8 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 
 pub use messages::{
-    Action, Fault, FetchTarget, LogEnd, ObserverResponse, Piece, Request, Settings, Trouble,
+    Action, Fault, FetchTarget, InvalidBatch, InvalidSnapshot, LogEnd, ObserverResponse, Piece,
+    Request, Settings, Trouble,
 };
 use search::Search;
 
@@ -27,17 +30,19 @@ use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::units::{LeaderEpoch, Offset, Position, u64_of, usize_of};
 
-/// Most bytes that wait for the high watermark. What comes beyond is fetched again later.
+/// The most bytes that wait for the high watermark. Further batches are dropped, and fetched again
+/// later.
 pub const PENDING_BYTES_MAX: u64 = 64 << 20;
 
-/// Largest snapshot; one of a million partitions has about 150 MB.
+/// The size limit of a snapshot. A snapshot of a million partitions has about 150 MB.
 pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
-/// How long an epoch in which no leader has served yet counts against lower ones.
+/// The time for which a newly named epoch makes the observer ignore controllers in lower epochs,
+/// while no leader of that epoch has served a request.
 const NAMED_EPOCH_MS_MAX: u64 = 2_000;
 
-/// A deposed leader resigns after one and a half fetch timeouts. One that leads in an old epoch
-/// during so many of them has a quorum, and so another log.
+/// A deposed leader resigns after one and a half fetch timeouts. A controller that goes on leading
+/// in an old epoch for this many timeouts must have a quorum, and therefore a different log.
 const OLD_LEADER_TIMEOUTS_MAX: u32 = 6;
 
 /// The state of one observer.
@@ -46,66 +51,73 @@ pub struct Observer {
     search: Search,
     fetch_timeout_ms: u64,
     old_leader: OldLeader,
-    /// The quorum's epoch: 0 until it is known, then never below that of a batch.
+    /// The quorum's epoch. It is 0 until it is known, and then never below the epoch of a batch.
     epoch: LeaderEpoch,
-    /// When a controller first named it.
-    named_ms: u64,
-    /// The last epoch whose leader has served a request. An earlier one may lack what is applied.
+    /// The time at which a controller first named that epoch.
+    epoch_named_ms: u64,
+    /// The last epoch whose leader has served a request. The leader of an earlier epoch may lack
+    /// records that have been applied.
     served_epoch: LeaderEpoch,
+    /// The end of the records that have been handed out.
     applied: LogEnd,
+    /// The batches after `applied`, which wait for the high watermark.
     pending: VecDeque<RecordBatch>,
     high_watermark: Option<Offset>,
-    /// The last batch of the log of an earlier run, until the leader has sent the same.
-    witness: Option<BatchHeader>,
+    /// The last batch of an earlier run's log, until the leader has sent the same batch.
+    unconfirmed_batch: Option<BatchHeader>,
     last_batch: LastBatch,
     download: Option<Download>,
-    /// Until then, what has been applied can still be thrown away.
+    /// Whether [`Action::Publish`] has been returned. Before that, applied records can still be
+    /// discarded.
     has_published: bool,
-    requests: u64,
+    last_request_number: u64,
+    /// Whether the last request has no outcome yet.
     is_waiting: bool,
 }
 
-/// The claims of controllers to lead in an epoch before the applied one, since a leader has served.
+/// Counts how often controllers have claimed to lead in an epoch before the applied one. The count
+/// restarts whenever a leader serves a request.
 #[derive(Default, Debug)]
 struct OldLeader {
-    /// One claim counts for each fetch timeout, so a leader's pause adds nothing.
+    /// At most one claim counts in each fetch timeout, so a pause of the leader adds nothing.
     claims: u32,
-    counts_again_ms: u64,
+    /// The time from which another claim counts.
+    next_claim_ms: u64,
 }
 
 #[derive(Debug)]
 struct Download {
     id: SnapshotId,
-    /// As the first piece says.
+    /// The size of the snapshot, according to its first piece.
     size: Option<u64>,
     bytes: Vec<u8>,
 }
 
 impl Observer {
-    /// With an empty log.
+    /// Starts with an empty log.
     pub fn new(settings: Settings) -> Observer {
         Observer {
             search: Search::new(settings),
             fetch_timeout_ms: settings.fetch_timeout_ms,
             old_leader: OldLeader::default(),
             epoch: LeaderEpoch(0),
-            named_ms: 0,
+            epoch_named_ms: 0,
             served_epoch: LeaderEpoch(0),
             applied: LogEnd::default(),
             pending: VecDeque::new(),
             high_watermark: None,
-            witness: None,
+            unconfirmed_batch: None,
             last_batch: LastBatch::Unknown,
             download: None,
             has_published: false,
-            requests: 0,
+            last_request_number: 0,
             is_waiting: false,
         }
     }
 
-    /// With the log of an earlier run, which is applied but for its `last` batch.
+    /// Continues the log of an earlier run, which has been applied except for its `last` batch.
     pub fn resume(settings: Settings, applied: LogEnd, last: BatchHeader) -> Observer {
-        Observer { applied, witness: Some(last), ..Observer::new(settings) }
+        Observer { applied, unconfirmed_batch: Some(last), ..Observer::new(settings) }
     }
 
     /// The leader's response for the last batch of an earlier run.
@@ -113,18 +125,23 @@ impl Observer {
         self.last_batch
     }
 
-    /// The next request should not leave before this time.
+    /// The earliest time at which the next request should be sent.
     pub fn not_before_ms(&self) -> u64 {
         self.search.not_before_ms()
     }
 
-    /// The next request, for one of `addresses` or for a leader that has been named. Answers to
-    /// earlier requests no longer count.
+    /// Returns the next request, which goes to one of `addresses` or to a leader that a response
+    /// has named. Responses to earlier requests no longer count.
     pub fn request(&mut self, addresses: &[String], now_ms: u64) -> Request {
-        self.requests = self.requests + 1;
+        self.last_request_number += 1;
         self.is_waiting = true;
         let address = self.search.address(addresses, now_ms);
-        Request { number: self.requests, address, epoch: self.epoch, wanted: self.wanted() }
+        Request {
+            number: self.last_request_number,
+            address,
+            epoch: self.epoch,
+            wanted: self.fetch_target(),
+        }
     }
 
     /// Takes the outcome of a request. The actions have to be carried out in order.
@@ -134,15 +151,18 @@ impl Observer {
         response: ObserverResponse,
         now_ms: u64,
     ) -> Vec<Action> {
-        if number != self.requests || !std::mem::take(&mut self.is_waiting) {
+        if number != self.last_request_number || !self.is_waiting {
             return Vec::new();
         }
+        self.is_waiting = false;
+
         let mut actions = Vec::new();
         let download = self.download.take();
         if !matches!(response, ObserverResponse::Failed | ObserverResponse::NotLeader { .. }) {
             self.served_epoch = self.epoch;
             self.old_leader = OldLeader::default();
         }
+
         match (response, download) {
             (ObserverResponse::Failed, _) => self.search.failed(now_ms),
             (ObserverResponse::NotLeader { epoch, leader }, _) => {
@@ -156,29 +176,34 @@ impl Observer {
             (ObserverResponse::Diverging, None) => self.truncate(now_ms, &mut actions),
             (ObserverResponse::Snapshot(id), None) => self.begin_download(id, now_ms, &mut actions),
             (ObserverResponse::Piece(piece), Some(download)) => {
-                actions.extend(self.take_piece(download, &piece, now_ms));
+                self.take_piece(download, &piece, now_ms, &mut actions);
             }
+            // The response is of another kind than the request.
             (ObserverResponse::Piece(_), None) | (_, Some(_)) => self.search.failed(now_ms),
         }
         actions
     }
 
-    fn wanted(&self) -> FetchTarget {
+    fn fetch_target(&self) -> FetchTarget {
         if let Some(Download { id, bytes, .. }) = &self.download {
             return FetchTarget::Snapshot { id: *id, position: Position(u64_of(bytes.len())) };
         }
         let end = self.end();
-        // A controller calls a last epoch above the current one invalid, and names no leader then.
+        // A controller refuses a request whose last epoch is above its current epoch as invalid,
+        // and then names no leader.
         let from = LogEnd { epoch: end.epoch.min(self.epoch), ..end };
-        // The leader answers at once if its own is ahead. Otherwise a commit would be heard of only
-        // with the next record, and a quiet cluster would always be one behind (KIP-1166).
+        // The leader responds at once if its high watermark is ahead of this one. Otherwise the
+        // observer would learn of a commit only with the next record, and would always be one
+        // record behind in a quiet cluster (KIP-1166).
         FetchTarget::Log { from, high_watermark: self.high_watermark }
     }
 
+    /// The end of the observer's log, including the pending batches.
     fn end(&self) -> LogEnd {
         self.pending.back().map_or(self.applied, end_of)
     }
 
+    /// Handles the response of a controller that does not lead in the request's epoch.
     fn redirect(
         &mut self,
         epoch: LeaderEpoch,
@@ -186,42 +211,50 @@ impl Observer {
         now_ms: u64,
         actions: &mut Vec<Action>,
     ) {
-        if leader.is_some() && epoch < self.applied.epoch && self.witness.is_some() {
+        if leader.is_some() && epoch < self.applied.epoch && self.unconfirmed_batch.is_some() {
             self.discard(actions);
         }
+
         if epoch < self.least_epoch(now_ms) {
             actions.push(Action::Report(Trouble::OldEpoch(epoch)));
-            if epoch < self.applied.epoch && leader.is_some_and(|it| self.search.has_asked(&it)) {
+            let claims_to_lead = leader.is_some_and(|leader| self.search.is_asking(&leader));
+            if epoch < self.applied.epoch && claims_to_lead {
                 self.count_old_leader(now_ms, actions);
             }
-            return self.search.pass_on(now_ms);
+            self.search.try_next(now_ms);
+            return;
         }
-        let is_news = std::mem::replace(&mut self.epoch, epoch) < epoch;
-        if is_news {
-            self.named_ms = now_ms;
+
+        let is_new_epoch = self.epoch < epoch;
+        self.epoch = epoch;
+        if is_new_epoch {
+            self.epoch_named_ms = now_ms;
         }
         match leader {
-            Some(leader) => self.search.follow(leader, is_news, now_ms),
-            None => self.search.pass_on(now_ms),
+            Some(leader) => self.search.follow(leader, is_new_epoch, now_ms),
+            None => self.search.try_next(now_ms),
         }
     }
 
     fn count_old_leader(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
-        if self.old_leader.counts_again_ms <= now_ms {
+        if self.old_leader.next_claim_ms <= now_ms {
             self.old_leader.claims += 1;
-            self.old_leader.counts_again_ms = now_ms.saturating_add(self.fetch_timeout_ms);
+            self.old_leader.next_claim_ms = now_ms.saturating_add(self.fetch_timeout_ms);
         }
         if OLD_LEADER_TIMEOUTS_MAX < self.old_leader.claims {
-            self.contradict(now_ms, actions);
+            self.handle_divergence(now_ms, actions);
         }
     }
 
-    /// A controller below it is ignored. No checksum covers the epoch in a response, and one that
-    /// is too high would otherwise shut out every leader until a restart.
+    /// Returns the epoch below which a controller is ignored.
+    ///
+    /// An epoch that was only named counts for a short time. No checksum covers the epoch in a
+    /// response, and a value that is too high would otherwise shut out every leader until a
+    /// restart.
     fn least_epoch(&self, now_ms: u64) -> LeaderEpoch {
-        let is_recent = now_ms < self.named_ms.saturating_add(NAMED_EPOCH_MS_MAX);
-        let known = if is_recent { self.epoch } else { self.served_epoch };
-        known.max(self.applied.epoch)
+        let is_recent = now_ms < self.epoch_named_ms.saturating_add(NAMED_EPOCH_MS_MAX);
+        let trusted_epoch = if is_recent { self.epoch } else { self.served_epoch };
+        trusted_epoch.max(self.applied.epoch)
     }
 
     fn take_records(
@@ -231,21 +264,27 @@ impl Observer {
         now_ms: u64,
         actions: &mut Vec<Action>,
     ) {
-        let before = self.end();
+        let end_before = self.end();
         let has_bytes = !records.is_empty();
-        let appended = self.append(&mut records);
-        if self.witness.is_some() && (appended.is_err() || !has_bytes) {
+        let outcome = self.append(&mut records);
+
+        // The leader has not sent the last batch of the earlier run, so that run's log is void.
+        if self.unconfirmed_batch.is_some() && (outcome.is_err() || !has_bytes) {
             self.discard(actions);
-            return self.search.succeeded(now_ms);
+            self.search.succeeded(now_ms);
+            return;
         }
-        if self.witness.is_none() {
+        if self.unconfirmed_batch.is_none() {
             self.commit(high_watermark, actions);
         }
-        // Either way the leader would answer at once, and the same.
-        let is_stuck = self.end() == before && (has_bytes || Some(before.offset) < high_watermark);
-        match appended {
-            Err(why) => {
-                actions.push(Action::Report(Trouble::Batch(self.end().offset, why)));
+
+        // If the leader has more but the log has not grown, the next request would get the same
+        // response at once.
+        let leader_has_more = has_bytes || Some(end_before.offset) < high_watermark;
+        let is_stuck = leader_has_more && self.end() == end_before;
+        match outcome {
+            Err(error) => {
+                actions.push(Action::Report(Trouble::Batch(self.end().offset, error)));
                 self.search.back_off(now_ms);
             }
             Ok(()) if is_stuck => self.search.back_off(now_ms),
@@ -253,75 +292,85 @@ impl Observer {
         }
     }
 
-    /// Takes the whole batches. A last one that is cut comes again with the next response.
-    fn append(&mut self, records: &mut BytesMut) -> Result<(), String> {
-        let mut pending_bytes: u64 = self.pending.iter().map(|it| it.size().0).sum();
+    /// Adds the whole batches in `records` to the pending ones. An incomplete last batch comes
+    /// again with the next response.
+    fn append(&mut self, records: &mut BytesMut) -> Result<(), InvalidBatch> {
+        let mut pending_bytes: u64 = self.pending.iter().map(|batch| batch.size().0).sum();
         while HEADER_BYTES <= records.len() && pending_bytes < PENDING_BYTES_MAX {
-            let header = BatchHeader::decode(records).map_err(|error| error.to_string())?;
+            let header = BatchHeader::decode(records)?;
             if u64_of(records.len()) < header.size.0 {
                 break;
             }
             self.check(&header)?;
-            let batch = RecordBatch::decode(records.split_to(usize_of(header.size.0)));
-            self.pending.push_back(batch.map_err(|error| error.to_string())?);
+
+            let bytes = records.split_to(usize_of(header.size.0));
+            self.pending.push_back(RecordBatch::decode(bytes)?);
             pending_bytes += header.size.0;
-            if self.witness.take().is_some() {
+            if self.unconfirmed_batch.is_some() {
+                self.unconfirmed_batch = None;
                 self.last_batch = LastBatch::Confirmed;
             }
         }
         Ok(())
     }
 
-    fn check(&self, header: &BatchHeader) -> Result<(), String> {
+    /// Checks that a batch continues the observer's log.
+    fn check(&self, header: &BatchHeader) -> Result<(), InvalidBatch> {
         let end = self.end();
         let epoch = header.leader_epoch;
         if header.base() != Some(end.offset) || LogEnd::after(header).is_none() {
-            return Err(format!("it has the offset {}", header.base_offset));
+            return Err(InvalidBatch::Offset(header.base_offset));
         }
         if epoch < end.epoch || self.epoch < epoch {
-            return Err(format!("it has the epoch {epoch}, not {} to {}", end.epoch, self.epoch));
+            return Err(InvalidBatch::Epoch { epoch, least: end.epoch, most: self.epoch });
         }
-        match self.witness {
-            Some(witness) if witness != *header => Err("the local log has another".to_owned()),
-            Some(_) | None => Ok(()),
+        if self.unconfirmed_batch.is_some_and(|local| local != *header) {
+            return Err(InvalidBatch::DiffersFromLocal);
         }
+        Ok(())
     }
 
-    /// The leader has accepted the end of this log, so all of it is a prefix of the leader's.
-    fn commit(&mut self, answered: Option<Offset>, actions: &mut Vec<Action>) {
-        let Some(answered) = answered else { return };
-        let committed = answered.min(self.end().offset);
-        self.high_watermark = self.high_watermark.max(Some(committed));
-        while let Some(batch) = self.pending.pop_front_if(|it| end_of(it).offset <= committed) {
+    /// Applies the pending batches below the leader's high watermark. The leader has accepted the
+    /// end of this log, so the whole log is a prefix of the leader's.
+    fn commit(&mut self, leader_watermark: Option<Offset>, actions: &mut Vec<Action>) {
+        let Some(leader_watermark) = leader_watermark else { return };
+        let committed_end = leader_watermark.min(self.end().offset);
+        self.high_watermark = self.high_watermark.max(Some(committed_end));
+
+        let is_committed = |batch: &mut RecordBatch| end_of(batch).offset <= committed_end;
+        while let Some(batch) = self.pending.pop_front_if(is_committed) {
             self.applied = end_of(&batch);
             actions.push(Action::Apply(batch));
         }
-        if self.applied.offset == answered {
+        if self.applied.offset == leader_watermark {
             self.has_published = true;
             actions.push(Action::Publish);
         }
     }
 
-    /// Where the logs part doesn't matter: all that is pending is fetched again.
+    /// Drops all pending batches, which are then fetched again, so the exact point of the
+    /// divergence does not matter. If none is pending, the divergence is in the applied records.
     fn truncate(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if self.pending.is_empty() {
-            self.contradict(now_ms, actions);
+            self.handle_divergence(now_ms, actions);
         }
         self.pending.clear();
     }
 
     fn begin_download(&mut self, id: SnapshotId, now_ms: u64, actions: &mut Vec<Action>) {
         if id.end <= self.applied.offset || id.epoch < self.applied.epoch {
-            return self.contradict(now_ms, actions);
+            self.handle_divergence(now_ms, actions);
+            return;
         }
         if self.epoch < id.epoch {
-            return self.search.failed(now_ms);
+            self.search.failed(now_ms);
+            return;
         }
         self.download = Some(Download { id, size: None, bytes: Vec::new() });
     }
 
-    /// The leader's log lacks what has been applied here.
-    fn contradict(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+    /// Reacts to a leader whose log lacks records that have been applied here.
+    fn handle_divergence(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if self.has_published {
             actions.push(Action::Stop(Fault::Diverged(self.applied)));
         } else {
@@ -330,58 +379,67 @@ impl Observer {
         self.search.back_off(now_ms);
     }
 
+    /// Forgets the observer's whole log.
     fn discard(&mut self, actions: &mut Vec<Action>) {
         self.applied = LogEnd::default();
         self.high_watermark = None;
-        self.witness = None;
+        self.unconfirmed_batch = None;
         self.last_batch = LastBatch::Contradicted;
         self.pending.clear();
         actions.push(Action::Discard);
     }
 
-    /// After any fault the next request is a Fetch, which names the leader's newest snapshot.
-    fn take_piece(&mut self, mut download: Download, piece: &Piece, now_ms: u64) -> Option<Action> {
+    /// Adds a piece to the download. A fault ends the download, so the next request is a Fetch,
+    /// whose response names the leader's newest snapshot.
+    fn take_piece(
+        &mut self,
+        mut download: Download,
+        piece: &Piece,
+        now_ms: u64,
+        actions: &mut Vec<Action>,
+    ) {
         let id = download.id;
-        match download.take(piece) {
+        match download.add(piece) {
             Ok(None) => self.download = Some(download),
             Ok(Some(snapshot)) => {
                 self.applied = LogEnd { offset: id.end, epoch: id.epoch };
-                self.witness = None;
+                self.unconfirmed_batch = None;
                 self.high_watermark = Some(id.end);
                 self.pending.clear();
                 self.search.succeeded(now_ms);
-                return Some(Action::Load(id, snapshot));
+                actions.push(Action::Load(id, snapshot));
             }
-            Err(why) => {
+            Err(error) => {
                 self.search.back_off(now_ms);
-                return Some(Action::Report(Trouble::Snapshot(id, why)));
+                actions.push(Action::Report(Trouble::Snapshot(id, error)));
             }
         }
-        None
     }
 }
 
 impl Download {
-    /// Gives the snapshot with its last piece.
-    fn take(&mut self, piece: &Piece) -> Result<Option<Snapshot>, String> {
+    /// Appends a piece. Returns the snapshot if that piece was the last one.
+    fn add(&mut self, piece: &Piece) -> Result<Option<Snapshot>, InvalidSnapshot> {
         let size = *self.size.get_or_insert(piece.size);
-        let at = u64_of(self.bytes.len());
         if SNAPSHOT_BYTES_MAX < size {
-            return Err(format!("it has {size} bytes, and the limit is {SNAPSHOT_BYTES_MAX}"));
+            return Err(InvalidSnapshot::TooLarge(size));
         }
+        let at = u64_of(self.bytes.len());
         let end = at + u64_of(piece.bytes.len());
-        if (piece.id, piece.size, piece.position) != (self.id, size, Position(at)) || size < end {
-            return Err(format!("the piece after byte {at} of {size} does not fit"));
+        let is_same_snapshot = piece.id == self.id && piece.size == size;
+        if !is_same_snapshot || piece.position != Position(at) || size < end {
+            return Err(InvalidSnapshot::WrongPiece { at, size });
         }
-        if end == at {
-            return Err(format!("it is cut short at byte {at} of {size}"));
+        if piece.bytes.is_empty() {
+            return Err(InvalidSnapshot::EmptyPiece { at, size });
         }
+
         self.bytes.extend_from_slice(&piece.bytes);
         if end < size {
             return Ok(None);
         }
-        let snapshot = Snapshot::decode(&self.bytes);
-        snapshot.map(Some).map_err(|error| format!("it is cut short or damaged ({error})"))
+        let snapshot = Snapshot::decode(&self.bytes).map_err(InvalidSnapshot::Unreadable)?;
+        Ok(Some(snapshot))
     }
 }
 

@@ -1,10 +1,14 @@
-//! Which batches of a response a follower takes.
+//! Selects the batches of a leader's response that a follower appends.
 //!
-//! They are taken as they are, and their records are not looked at. A leader sends from its file
-//! without a lock, so one that is deposed and truncates meanwhile may send torn bytes, or batches
-//! of its successor (KAFKA-18723).
-//! Those may also have an earlier epoch. Below the leader's high watermark nothing is truncated, so
-//! there a falling epoch is really in the leader's log, and is copied as Kafka does.
+//! Batches are appended unchanged, and their records are not inspected. A leader sends from its
+//! file without a lock. So a leader that is deposed and truncates its log in the meantime may send
+//! torn bytes, or batches of its successor (KAFKA-18723). Those batches may also have an earlier
+//! epoch than the batch before them.
+//!
+//! Nothing is truncated below the leader's high watermark. A falling epoch there is really in the
+//! leader's log, and is copied as Kafka does.
+
+use std::ops::Range;
 
 use bytes::BytesMut;
 
@@ -19,52 +23,53 @@ pub struct Selected {
     pub restart_at: Option<Offset>,
     /// Slices of the response. Their offsets grow, with gaps where the leader has compacted.
     pub batches: Vec<RecordBatch>,
-    /// Their size.
+    /// The total size of the batches.
     pub bytes: ByteCount,
     /// The log's end after them.
     pub next: Offset,
 }
 
-/// Why nothing of a partition's response is stored. `at` is the offset that was due.
+/// Why nothing of a partition's response is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadBatch {
-    /// Length, magic, CRC or codec.
+    /// A batch has an invalid length, magic byte, CRC or codec.
     #[error("the batch at offset {at} is unreadable: {error}")]
     Unreadable {
-        /// Where.
+        /// The offset at which the batch was expected.
         at: Offset,
-        /// What is wrong.
+        /// The reason why the batch cannot be decoded.
         error: BatchError,
     },
-    /// Kafka before 0.11 has written it.
+    /// The records are in a format from before Kafka 0.11.
     #[error(
         "the records at offset {at} are in message format 0 or 1, which uringlog cannot follow; \
          keep the partition on Apache Kafka brokers, or delete them if they may be lost"
     )]
     OldFormat {
-        /// Where.
+        /// The offset at which the batch was expected.
         at: Offset,
     },
     /// There are bytes, but not one whole batch.
     #[error("the batch at offset {at} is cut short")]
     Cut {
-        /// Where.
+        /// The offset at which the batch was expected.
         at: Offset,
     },
-    /// It begins before the end of the one before it, or its offsets are impossible.
+    /// A batch begins before the end of the previous one, or its offsets are impossible.
     #[error("a batch with base offset {base} is out of order, since offset {at} is next")]
     OutOfOrder {
-        /// Where.
+        /// The offset at which the batch was expected.
         at: Offset,
-        /// As its header says.
+        /// The base offset in the batch's header.
         base: i64,
     },
-    /// Its epoch is above that of the request, or it is uncommitted and its epoch falls.
+    /// A batch has a higher epoch than the request, or it is uncommitted and has a lower epoch than
+    /// the previous batch.
     #[error("the batch at offset {at} has leader epoch {epoch}, outside of {least} to {most}")]
     Epoch {
-        /// Where.
+        /// The offset at which the batch was expected.
         at: Offset,
-        /// As its header says.
+        /// The leader epoch in the batch's header.
         epoch: LeaderEpoch,
         /// The log's last epoch.
         least: LeaderEpoch,
@@ -79,9 +84,10 @@ impl Selected {
     }
 }
 
-/// Splits what a leader sent in `leader_epoch` for a log that stands at `ends`, with one pass for
-/// the CRCs and no copy. A batch that is cut short or has a later epoch ends the selection. The
-/// high watermark in `ends` is the leader's.
+/// Splits the records that a leader has sent in `leader_epoch` into batches, with one pass for the
+/// CRCs and no copy. A batch that is cut short or has a later epoch ends the selection.
+///
+/// `ends` describes the follower's log, except that its high watermark is the leader's.
 ///
 /// # Errors
 /// [`BadBatch`] if any batch before that is bad, or if there are bytes but none can be taken.
@@ -91,32 +97,40 @@ pub fn select(
     ends: Ends,
 ) -> Result<Selected, BadBatch> {
     let mut selected = Selected::nothing(ends);
-    let mut least = ends.last_epoch;
+    let mut least_epoch = ends.last_epoch;
     while !records.is_empty() {
         let at = selected.next;
         let is_first = selected.batches.is_empty();
-        if at < ends.high_watermark {
-            least = BatchHeader::decode(&records).map_or(least, |it| least.min(it.leader_epoch));
+
+        // The epoch of a committed batch may fall.
+        if at < ends.high_watermark
+            && let Ok(header) = BatchHeader::decode(&records)
+        {
+            least_epoch = least_epoch.min(header.leader_epoch);
         }
-        let batch = match split_batch(&mut records, at, least, leader_epoch) {
+        let batch = match split_batch(&mut records, at, least_epoch, leader_epoch) {
             Ok(batch) => batch,
-            Err(bad) if !is_first && ends_selection(bad) => break,
-            Err(bad) => return Err(bad),
+            Err(error) if !is_first && ends_selection(error) => break,
+            Err(error) => return Err(error),
         };
-        let (base, next) = offsets(batch.header(), at, is_first && ends.log_start == ends.next)?;
-        if base < at {
-            selected.restart_at = Some(base);
+
+        let is_log_empty = is_first && ends.log_start == ends.next;
+        let offsets = checked_offsets(batch.header(), at, is_log_empty)?;
+        if offsets.start < at {
+            selected.restart_at = Some(offsets.start);
         }
-        least = least.max(batch.header().leader_epoch);
-        selected.next = next;
+
+        least_epoch = least_epoch.max(batch.header().leader_epoch);
+        selected.next = offsets.end;
         selected.bytes += batch.size();
         selected.batches.push(batch);
     }
     Ok(selected)
 }
 
-fn ends_selection(bad: BadBatch) -> bool {
-    match bad {
+/// Whether an error only ends the selection, so that the batches before it are still appended.
+fn ends_selection(error: BadBatch) -> bool {
+    match error {
         BadBatch::Cut { .. } => true,
         BadBatch::Epoch { epoch, most, .. } => most < epoch,
         BadBatch::Unreadable { .. } | BadBatch::OldFormat { .. } | BadBatch::OutOfOrder { .. } => {
@@ -125,6 +139,7 @@ fn ends_selection(bad: BadBatch) -> bool {
     }
 }
 
+/// Splits the next batch off `records`. The batch's leader epoch has to be within `least..=most`.
 fn split_batch(
     records: &mut BytesMut,
     at: Offset,
@@ -146,15 +161,18 @@ fn split_batch(
     RecordBatch::decode(bytes).map_err(|error| BadBatch::Unreadable { at, error })
 }
 
-/// A batch's base offset and the offset after it. The leader's log may start inside a batch, so
-/// the first one of an empty log may begin before `at`.
-fn offsets(header: &BatchHeader, at: Offset, is_empty: bool) -> Result<(Offset, Offset), BadBatch> {
-    match (header.base(), header.last_offset()) {
-        (Some(base), Some(last))
-            if at <= last && last + 1 < Offset::MAX && (at <= base || is_empty) =>
-        {
-            Ok((base, last + 1))
-        }
-        _ => Err(BadBatch::OutOfOrder { at, base: header.base_offset }),
-    }
+/// Returns the offsets of a batch that is expected at offset `at`. The leader's log may start
+/// inside a batch, so the first batch for an empty log may begin before `at`.
+fn checked_offsets(
+    header: &BatchHeader,
+    at: Offset,
+    is_log_empty: bool,
+) -> Result<Range<Offset>, BadBatch> {
+    let out_of_order = BadBatch::OutOfOrder { at, base: header.base_offset };
+    let base = header.base().ok_or(out_of_order)?;
+    let last = header.last_offset().ok_or(out_of_order)?;
+
+    let has_valid_end = at <= last && last + 1 < Offset::MAX;
+    let has_valid_base = at <= base || is_log_empty;
+    if has_valid_end && has_valid_base { Ok(base..last + 1) } else { Err(out_of_order) }
 }

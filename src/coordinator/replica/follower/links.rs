@@ -1,6 +1,7 @@
-//! When the connections to the leaders are opened, woken and closed.
+//! Decides when the connections to the leaders are opened, woken and closed.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use super::{Follower, Ticket};
 use crate::units::{BrokerId, Timestamp};
@@ -23,8 +24,8 @@ pub trait LeaderLink {
 impl Follower {
     /// Keeps one link for each leader, and wakes them all. To be called after new facts.
     ///
-    /// A link ends at once when its leader leads nothing here or has restarted, so that nothing
-    /// waits for a response that may never come.
+    /// A link is closed at once when its leader has restarted or no longer leads a followed
+    /// partition, so that nothing waits for a response that may never come.
     pub fn update_links<L: LeaderLink>(
         &mut self,
         links: &mut BTreeMap<BrokerId, L>,
@@ -32,30 +33,41 @@ impl Follower {
         open: impl Fn(L::Target) -> L,
         now: Timestamp,
     ) {
-        let wanted = Vec::from_iter(self.leaders().filter_map(|id| Some((id, target_of(id)?))));
+        let mut targets = Vec::new();
+        for leader in self.leaders() {
+            if let Some(target) = target_of(leader) {
+                targets.push((leader, target));
+            }
+        }
+
         let is_obsolete = |leader: &BrokerId, link: &mut L| {
-            !wanted.iter().any(|(id, target)| id == leader && target == link.target())
+            !targets.iter().any(|(id, target)| id == leader && target == link.target())
         };
         for (leader, link) in links.extract_if(.., is_obsolete) {
             link.close();
             self.lost(leader, now);
         }
-        for (leader, target) in wanted {
-            links.entry(leader).or_insert_with(|| open(target)).wake();
+
+        for (leader, target) in targets {
+            let link = links.entry(leader).or_insert_with(|| open(target));
+            link.wake();
         }
     }
 
-    /// Calls [`Follower::done`], and wakes the link that waits for the task. Says whether the
+    /// Calls [`Follower::done`], and wakes the link that waits for the task. Returns whether the
     /// replica's role has to be decided again: an elected replica leads only after its last task.
     #[must_use]
     pub fn end_task(
         &mut self,
         ticket: Ticket,
-        outcome: Result<(), String>,
+        outcome: Result<(), impl Display>,
         links: &mut BTreeMap<BrokerId, impl LeaderLink>,
         now: Timestamp,
     ) -> bool {
-        if let Some(link) = self.done(ticket, outcome, now).and_then(|it| links.get_mut(&it)) {
+        let leader_to_wake = self.done(ticket, outcome, now);
+        if let Some(leader) = leader_to_wake
+            && let Some(link) = links.get_mut(&leader)
+        {
             link.wake();
         }
         self.is_elected(ticket.key)

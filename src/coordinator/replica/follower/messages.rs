@@ -1,4 +1,4 @@
-//! What goes into the follower and what comes out, free of any wire format.
+//! The inputs and outputs of the follower, independent of any wire format.
 
 use bytes::BytesMut;
 
@@ -6,7 +6,7 @@ use crate::format::batch::RecordBatch;
 use crate::log::{Cursors, LogState, PartitionLog};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
-/// Kafka's error codes that a follower tells apart.
+/// The Kafka error codes that a follower handles.
 pub mod code {
     /// No error.
     pub const NONE: i16 = 0;
@@ -23,25 +23,26 @@ pub mod code {
 /// A partition. A topic that is deleted and created again has other keys.
 pub type Key = (TopicId, PartitionId);
 
-/// The logs of the replicas, as far as the follower looks at them.
+/// The follower's view of the replicas' logs.
 pub trait Logs {
-    /// `None` while the log takes no appends.
+    /// Returns the ends of a log, or `None` while the log takes no appends.
     fn ends(&self, key: Key) -> Option<Ends>;
 
-    /// As [`LeaderEpochs::end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for).
+    /// Calls [`LeaderEpochs::end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) for
+    /// a log.
     fn end_of_epoch(&self, key: Key, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>);
 }
 
-/// Where a log stands.
+/// The offsets and the last epoch of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ends {
-    /// First offset still readable.
+    /// The first offset still readable.
     pub log_start: Offset,
-    /// First offset that consumers may not read.
+    /// The first offset that consumers may not read.
     pub high_watermark: Offset,
-    /// First offset that is not as durable as the mode promises.
+    /// The first offset that is not as durable as the mode promises.
     pub stored_end: Offset,
-    /// First offset not appended yet.
+    /// The first offset not appended yet.
     pub next: Offset,
     /// The newest entry of the epoch cache, or [`LeaderEpoch::NONE`].
     pub last_epoch: LeaderEpoch,
@@ -50,7 +51,8 @@ pub struct Ends {
 impl Ends {
     /// The ends of a log, if it takes appends.
     pub fn of(log: &PartitionLog) -> Option<Ends> {
-        (log.state() == LogState::Serving && !log.is_truncating()).then(|| Ends::in_any_state(log))
+        let takes_appends = log.state() == LogState::Serving && !log.is_truncating();
+        takes_appends.then(|| Ends::in_any_state(log))
     }
 
     /// The ends of a log even if it is read-only, since followers may still copy such a log.
@@ -61,21 +63,22 @@ impl Ends {
     }
 }
 
-/// What to do for one leader.
+/// The follower's next step towards one leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Next {
     /// Send Fetch.
     Fetch(Fetch),
     /// Send ListOffsets, with this broker's id as the replica id.
     Lookup(Lookup),
-    /// Ask again at this time, or earlier after an update or the end of a task.
+    /// Call [`Follower::next`](super::Follower::next) again at this time, or earlier after an
+    /// update or the end of a task.
     Wait(Option<Timestamp>),
 }
 
-/// Tells a request from all others of its follower.
+/// Identifies a request among all requests of one follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestId {
-    /// Where it goes.
+    /// The leader that the request goes to.
     pub leader: BrokerId,
     pub(super) serial: u64,
 }
@@ -83,40 +86,42 @@ pub struct RequestId {
 /// A Fetch request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// To be given back with the outcome.
+    /// The request's id, which the caller passes back with the outcome.
     pub id: RequestId,
-    /// With it the controller refuses an ISR that rests on a fetch from before a crash (KIP-903).
+    /// This broker's epoch. It lets the controller refuse an ISR that rests on a fetch from before
+    /// a crash (KIP-903).
     pub broker_epoch: i64,
-    /// How long the leader may wait for records.
+    /// The longest time for which the leader may wait for records.
     pub wait_ms_max: i64,
-    /// Bound of the response.
+    /// The size limit of the response.
     pub bytes_max: ByteCount,
-    /// 0 without a session.
+    /// The id of the fetch session; 0 without a session.
     pub session_id: i32,
-    /// 0 in a full request, which replaces the session.
+    /// The epoch of the fetch session; 0 in a full request, which replaces the session.
     pub session_epoch: i32,
-    /// In the order in which they should be served. An increment has only those that changed.
+    /// The partitions, in the order in which the leader should serve them. An incremental request
+    /// has only the partitions that have changed.
     pub partitions: Vec<(Key, Ask)>,
-    /// What leaves the session.
+    /// The partitions that leave the session.
     pub forgotten: Vec<Key>,
 }
 
-/// What a request says about one partition.
+/// One partition of a Fetch request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
     /// The partition's leader epoch in this broker's image.
     pub leader_epoch: LeaderEpoch,
-    /// Everything before it is stored.
+    /// The fetch offset. The follower has stored all records before it.
     pub offset: Offset,
-    /// By it the leader finds out whether the logs diverge.
+    /// The last epoch of the follower's log, by which the leader detects that the logs diverge.
     pub last_epoch: LeaderEpoch,
-    /// The leader's DeleteRecords waits for it.
+    /// The follower's log start offset, for which DeleteRecords waits on the leader.
     pub log_start: Offset,
 }
 
 impl Ask {
-    /// Whether a response to one is a response to the other. Retention may move the log start
-    /// meanwhile.
+    /// Whether a response to `self` is also valid for `other`. The log start does not count,
+    /// because retention may move it while a request is in flight.
     pub(super) fn has_same_response(self, other: Ask) -> bool {
         Ask { log_start: other.log_start, ..self } == other
     }
@@ -129,70 +134,71 @@ pub struct LeaderResponse<Rows> {
     pub request: RequestId,
     /// The error code of the whole request.
     pub error: i16,
-    /// 0 if the leader keeps no session.
+    /// The id of the fetch session; 0 if the leader keeps no session.
     pub session_id: i32,
-    /// In the response's order.
+    /// The partitions, in the response's order.
     pub rows: Rows,
 }
 
-/// What a response says about one partition.
+/// One partition of a Fetch response.
 #[derive(Clone, Debug)]
 pub struct Row {
     /// The partition.
     pub key: Key,
-    /// Kafka's code.
+    /// The partition's Kafka error code.
     pub error: i16,
-    /// The leader's; `None` if negative.
+    /// The leader's high watermark; `None` if the response has a negative one.
     pub high_watermark: Option<Offset>,
-    /// The leader's; `None` if negative.
+    /// The leader's log start offset; `None` if the response has a negative one.
     pub log_start: Option<Offset>,
     /// `DivergingEpoch`; `None` if one of its numbers is negative.
     pub diverging: Option<EpochEnd>,
-    /// Unchecked.
+    /// The record batches, which have not been checked yet.
     pub records: BytesMut,
 }
 
-/// The leader's largest epoch at or below the one asked for, and where it ends there.
+/// The leader's largest epoch at or below the requested one, and its end in the leader's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochEnd {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// First offset after it.
+    /// The first offset after the epoch.
     pub end: Offset,
 }
 
 /// A ListOffsets request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lookup {
-    /// To be given back with the outcome.
+    /// The request's id, which the caller passes back with the outcome.
     pub id: RequestId,
     /// The partition.
     pub key: Key,
-    /// As in [`Ask`].
+    /// The partition's leader epoch in this broker's image.
     pub leader_epoch: LeaderEpoch,
-    /// What is asked for.
+    /// The end of the leader's log that is requested.
     pub bound: Bound,
 }
 
 /// An end of the leader's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bound {
-    /// Its log end offset: timestamp -1.
+    /// The log end offset, which ListOffsets calls timestamp -1.
     Latest,
-    /// Its log start offset: timestamp -2.
+    /// The log start offset, which ListOffsets calls timestamp -2.
     Earliest,
 }
 
-/// A change of a log. A partition has one at a time, and is not asked for meanwhile.
+/// A change of a log. A partition has one task at a time, and is left out of requests until that
+/// task ends.
 #[derive(Debug)]
 pub struct Task {
-    /// To be given back when it is over.
+    /// The task's ticket, which the caller passes back when the task is over.
     pub ticket: Ticket,
-    /// What to do.
+    /// The change to make.
     pub action: Action,
 }
 
-/// Tells a task from all others of its follower.
+/// Identifies a task among all tasks of one follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ticket {
     /// The partition.
@@ -204,12 +210,13 @@ pub struct Ticket {
     pub(super) reads_bucket: bool,
 }
 
-/// What a task does.
+/// The change that a task makes to a log.
 #[derive(Debug)]
 pub enum Action {
-    /// Take over what the leader has sent.
+    /// Append the records that the leader has sent.
     Append(Append),
-    /// Drop the batches and the epochs from this offset on. Epochs go even if no batch does.
+    /// Drop the batches and the epochs from this offset on. The epochs are dropped even if there is
+    /// no such batch.
     Truncate(Offset),
     /// Empty the log and begin at this offset.
     Restart(Offset),
@@ -220,15 +227,18 @@ pub enum Action {
 /// The usable part of a response, to be applied in the order of the fields.
 #[derive(Debug)]
 pub struct Append {
-    /// The log is empty and the first batch begins before it: begin anew at this offset.
+    /// The offset at which the log has to restart, if the log is empty and the first batch begins
+    /// before the log's start.
     pub restart_at: Option<Offset>,
-    /// Checked and in order; there may be none.
+    /// The batches, checked and in order. There may be none.
     pub batches: Vec<RecordBatch>,
-    /// Not beyond the end of the batches. A greater one that the log has stays.
+    /// The new high watermark, which is not beyond the end of the batches. If the log has a greater
+    /// one, that stays.
     pub high_watermark: Offset,
-    /// Not beyond `high_watermark`. A greater one that the log has stays.
+    /// The new log start offset, which is not beyond `high_watermark`. If the log has a greater
+    /// one, that stays.
     pub log_start: Offset,
-    /// What to tell the [`Throttle`](super::Throttle).
+    /// The bytes to count in the [`Throttle`](super::Throttle).
     pub throttled_bytes: ByteCount,
     /// Whether the log reaches the leader's high watermark with these batches.
     pub is_caught_up: bool,

@@ -7,9 +7,12 @@
 //! done(task)             the log has stored it, so the partition is asked for again
 //! ```
 //!
-//! A fetch offset is the follower's acknowledgement of everything before it. So the follower keeps
-//! no offsets of its own: it looks at the log when it asks, and again when the response arrives.
-//! A round costs work only for the partitions that changed, because the rest stay in the leader's
+//! The *image* is this broker's copy of the cluster's metadata, and a *task* is a change of a log
+//! that the caller carries out.
+//!
+//! A fetch offset acknowledges all records before it. So the follower keeps no offsets of its own:
+//! it reads the log's ends when it makes a request, and again when the response arrives. A request
+//! costs work only for the partitions that have changed, because the others stay in the leader's
 //! fetch session.
 
 mod messages;
@@ -33,6 +36,7 @@ mod reason;
 mod throttle;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 
 pub use batches::{BadBatch, Selected, select};
 pub use links::LeaderLink;
@@ -49,11 +53,11 @@ use crate::units::{BrokerId, ByteCount, Offset, Timestamp, u64_of};
 use fetcher::Fetcher;
 use replica::Replica;
 
-/// The bytes of all responses that one follower holds at a time. A leader exceeds its share only to
-/// send one whole batch.
+/// The most bytes of responses that one follower holds at a time. A leader exceeds its part of this
+/// limit only to send one whole batch.
 pub const RESPONSE_MEMORY_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
-/// What the operator chooses.
+/// The follower's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// This broker.
@@ -66,10 +70,10 @@ pub struct Settings {
     pub response_bytes_max: ByteCount,
 }
 
-/// What holds when a request is made.
+/// The time and the broker's state at the moment of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
-    /// By a clock that never goes back.
+    /// The time, by a clock that never goes back.
     pub now: Timestamp,
     /// The epoch of this broker's registration.
     pub broker_epoch: i64,
@@ -80,23 +84,24 @@ pub struct Moment {
 /// The replicas of one shard, and the state of their replication.
 #[derive(Debug)]
 pub struct Follower {
-    /// One for each leader that has a followed partition.
+    /// One fetcher for each leader that has a followed partition.
     fetchers: BTreeMap<BrokerId, Fetcher>,
-    /// Which fetcher has a followed replica.
+    /// The leader of each followed replica, which is the key of its fetcher.
     leaders: BTreeMap<Key, BrokerId>,
+    /// The replicas that fetch from nobody, such as those that this broker leads.
     unfollowed: BTreeMap<Key, Replica>,
     context: Context,
-    /// The bytes of all responses that it holds at a time.
+    /// The most bytes of responses that the follower holds at a time.
     memory: ByteCount,
 }
 
-/// What the fetchers have in common.
+/// The state that all fetchers share.
 #[derive(Debug)]
 struct Context {
     settings: Settings,
-    /// A fetcher's share of the memory.
+    /// The size limit of one response, which keeps all fetchers within the follower's memory.
     response_bytes_max: ByteCount,
-    /// The last number that a request or a task got.
+    /// The last serial number that a request or a task got.
     serial: u64,
     tasks: VecDeque<Task>,
     reports: VecDeque<(Key, Reason)>,
@@ -114,41 +119,57 @@ impl Follower {
             reports: VecDeque::new(),
             refused_responses: 0,
         };
-        let (fetchers, leaders, unfollowed) = Default::default();
-        Follower { fetchers, leaders, unfollowed, context, memory: RESPONSE_MEMORY_BYTES_MAX }
+        Follower {
+            fetchers: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            unfollowed: BTreeMap::new(),
+            context,
+            memory: RESPONSE_MEMORY_BYTES_MAX,
+        }
     }
 
-    /// Lowers the bytes of all responses that it holds at a time.
+    /// Lowers the limit on the bytes of responses that the follower holds at a time.
     #[must_use]
     pub fn within(self, memory: ByteCount) -> Follower {
         Follower { memory: memory.min(self.memory), ..self }
     }
 
-    /// Takes what is true of a replica now. Also to be called, even with the same facts, when its
-    /// log was changed by anything but a task: the leader goes on counting the old offset until a
-    /// request names the partition.
+    /// Takes the current facts about a replica.
+    ///
+    /// This must also be called, even with the same facts, when anything other than a task has
+    /// changed the replica's log. The leader goes on counting the old offset until a request names
+    /// the partition.
     pub fn update(&mut self, key: Key, facts: Facts) {
         let broker = self.context.settings.broker;
-        let leader = facts.leader_to_follow(broker);
-        if let Some(fetcher) = self.fetcher_of(key).filter(|it| Ok(it.leader()) == leader) {
-            return fetcher.update(key, facts);
+        let leader_or_reason = facts.leader_to_follow(broker);
+        if let Some(fetcher) = self.fetcher_of(key)
+            && leader_or_reason == Ok(fetcher.leader())
+        {
+            fetcher.update(key, facts);
+            return;
         }
-        let known = self.take(key);
-        let is_news = known.as_ref().is_none_or(|it| it.facts.leader_to_follow(broker) != leader);
-        let replica = Replica::new(facts, known.and_then(|it| it.task));
-        let leader = match leader {
-            Ok(leader) => leader,
+
+        // The replica starts anew, and keeps only a task that is under way.
+        let previous = self.take(key);
+        let has_changed = previous
+            .as_ref()
+            .is_none_or(|previous| previous.facts.leader_to_follow(broker) != leader_or_reason);
+        let replica = Replica::new(facts, previous.and_then(|previous| previous.task));
+
+        match leader_or_reason {
+            Ok(leader) => {
+                self.leaders.insert(key, leader);
+                let fetcher = self.fetchers.entry(leader).or_insert_with(|| Fetcher::new(leader));
+                fetcher.add(key, replica);
+            }
             Err(reason) => {
-                // The others are the controller's doing, or are told where they arise.
-                if is_news && matches!(reason, Reason::NoAddress(_)) {
+                // The other reasons come from the controller, or are reported where they arise.
+                if has_changed && matches!(reason, Reason::NoAddress(_)) {
                     self.context.reports.push_back((key, reason));
                 }
                 self.unfollowed.insert(key, replica);
-                return;
             }
-        };
-        self.leaders.insert(key, leader);
-        self.fetchers.entry(leader).or_insert_with(|| Fetcher::new(leader)).add(key, replica);
+        }
     }
 
     /// Forgets a replica that is deleted, or assigned to other brokers.
@@ -158,18 +179,18 @@ impl Follower {
 
     /// Whether a replica that is not followed any more still has a task under way.
     pub fn has_task(&self, key: Key) -> bool {
-        self.unfollowed.get(&key).is_some_and(|it| it.task.is_some())
+        self.unfollowed.get(&key).is_some_and(|replica| replica.task.is_some())
     }
 
     /// Whether this broker is the replica's leader, by the last facts.
     pub fn is_elected(&self, key: Key) -> bool {
-        let own = Some(self.context.settings.broker);
-        self.unfollowed.get(&key).is_some_and(|it| it.facts.leader == own)
+        let this_broker = Some(self.context.settings.broker);
+        self.unfollowed.get(&key).is_some_and(|replica| replica.facts.leader == this_broker)
     }
 
-    /// Whether an unanswered fetch confirms an offset of the replica to a leader.
+    /// Whether a fetch in flight confirms an offset of the replica to a leader.
     pub fn is_confirming(&self, key: Key) -> bool {
-        self.fetchers.values().any(|it| it.is_confirming(key))
+        self.fetchers.values().any(|fetcher| fetcher.is_confirming(key))
     }
 
     /// The brokers that lead a followed partition.
@@ -177,12 +198,15 @@ impl Follower {
         self.fetchers.keys().copied()
     }
 
-    /// What to send to `leader`. After a request, one of [`Follower::fetched`],
-    /// [`Follower::listed`] and [`Follower::lost`] has to follow. It may leave tasks.
+    /// Returns the next request for `leader`, or the time to wait. After a request, one of
+    /// [`Follower::fetched`], [`Follower::listed`] and [`Follower::lost`] has to follow. This call
+    /// may also queue tasks for [`Follower::pop_task`].
     pub fn next(&mut self, leader: BrokerId, moment: Moment, logs: &impl Logs) -> Next {
-        let responses = u64_of(self.fetchers.len().max(1) * RESPONSES_HELD_MAX);
-        let share = ByteCount(self.memory.0 / responses);
-        self.context.response_bytes_max = share.min(self.context.settings.response_bytes_max);
+        let responses_held = u64_of(self.fetchers.len().max(1) * RESPONSES_HELD_MAX);
+        let bytes_per_response = ByteCount(self.memory.0 / responses_held);
+        self.context.response_bytes_max =
+            bytes_per_response.min(self.context.settings.response_bytes_max);
+
         match self.fetchers.get_mut(&leader) {
             Some(fetcher) => fetcher.next(moment, logs, &mut self.context),
             None => Next::Wait(None),
@@ -205,52 +229,57 @@ impl Follower {
     pub fn listed(
         &mut self,
         id: RequestId,
-        listed: Result<Offset, i16>,
+        response: Result<Offset, i16>,
         now: Timestamp,
         logs: &impl Logs,
     ) {
         if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
-            fetcher.listed(id, listed, now, logs, &mut self.context);
+            fetcher.listed(id, response, now, logs, &mut self.context);
         }
     }
 
-    /// The connection to `leader` has failed or is given up, and its request with it.
+    /// Notes that the connection to `leader` has failed or was closed, so that its request gets no
+    /// response.
     pub fn lost(&mut self, leader: BrokerId, now: Timestamp) {
         if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             fetcher.lost(now, &self.context.settings);
         }
     }
 
-    /// The next thing to do to a log. Each has to be started before the logs are changed in any
-    /// other way, and ends with [`Follower::done`].
+    /// Returns the next change to make to a log. Each task has to be started before the logs are
+    /// changed in any other way, and ends with [`Follower::done`].
     pub fn pop_task(&mut self) -> Option<Task> {
         self.context.tasks.pop_front()
     }
 
-    /// The next reason to tell the operator. One that lasts comes once.
+    /// Returns the next problem to report to the operator. A lasting problem is returned once.
     pub fn pop_report(&mut self) -> Option<(Key, Reason)> {
         self.context.reports.pop_front()
     }
 
-    /// A task is over: what it appended is stored, or the log says why not. Names the leader for
-    /// which [`Follower::next`] may have something new.
+    /// Notes that a task is over: either its records are stored, or `outcome` has the error.
+    /// Returns the leader for which [`Follower::next`] may now have a request.
     pub fn done(
         &mut self,
         ticket: Ticket,
-        outcome: Result<(), String>,
+        outcome: Result<(), impl Display>,
         now: Timestamp,
     ) -> Option<BrokerId> {
         if let Some(replica) = self.unfollowed.get_mut(&ticket.key) {
             replica.finish(ticket);
         }
         let leader = *self.leaders.get(&ticket.key)?;
-        let reason = if ticket.reads_bucket { Reason::Bucket } else { Reason::Log };
         let fetcher = self.fetchers.get_mut(&leader)?;
-        let failure = outcome.err().map(reason);
-        fetcher.end_task(ticket, failure, now, &mut self.context).then_some(leader)
+        let failure = match outcome {
+            Ok(()) => None,
+            Err(error) if ticket.reads_bucket => Some(Reason::Bucket(error.to_string())),
+            Err(error) => Some(Reason::Log(error.to_string())),
+        };
+        let may_send = fetcher.end_task(ticket, failure, now, &mut self.context);
+        may_send.then_some(leader)
     }
 
-    /// How a replica fares.
+    /// The status of a replica, for monitoring.
     pub fn status(&self, key: Key) -> Option<Status> {
         match self.leaders.get(&key) {
             Some(leader) => self.fetchers.get(leader)?.status(key),
@@ -258,7 +287,7 @@ impl Follower {
         }
     }
 
-    /// How often a leader's response for a partition was damaged or impossible.
+    /// The number of times that a leader's response for a partition was damaged or impossible.
     pub fn refused_responses(&self) -> u64 {
         self.context.refused_responses
     }
@@ -267,6 +296,7 @@ impl Follower {
         self.fetchers.get_mut(self.leaders.get(&key)?)
     }
 
+    /// Removes a replica, and also its fetcher if that has no other replica.
     fn take(&mut self, key: Key) -> Option<Replica> {
         let Some(leader) = self.leaders.remove(&key) else { return self.unfollowed.remove(&key) };
         let fetcher = self.fetchers.get_mut(&leader).expect("a followed replica has a fetcher");

@@ -12,10 +12,10 @@ pub enum Reason {
     /// This broker is the leader.
     #[error("this broker was elected its leader")]
     Elected,
-    /// Its log is failed or not open.
+    /// The replica's log is failed or not open.
     #[error("the replica is offline")]
     Offline,
-    /// It must not come back into the ISR.
+    /// This broker is stopping, so the replica must not come back into the ISR.
     #[error("this broker is shutting down")]
     ShuttingDown,
     /// The leader's registration lacks the listener.
@@ -27,7 +27,7 @@ pub enum Reason {
     /// The last request as a whole has failed.
     #[error("its leader, broker {0}, does not answer")]
     Unreachable(BrokerId),
-    /// FENCED_LEADER_EPOCH.
+    /// The leader has responded with FENCED_LEADER_EPOCH.
     #[error("the leader has a newer epoch; waiting for the controller's metadata")]
     Fenced,
     /// OFFSET_MOVED_TO_TIERED_STORAGE from a leader that does not use this broker's bucket.
@@ -54,9 +54,9 @@ pub enum Reason {
     /// A `DivergingEpoch` that is not before the log's end.
     #[error("the leader says that the logs diverge after epoch {epoch} at {end}, beyond this log")]
     NoDivergence {
-        /// As the leader says.
+        /// The epoch in the leader's response.
         epoch: LeaderEpoch,
-        /// As the leader says.
+        /// The end of that epoch in the leader's response.
         end: Offset,
     },
     /// The leader finds a divergence in batches that it has sent itself.
@@ -70,7 +70,7 @@ pub enum Reason {
         /// The fetch offset.
         next: Offset,
     },
-    /// The response's batches.
+    /// A batch in the response is invalid.
     #[error("the leader's answer is refused and will be fetched again: {0}")]
     Refused(BadBatch),
     /// The log takes no appends, or has not stored what it has.
@@ -101,8 +101,8 @@ impl Reason {
         }
     }
 
-    /// Whether it occurs for a moment in a healthy cluster. It is then tried again soon, and told
-    /// only if it lasts.
+    /// Whether the problem also occurs briefly in a healthy cluster. Such a problem is retried
+    /// soon, and reported only if it lasts.
     pub(super) fn is_routine(&self) -> bool {
         matches!(
             self,
@@ -110,6 +110,7 @@ impl Reason {
         )
     }
 
+    /// Whether the leader's response was damaged or impossible.
     pub(super) fn is_bad_response(&self) -> bool {
         matches!(self, Reason::NoDivergence { .. } | Reason::Refused(_))
     }

@@ -7,14 +7,14 @@ use super::reason::Reason;
 use crate::backoff::Backoff;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
 
-/// The first delay after an error. Most errors only mean that the leader has not seen the same
-/// metadata yet, and producers wait for a follower in the ISR.
+/// The first delay after an error. It is short, because most errors only mean that the leader has
+/// not seen the same metadata yet, and producers wait for a follower in the ISR.
 const FIRST_DELAY_MS: u64 = 25;
 
-/// What the image and the broker say about a replica.
+/// The facts about a replica, from the image of the cluster's metadata and from the broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
-    /// `None` while the partition has none.
+    /// The partition's leader, if it has one.
     pub leader: Option<BrokerId>,
     /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
@@ -24,32 +24,33 @@ pub struct Facts {
     pub shares_bucket: bool,
     /// Whether this broker is in the ISR.
     pub is_in_isr: bool,
-    /// Whether its log is failed or not open.
+    /// Whether the replica's log is failed or not open.
     pub is_offline: bool,
-    /// Whether `follower.replication.throttled.replicas` lists it.
+    /// Whether `follower.replication.throttled.replicas` lists the replica.
     pub is_throttled: bool,
     /// Whether this broker is in controlled shutdown.
     pub is_shutting_down: bool,
 }
 
-/// How a replica fares, for monitoring.
+/// The status of a replica, for monitoring.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// By how many offsets it was behind the leader's high watermark at the last response.
+    /// The number of offsets by which the replica was behind the leader's high watermark at the
+    /// last response.
     pub lag: Option<u64>,
-    /// Why it makes no progress.
+    /// Why the replica makes no progress.
     pub reason: Option<Reason>,
 }
 
-/// What a followed replica waits for.
+/// The phase of a followed replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
     Fetching,
-    /// It is not asked for before this time.
+    /// The replica is left out of requests until this time.
     Delayed(Timestamp),
-    /// Its offset is out of range, and the leader is asked for this end of its log.
+    /// The replica's offset is out of range, and the leader is asked for this end of its log.
     Listing(Bound),
-    /// Only a change of its registration can help.
+    /// The replica is left out of requests until the partition's leader or leader epoch changes.
     Suspended,
 }
 
@@ -57,20 +58,31 @@ pub(super) enum Phase {
 pub(super) struct Replica {
     pub facts: Facts,
     pub phase: Phase,
-    /// The task under way. It outlasts a change of the leader.
+    /// The task under way, which continues even if the leader changes.
     pub task: Option<Ticket>,
-    /// Whether it has been asked for in this leader epoch.
+    /// Whether the checks before the first fetch in this leader epoch have been made.
     pub has_asked: bool,
-    /// The serial number of the last request that brought records.
-    pub served: u64,
+    /// The follower's serial number when a response last brought records; 0 before the first
+    /// records. A higher number means more recent records.
+    pub last_served: u64,
     pub lag: Option<u64>,
     /// Whether the epochs in this log contradict the leader's although the records are the same.
     /// The last epoch then counts for nothing until the leader epoch changes.
     pub has_damaged_epoch: bool,
-    /// Errors since the last success.
+    /// The number of errors since the last success.
     failures: u32,
+    /// The last error, until a success follows.
     reason: Option<Reason>,
+    /// Whether an error of that kind has been reported to the operator.
     is_reported: bool,
+}
+
+/// The consequences of one failure.
+pub(super) struct Retry {
+    /// The delay before the next attempt.
+    pub delay_ms: i64,
+    /// The reason, if it is to be reported to the operator now.
+    pub report: Option<Reason>,
 }
 
 impl Facts {
@@ -89,14 +101,14 @@ impl Facts {
 }
 
 impl Replica {
-    /// Nothing that an earlier leadership has said is kept.
+    /// Begins a leader epoch. Only the task under way is kept from an earlier one.
     pub fn new(facts: Facts, task: Option<Ticket>) -> Replica {
         Replica {
             facts,
             phase: Phase::Fetching,
             task,
             has_asked: false,
-            served: 0,
+            last_served: 0,
             lag: None,
             has_damaged_epoch: false,
             failures: 0,
@@ -105,19 +117,20 @@ impl Replica {
         }
     }
 
-    /// Says whether that was the task under way.
+    /// Ends the task under way if it has this ticket, and returns whether it did.
     pub fn finish(&mut self, ticket: Ticket) -> bool {
-        self.task.take_if(|it| *it == ticket).is_some()
+        self.task.take_if(|task| *task == ticket).is_some()
     }
 
     /// The log's ends, without a last epoch that is known to be unreliable.
-    pub fn reliable(&self, ends: Ends) -> Ends {
+    pub fn reliable_ends(&self, ends: Ends) -> Ends {
         if self.has_damaged_epoch { Ends { last_epoch: LeaderEpoch::NONE, ..ends } } else { ends }
     }
 
-    /// What a request would say now; `None` while the leader must not count the log's end.
+    /// Returns the partition's entry for a request now, or `None` while the leader must not count
+    /// the log's end as stored.
     pub fn ask(&self, ends: Ends) -> Option<Ask> {
-        let ends = self.reliable(ends);
+        let ends = self.reliable_ends(ends);
         let is_stored = self.task.is_none() && ends.stored_end == ends.next;
         is_stored.then_some(Ask {
             leader_epoch: self.facts.leader_epoch,
@@ -127,34 +140,40 @@ impl Replica {
         })
     }
 
-    /// A replica that is in sync is never throttled, since it would drop out of the ISR.
+    /// Whether the replica is left out while the throttle is exceeded. A replica that is in sync
+    /// never is, since it would drop out of the ISR.
     pub fn yields_to_throttle(&self) -> bool {
         self.facts.is_throttled && !self.facts.is_in_isr && self.lag != Some(0)
     }
 
-    /// The leader has sent something usable, and the log has taken it.
+    /// Notes that the leader has sent a usable response, and that the log has stored it.
     pub fn succeed(&mut self) {
         self.failures = 0;
         self.reason = None;
         self.is_reported = false;
     }
 
-    /// Notes a failure. Gives the delay before the next try, and the reason if it should be told.
-    pub fn fail(&mut self, reason: Reason, backoff_ms: i64) -> (i64, Option<Reason>) {
-        let delay_ms = match reason.is_routine() {
-            true => delay_ms(self.failures, backoff_ms),
-            false => backoff_ms,
-        };
+    /// Notes a failure. Each kind of failure is reported once, when its delay reaches `backoff_ms`.
+    pub fn fail(&mut self, reason: Reason, backoff_ms: i64) -> Retry {
+        let delay_ms =
+            if reason.is_routine() { delay_ms(self.failures, backoff_ms) } else { backoff_ms };
         self.failures = self.failures.saturating_add(1);
-        self.is_reported &= self.reason.as_ref().map(discriminant) == Some(discriminant(&reason));
-        let is_due = !self.is_reported && delay_ms == backoff_ms;
-        self.is_reported |= is_due;
-        let report = is_due.then(|| reason.clone());
+
+        let is_same_kind = self.reason.as_ref().map(discriminant) == Some(discriminant(&reason));
+        if !is_same_kind {
+            self.is_reported = false;
+        }
+        let mut report = None;
+        if !self.is_reported && delay_ms == backoff_ms {
+            self.is_reported = true;
+            report = Some(reason.clone());
+        }
+
         self.reason = Some(reason);
-        (delay_ms, report)
+        Retry { delay_ms, report }
     }
 
-    /// Why it makes no progress although it is followed.
+    /// Why the replica makes no progress although it is followed.
     pub fn reason(&self) -> Option<Reason> {
         self.reason.clone()
     }
@@ -165,7 +184,7 @@ impl Replica {
     }
 }
 
-/// The delay after so many earlier failures: it doubles until it is `backoff_ms`.
+/// Returns the delay after `failures` earlier failures. It doubles until it reaches `backoff_ms`.
 pub(super) fn delay_ms(failures: u32, backoff_ms: i64) -> i64 {
     let limit_ms = u64::try_from(backoff_ms).unwrap_or(0);
     Backoff::from_millis(FIRST_DELAY_MS, limit_ms).nth_ms(failures)

@@ -14,15 +14,16 @@ const NO_SESSION: i32 = 0;
 
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// A full request that names a session frees it at the leader.
+    /// The session's id. It is kept for a full request, which thereby frees the old session at the
+    /// leader.
     pub id: i32,
     /// The session epoch of the next request, or of the one in flight.
     pub epoch: i32,
-    /// What the leader holds once it has the last request.
-    asked: BTreeMap<Key, Ask>,
+    /// The partitions that the leader's session has once the last request has arrived.
+    entries: BTreeMap<Key, Ask>,
 }
 
-/// How a request differs from the one before.
+/// The difference between a request and the one before it.
 #[derive(Debug, Default)]
 pub(super) struct Increment {
     pub partitions: Vec<(Key, Ask)>,
@@ -30,17 +31,18 @@ pub(super) struct Increment {
 }
 
 impl Session {
+    /// Whether the next request, or the one in flight, lists all partitions.
     pub fn is_full(&self) -> bool {
         self.epoch == FULL
     }
 
     pub fn is_empty(&self) -> bool {
-        self.asked.is_empty()
+        self.entries.is_empty()
     }
 
-    /// What the last request meant for a partition, whether it named it or not.
-    pub fn asked(&self, key: Key) -> Option<Ask> {
-        self.asked.get(&key).copied()
+    /// Returns the entry that the last request stood for, whether or not it named the partition.
+    pub fn entry(&self, key: Key) -> Option<Ask> {
+        self.entries.get(&key).copied()
     }
 
     /// Makes the next request a full one.
@@ -48,31 +50,36 @@ impl Session {
         self.epoch = FULL;
     }
 
-    /// To be called before a full request is put together.
+    /// Forgets all entries. To be called before a full request is put together.
     pub fn clear(&mut self) {
-        self.asked.clear();
+        self.entries.clear();
     }
 
-    /// Notes what is wanted for a partition, and adds to `increment` what the leader must hear.
-    pub fn set(&mut self, key: Key, wanted: Option<Ask>, increment: &mut Increment) {
-        match wanted {
-            Some(ask) if self.asked.insert(key, ask) != Some(ask) => {
+    /// Sets or removes a partition's entry, and adds any change to `increment`.
+    pub fn set(&mut self, key: Key, entry: Option<Ask>, increment: &mut Increment) {
+        if let Some(ask) = entry {
+            let previous = self.entries.insert(key, ask);
+            if previous != Some(ask) {
                 increment.partitions.push((key, ask));
             }
-            None if self.asked.remove(&key).is_some() => increment.forgotten.push(key),
-            Some(_) | None => {}
+        } else if self.entries.remove(&key).is_some() {
+            increment.forgotten.push(key);
         }
     }
 
-    /// Takes the head of a response.
-    pub fn answered(&mut self, error: i16, id: i32) {
-        (self.id, self.epoch) = match error {
-            code::NONE if id == NO_SESSION => (NO_SESSION, FULL),
-            code::NONE if self.is_full() || id == self.id => {
-                (id, self.epoch.checked_add(1).unwrap_or(1))
-            }
-            code::FETCH_SESSION_ID_NOT_FOUND => (NO_SESSION, FULL),
-            _ => (self.id, FULL),
-        };
+    /// Advances or restarts the session, by the error code and the session id of a response.
+    pub fn note_response(&mut self, error: i16, id: i32) {
+        let is_success = error == code::NONE;
+        let leader_has_no_session =
+            error == code::FETCH_SESSION_ID_NOT_FOUND || (is_success && id == NO_SESSION);
+        if leader_has_no_session {
+            self.id = NO_SESSION;
+            self.restart();
+        } else if is_success && (self.is_full() || id == self.id) {
+            self.id = id;
+            self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        } else {
+            self.restart();
+        }
     }
 }

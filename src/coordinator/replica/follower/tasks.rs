@@ -1,28 +1,30 @@
 //! The tasks that a fetcher has under way, and how long its next fetch waits for them.
 //!
-//! Waiting makes the next fetch acknowledge all of a response at once, and what the leader takes in
-//! meanwhile is stored with one write again.
+//! Because it waits, the next fetch acknowledges a whole response at once. The records that the
+//! leader receives in the meantime then come in one response, and are again stored with one write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use super::messages::{Key, Ticket};
+use super::messages::{Key, Next, Ticket};
 use crate::units::Timestamp;
 
-/// How long the next fetch waits for the tasks of a response. After that it leaves without their
-/// partitions, so that a slow one does not hold up the others.
+/// The longest time for which the next fetch waits for the tasks of a response. After that the
+/// fetch is sent without their partitions, so that a slow partition does not hold up the others.
 pub const STORE_WAIT_MS_MAX: i64 = 100;
-/// Responses of one leader that are in flight or not stored yet.
+
+/// The most responses of one leader that are in flight or not stored yet.
 pub const RESPONSES_HELD_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
-    /// Those since the last fetch.
+    /// The tasks that have begun since the last fetch. The next fetch waits for them.
     awaited: BTreeMap<Key, Ticket>,
     awaited_until: Timestamp,
-    /// Appends that took longer, for each response that has some.
+    /// The appends that have outlasted the wait, grouped by the response that they keep in memory.
     late: Vec<BTreeSet<Key>>,
-    /// Truncations that took longer, restarts from the bucket, and tasks from another leader.
+    /// The tasks that no fetch waits for and that count against no limit: truncations that have
+    /// outlasted the wait, restarts from the bucket, and tasks from another leader.
     others: BTreeSet<Key>,
 }
 
@@ -40,7 +42,7 @@ impl Tasks {
         }
     }
 
-    /// A replica has come from another fetcher with this task.
+    /// Notes the task of a replica that has come from another fetcher.
     pub fn adopt(&mut self, ticket: Ticket) {
         self.others.insert(ticket.key);
     }
@@ -49,35 +51,46 @@ impl Tasks {
         self.awaited_until = until;
     }
 
-    /// Says whether that may make way for a fetch.
+    /// Ends a partition's task. Returns whether a fetch may have become possible.
     pub fn end(&mut self, key: Key) -> bool {
         if self.awaited.remove(&key).is_some() {
             return self.awaited.is_empty();
         }
         self.others.remove(&key);
-        self.late.retain_mut(|appends| {
+        for appends in &mut self.late {
             appends.remove(&key);
-            !appends.is_empty()
-        });
+        }
+        self.late.retain(|appends| !appends.is_empty());
         true
     }
 
-    /// Stops waiting for the last response's tasks, if the time has come and memory allows it.
-    ///
-    /// # Errors
-    /// Until when the fetch has to wait; `None` is until a task ends.
-    pub fn make_way(&mut self, now: Timestamp) -> Result<(), Option<Timestamp>> {
+    /// Returns the wait that has to precede the next fetch, or `None` if the fetch may be sent.
+    /// The wait for the last response's tasks ends here once its time is over.
+    pub fn wait_before_fetch(&mut self, now: Timestamp) -> Option<Next> {
         if !self.awaited.is_empty() {
             if now < self.awaited_until {
-                return Err(Some(self.awaited_until));
+                return Some(Next::Wait(Some(self.awaited_until)));
             }
-            let awaited = mem::take(&mut self.awaited).into_values();
-            let (appends, others): (Vec<_>, Vec<_>) = awaited.partition(|it| it.holds_response);
-            self.others.extend(others.iter().map(|it| it.key));
-            if !appends.is_empty() {
-                self.late.push(appends.iter().map(|it| it.key).collect());
+            self.stop_awaiting();
+        }
+        if RESPONSES_HELD_MAX <= self.late.len() {
+            // Only the end of a task frees the memory for another response.
+            return Some(Next::Wait(None));
+        }
+        None
+    }
+
+    fn stop_awaiting(&mut self) {
+        let mut appends = BTreeSet::new();
+        for ticket in mem::take(&mut self.awaited).into_values() {
+            if ticket.holds_response {
+                appends.insert(ticket.key);
+            } else {
+                self.others.insert(ticket.key);
             }
         }
-        if self.late.len() < RESPONSES_HELD_MAX { Ok(()) } else { Err(None) }
+        if !appends.is_empty() {
+            self.late.push(appends);
+        }
     }
 }

@@ -2,37 +2,46 @@
 
 use crate::units::{ByteCount, Timestamp};
 
-/// For how long an unused rate is saved up. It covers the time for which a fetch may wait.
+/// The bucket saves up the unused rate of this much time, which covers the time for which a fetch
+/// may wait.
 const BURST_MS: i128 = 1000;
 
-/// Counts the bytes that throttled replicas receive. All shards share one.
+/// Counts the bytes that throttled replicas receive. All shards share one throttle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Throttle {
-    /// Bytes a second; `None` is no limit.
+    /// The rate in bytes a second; `None` is no limit.
     rate: Option<u64>,
-    /// In thousandths of a byte, so that each millisecond adds `rate`.
+    /// The bytes that may still be received, or the debt if negative. The unit is a thousandth of a
+    /// byte, so that each millisecond adds `rate`.
     balance: i128,
     updated: Timestamp,
 }
 
 impl Throttle {
-    /// A new rate in bytes a second. A debt stays, unless the limit is lifted.
+    /// Sets the rate in bytes a second. A debt stays, unless the limit is lifted.
     pub fn set_rate(&mut self, rate: Option<u64>, now: Timestamp) {
         self.refill(now);
-        self.rate = rate.map(|it| it.max(1));
+        self.rate = rate.map(|rate| rate.max(1));
     }
 
-    /// Counts what has arrived, whether its replica is in sync or not.
+    /// Counts bytes that have arrived, whether their replica is in sync or not.
     pub fn record(&mut self, bytes: ByteCount, now: Timestamp) {
         self.refill(now);
         self.balance -= i128::from(bytes.0) * 1000;
     }
 
-    /// Until when the replicas that are out of sync have to be left out, if they have to.
+    /// Returns the time until which replicas that are out of sync have to be left out, or `None` if
+    /// the rate is not exceeded.
     pub fn exceeded_until(&mut self, now: Timestamp) -> Option<Timestamp> {
         self.refill(now);
-        let rate = i128::from(self.rate.filter(|_| self.balance < 0)?);
-        let wait_ms = i64::try_from((rate - 1 - self.balance) / rate).unwrap_or(i64::MAX);
+        let rate = i128::from(self.rate?);
+        if 0 <= self.balance {
+            return None;
+        }
+
+        // The wait is the time that pays the debt off, rounded up.
+        let debt = -self.balance;
+        let wait_ms = i64::try_from((debt + rate - 1) / rate).unwrap_or(i64::MAX);
         Some(Timestamp(now.0.saturating_add(wait_ms)))
     }
 

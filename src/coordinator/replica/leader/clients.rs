@@ -1,4 +1,4 @@
-//! What the followers' progress means for producers, consumers and administrators.
+//! The checks for producers, consumers and administrators that depend on the followers' progress.
 
 use super::Leadership;
 use super::messages::code;
@@ -7,19 +7,21 @@ use crate::replica::follower::Ends;
 use crate::units::{BrokerId, Offset};
 
 impl Leadership {
-    /// Before an append with acks=all.
+    /// Checks that the ISR is large enough, before an append with acks=all.
     pub fn check_min_isr(&self) -> Result<(), i16> {
         if self.is_under_min_isr() { Err(code::NOT_ENOUGH_REPLICAS) } else { Ok(()) }
     }
 
-    /// When the high watermark has passed an append with acks=all.
+    /// Checks that the ISR is still large enough, once the high watermark has passed an append with
+    /// acks=all.
     pub fn check_replicated(&self) -> Result<(), i16> {
         let is_too_small = self.maximal_isr().count() < self.min_isr();
         if is_too_small { Err(code::NOT_ENOUGH_REPLICAS_AFTER_APPEND) } else { Ok(()) }
     }
 
-    /// Before a consumer is told the latest offset, or that a search has found nothing below it.
-    /// The previous leader may have told it a greater one (KIP-207).
+    /// Checks that a consumer may be told the latest offset, or that a search has found nothing
+    /// below that offset. A new leader has to wait, because the previous leader may have reported a
+    /// greater offset (KIP-207).
     pub fn check_latest_offset(&self, ends: Ends) -> Result<(), i16> {
         let is_behind = ends.high_watermark < self.epoch_start(ends.next);
         if is_behind { Err(code::OFFSET_NOT_AVAILABLE) } else { Ok(()) }
@@ -35,25 +37,37 @@ impl Leadership {
         if is_in_consumers_rack(self.settings.broker) {
             return None;
         }
-        let has_offset = |it: &Progress| {
-            it.last_fetch.is_some_and(|it| it.log_start <= Some(offset) && offset <= it.offset)
-        };
-        let members = self.followers.iter().filter(|it| it.is_in_isr && it.is_available());
-        let candidates = members.filter(|it| has_offset(it) && is_in_consumers_rack(it.broker));
-        candidates.max_by_key(|it| (it.end(), it.caught_up_at)).map(|it| it.broker)
+        self.followers
+            .iter()
+            .filter(|follower| follower.is_in_isr && follower.is_available())
+            .filter(|follower| follower.can_serve(offset) && is_in_consumers_rack(follower.broker))
+            .max_by_key(|follower| (follower.end(), follower.caught_up_at))
+            .map(|follower| follower.broker)
     }
 
-    /// Like [`Leadership::low_watermark`] for the ISR, so a stuck replica does not hold it back.
+    /// Like [`Leadership::low_watermark`], but only for the ISR, so that a stuck replica does not
+    /// hold the result back.
     pub fn isr_log_start(&self, log_start: Offset) -> Option<Offset> {
-        let mut in_sync = self.followers.iter().filter(|it| self.is_in_maximal_isr(it));
-        in_sync.try_fold(log_start, |least, it| Some(least.min(it.last_fetch?.log_start?)))
+        let in_sync = self.followers.iter().filter(|follower| self.is_in_maximal_isr(follower));
+        least_log_start(log_start, in_sync)
     }
 
-    /// The least log start of the replicas that are online, for which DeleteRecords waits. `None`
-    /// while one of them has not told its own.
+    /// The least log start of the replicas that are online, for which DeleteRecords waits. It is
+    /// `None` while one of those replicas has not reported its log start.
     pub fn low_watermark(&self, log_start: Offset) -> Option<Offset> {
-        let is_online = |it: &&Progress| it.peer.is_some_and(|it| !it.is_fenced && !it.is_offline);
-        let mut online = self.followers.iter().filter(is_online);
-        online.try_fold(log_start, |least, it| Some(least.min(it.last_fetch?.log_start?)))
+        let online = self.followers.iter().filter(|follower| follower.is_online());
+        least_log_start(log_start, online)
     }
+}
+
+/// The least log start of the leader and these followers; `None` if that of a follower is unknown.
+fn least_log_start<'a>(
+    leader_start: Offset,
+    followers: impl Iterator<Item = &'a Progress>,
+) -> Option<Offset> {
+    let mut least = leader_start;
+    for follower in followers {
+        least = least.min(follower.log_start()?);
+    }
+    Some(least)
 }

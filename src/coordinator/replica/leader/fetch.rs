@@ -6,8 +6,8 @@ use crate::replica::follower::EpochEnd;
 use crate::units::{LeaderEpoch, Timestamp};
 
 impl Leadership {
-    /// How to answer a follower, or Kafka's error code. It changes nothing, so it also serves to
-    /// look at a fetch again that has waited.
+    /// Decides how to respond to a follower, or returns Kafka's error code. This changes nothing,
+    /// so it can also check a fetch again after that fetch has waited.
     pub fn check_fetch(&self, fetch: &FollowerFetch, log: &LogView) -> Result<FetchDecision, i16> {
         let has_epoch = fetch.leader_epoch != LeaderEpoch::NONE;
         if has_epoch && fetch.leader_epoch < self.leader_epoch {
@@ -16,11 +16,10 @@ impl Leadership {
         if fetch.leader_epoch > self.leader_epoch {
             return Err(code::UNKNOWN_LEADER_EPOCH);
         }
-        let Some(follower) = self.followers.iter().find(|it| it.broker == fetch.broker) else {
-            return Err(match has_epoch {
-                true => code::UNKNOWN_LEADER_EPOCH,
-                false => code::NOT_LEADER_OR_FOLLOWER,
-            });
+        let Some(follower) = self.follower(fetch.broker) else {
+            let error =
+                if has_epoch { code::UNKNOWN_LEADER_EPOCH } else { code::NOT_LEADER_OR_FOLLOWER };
+            return Err(error);
         };
         let decision = self.check_position(fetch, log)?;
         if decision == FetchDecision::Read && follower.is_outdated(fetch.broker_epoch) {
@@ -43,31 +42,39 @@ impl Leadership {
         if decision != FetchDecision::Read {
             return Ok(decision);
         }
-        let index = self.followers.iter().position(|it| it.broker == fetch.broker);
+        let index = self.followers.iter().position(|follower| follower.broker == fetch.broker);
         let index = index.expect("the check has found the follower");
-        self.followers[index].note(fetch, log.ends.stored_end, now);
+        self.followers[index].note_fetch(fetch, log.ends.stored_end, now);
         self.expand_if_due(index, log.ends);
         Ok(decision)
     }
 
+    /// Checks the fetch offset and the follower's last epoch against the leader's log.
     fn check_position(&self, fetch: &FollowerFetch, log: &LogView) -> Result<FetchDecision, i16> {
-        // A follower may have from an earlier leader what this log is still storing.
-        let end = log.ends.stored_end.max(self.epoch_start(log.ends.next));
+        // A follower may have got records from an earlier leader that this log is still storing.
+        let log_end = log.ends.stored_end.max(self.epoch_start(log.ends.next));
         if fetch.offset < log.ends.log_start {
             return Err(code::OFFSET_OUT_OF_RANGE);
         }
+
         if fetch.last_epoch >= LeaderEpoch(0) {
             let (epoch, epoch_end) = log.end_of_last_epoch;
-            let end = epoch_end.ok_or(code::OFFSET_OUT_OF_RANGE)?.min(end);
+            let Some(epoch_end) = epoch_end else { return Err(code::OFFSET_OUT_OF_RANGE) };
+            let end = epoch_end.min(log_end);
             if epoch < fetch.last_epoch || end < fetch.offset {
                 return Ok(FetchDecision::Diverging(EpochEnd { epoch, end }));
             }
         }
-        match fetch.offset {
-            offset if offset > end => Err(code::OFFSET_OUT_OF_RANGE),
-            offset if offset > log.ends.stored_end => Err(code::NOT_LEADER_OR_FOLLOWER),
-            offset if offset < log.local_start => Err(code::OFFSET_MOVED_TO_TIERED_STORAGE),
-            _ => Ok(FetchDecision::Read),
+
+        if fetch.offset > log_end {
+            Err(code::OFFSET_OUT_OF_RANGE)
+        } else if fetch.offset > log.ends.stored_end {
+            // The follower retries, and this log stores the records in the meantime.
+            Err(code::NOT_LEADER_OR_FOLLOWER)
+        } else if fetch.offset < log.local_start {
+            Err(code::OFFSET_MOVED_TO_TIERED_STORAGE)
+        } else {
+            Ok(FetchDecision::Read)
         }
     }
 }

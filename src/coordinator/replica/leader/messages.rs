@@ -1,10 +1,10 @@
-//! What goes into a leadership and what comes out, free of any wire format.
+//! The inputs and outputs of a leadership, independent of any wire format.
 
 use crate::log::PartitionLog;
 use crate::replica::follower::{Ends, EpochEnd, Key};
 use crate::units::{BrokerId, LeaderEpoch, Offset};
 
-/// Kafka's error codes that a leader gives or tells apart.
+/// The Kafka error codes that a leader returns or handles.
 pub mod code {
     pub use crate::replica::follower::code::{
         FENCED_LEADER_EPOCH, OFFSET_MOVED_TO_TIERED_STORAGE, OFFSET_OUT_OF_RANGE,
@@ -41,7 +41,7 @@ pub mod code {
 /// Stands for a broker epoch that is not known. It passes every check.
 pub const BROKER_EPOCH_NONE: i64 = -1;
 
-/// What the operator chooses.
+/// The leader's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// This broker.
@@ -50,7 +50,7 @@ pub struct Settings {
     pub lag_ms_max: i64,
 }
 
-/// What the image says about a partition that this broker leads.
+/// A partition that this broker leads, as the image of the cluster's metadata describes it.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
     /// The partition.
@@ -69,33 +69,33 @@ pub struct Facts<'a> {
     pub peer: &'a dyn Fn(BrokerId) -> Option<Peer>,
 }
 
-/// What the image says about the broker of a replica.
+/// The broker of a replica, as the image describes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
     /// The epoch of the broker's registration.
     pub broker_epoch: i64,
-    /// Whether its session has ended, or has not begun.
+    /// Whether the broker's session has ended, or has not begun.
     pub is_fenced: bool,
-    /// Whether it is in controlled shutdown.
+    /// Whether the broker is in controlled shutdown.
     pub is_shutting_down: bool,
     /// Whether the directory of this replica is lost or offline.
     pub is_offline: bool,
 }
 
-/// What a follower's Fetch request says about the partition.
+/// One partition of a follower's Fetch request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerFetch {
     /// The replica id.
     pub broker: BrokerId,
-    /// [`BROKER_EPOCH_NONE`] before version 15.
+    /// The follower's broker epoch; [`BROKER_EPOCH_NONE`] before Fetch version 15.
     pub broker_epoch: i64,
     /// `CurrentLeaderEpoch`, or [`LeaderEpoch::NONE`].
     pub leader_epoch: LeaderEpoch,
-    /// The follower has everything before it.
+    /// The fetch offset. The follower has stored all records before it.
     pub offset: Offset,
     /// `LastFetchedEpoch`, or [`LeaderEpoch::NONE`].
     pub last_epoch: LeaderEpoch,
-    /// The follower's; `None` if negative.
+    /// The follower's log start offset; `None` if the request has a negative one.
     pub log_start: Option<Offset>,
 }
 
@@ -106,7 +106,7 @@ pub struct LogView {
     pub ends: Ends,
     /// The first offset on the disk.
     pub local_start: Offset,
-    /// What [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) says about
+    /// The result of [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) for
     /// [`FollowerFetch::last_epoch`].
     pub end_of_last_epoch: (LeaderEpoch, Option<Offset>),
 }
@@ -119,12 +119,12 @@ impl LogView {
     }
 }
 
-/// How to answer a fetch that is not refused.
+/// The response to a fetch that is not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FetchDecision {
     /// Send the records from the fetch offset up to the stored end.
     Read,
-    /// Answer at once, with this `DivergingEpoch` and no records.
+    /// Respond at once, with this `DivergingEpoch` and no records.
     Diverging(EpochEnd),
 }
 
@@ -141,7 +141,7 @@ pub struct Change {
     pub(super) leader: BrokerId,
     /// The other members, with the broker epochs of their last fetches (KIP-903).
     pub(super) followers: Vec<(BrokerId, i64)>,
-    /// Tells it from an equal change that was refused earlier.
+    /// A number that distinguishes this change from an equal one that was refused earlier.
     pub(super) serial: u64,
 }
 
@@ -157,7 +157,7 @@ impl Change {
 pub struct Committed {
     /// The leader.
     pub leader: BrokerId,
-    /// Its epoch.
+    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// The new partition epoch.
     pub partition_epoch: i32,
@@ -168,13 +168,13 @@ pub struct Committed {
 /// The controller's response to a change, on its way to the leadership that asked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
-    /// What was asked.
+    /// The change that was requested.
     pub change: Change,
-    /// The new state, or Kafka's code.
+    /// The partition's new state, or Kafka's error code.
     pub result: Result<Committed, i16>,
 }
 
-/// How the ISR has changed, for monitoring.
+/// The kinds of change that an event has made to the ISR, for monitoring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct IsrMoves {
     /// Whether a replica has joined.

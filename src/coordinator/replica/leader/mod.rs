@@ -8,11 +8,15 @@
 //! limit()            -> the log, after each of these and before it stores anything more
 //! ```
 //!
-//! Nobody knows whether the controller has made a change that it has not answered. So the high
-//! watermark waits for the *maximal ISR*: the members of the known ISR and of the proposed one.
+//! The *image* is this broker's copy of the cluster's metadata.
 //!
-//! Followers get only what is stored, so the stored end takes the place of Kafka's log end offset.
-//! Times are those of a clock that never goes back.
+//! Until the controller responds to a change, the leader cannot know whether that change was made.
+//! So the high watermark waits for the *maximal ISR*: the members of the known ISR and of the
+//! proposed one.
+//!
+//! Followers get only *stored* records, which are as durable as the partition's mode promises. So
+//! the stored end takes the place of Kafka's log end offset. Times are those of a clock that never
+//! goes back.
 
 mod messages;
 
@@ -46,8 +50,9 @@ use progress::Progress;
 
 /// One partition that this broker leads.
 ///
-/// It has to be kept for as long as the image names this broker as the leader, even while the log
-/// is out of service. A new one would not know of a change that the controller may still make.
+/// The value has to be kept for as long as the image names this broker as the leader, even while
+/// the log is out of service. A new `Leadership` would not know of a change that the controller may
+/// still make.
 #[derive(Debug)]
 pub struct Leadership {
     key: Key,
@@ -79,9 +84,9 @@ impl Leadership {
             pending: None,
             serial: 0,
         };
-        leadership.take_replicas(facts.replicas);
+        leadership.update_followers(facts.replicas);
         leadership.commit(facts.isr, facts.partition_epoch, now);
-        leadership.take_peers(facts);
+        leadership.update_peers_and_min_isr(facts);
         leadership
     }
 
@@ -90,7 +95,7 @@ impl Leadership {
     pub fn update(&mut self, facts: &Facts<'_>, next: Offset, now: Timestamp) -> IsrMoves {
         let mut moves = IsrMoves::default();
         if facts.partition_epoch >= self.partition_epoch {
-            self.take_replicas(facts.replicas);
+            self.update_followers(facts.replicas);
         }
         // A pending change names the old partition epoch, so the controller can't make it any more.
         if facts.partition_epoch > self.partition_epoch {
@@ -99,7 +104,7 @@ impl Leadership {
         if facts.leader_epoch > self.leader_epoch {
             self.begin_epoch(facts.leader_epoch, next, now);
         }
-        self.take_peers(facts);
+        self.update_peers_and_min_isr(facts);
         moves
     }
 
@@ -110,12 +115,18 @@ impl Leadership {
         if self.is_under_min_isr() {
             return Some(Offset(0));
         }
-        // Without this, a follower that returns under load might never reach the high watermark.
-        let is_about_to_join = |it: &Progress| {
-            it.is_available() && it.was_caught_up_within(self.settings.lag_ms_max, now)
-        };
-        let counts = |it: &&Progress| self.is_in_maximal_isr(it) || is_about_to_join(it);
-        self.followers.iter().filter(counts).map(|it| it.end().unwrap_or(Offset(0))).min()
+
+        self.followers
+            .iter()
+            .filter(|follower| self.is_in_maximal_isr(follower) || self.may_join(follower, now))
+            .map(|follower| follower.end().unwrap_or(Offset(0)))
+            .min()
+    }
+
+    /// Whether a follower has recently caught up, and so is about to join the ISR. The high
+    /// watermark waits for such a follower, which under load might otherwise never reach it.
+    fn may_join(&self, follower: &Progress, now: Timestamp) -> bool {
+        follower.is_available() && follower.was_caught_up_within(self.settings.lag_ms_max, now)
     }
 
     /// Hands on the results of an event: the limit of the high watermark for the log, and any new
@@ -125,34 +136,34 @@ impl Leadership {
         &mut self,
         now: Timestamp,
         set_limit: impl FnOnce(Offset),
-        ask: impl FnOnce(Change),
+        send_change: impl FnOnce(Change),
     ) {
         set_limit(self.limit(now).unwrap_or(Offset::MAX));
         if let Some(change) = self.pop_change() {
-            ask(change);
+            send_change(change);
         }
     }
 
-    /// The epoch in which it leads.
+    /// The epoch in which this broker leads.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// The ISR as the controller last told it, with this broker first.
+    /// The ISR that the controller has last reported, with this broker first.
     pub fn isr(&self) -> impl Iterator<Item = BrokerId> {
-        let members = self.followers.iter().filter(|it| it.is_in_isr).map(|it| it.broker);
-        [self.settings.broker].into_iter().chain(members)
+        let members = self.followers.iter().filter(|follower| follower.is_in_isr);
+        [self.settings.broker].into_iter().chain(members.map(|member| member.broker))
     }
 
     /// The ISR together with the members of a pending change.
     pub fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
-        let members = self.followers.iter().filter(|it| self.is_in_maximal_isr(it));
-        [self.settings.broker].into_iter().chain(members.map(|it| it.broker))
+        let members = self.followers.iter().filter(|follower| self.is_in_maximal_isr(follower));
+        [self.settings.broker].into_iter().chain(members.map(|member| member.broker))
     }
 
     /// Whether a follower is in the ISR, and so must not be throttled.
     pub fn is_in_isr(&self, broker: BrokerId) -> bool {
-        self.isr().any(|it| it == broker)
+        self.isr().any(|member| member == broker)
     }
 
     /// `min.insync.replicas`, but not more than there are replicas.
@@ -167,20 +178,26 @@ impl Leadership {
 
     /// Whether a replica is outside the ISR.
     pub fn is_under_replicated(&self) -> bool {
-        self.followers.iter().any(|it| !it.is_in_isr)
+        self.followers.iter().any(|follower| !follower.is_in_isr)
     }
 
-    fn take_replicas(&mut self, replicas: &[BrokerId]) {
-        let own = self.settings.broker;
-        let others = || replicas.iter().copied().filter(|it| *it != own);
-        if others().eq(self.followers.iter().map(|it| it.broker)) {
+    fn follower(&self, broker: BrokerId) -> Option<&Progress> {
+        self.followers.iter().find(|follower| follower.broker == broker)
+    }
+
+    /// Makes `followers` match the partition's replicas. A replica that stays keeps its progress.
+    fn update_followers(&mut self, replicas: &[BrokerId]) {
+        let this_broker = self.settings.broker;
+        let other_brokers = replicas.iter().copied().filter(|broker| *broker != this_broker);
+        let known_brokers = self.followers.iter().map(|follower| follower.broker);
+        if other_brokers.clone().eq(known_brokers) {
             return;
         }
-        let known = |broker| self.followers.iter().find(|it| it.broker == broker).copied();
-        self.followers = others().map(|it| known(it).unwrap_or(Progress::new(it))).collect();
+        let progress_of = |broker| self.follower(broker).copied().unwrap_or(Progress::new(broker));
+        self.followers = other_brokers.map(progress_of).collect();
     }
 
-    fn take_peers(&mut self, facts: &Facts<'_>) {
+    fn update_peers_and_min_isr(&mut self, facts: &Facts<'_>) {
         self.min_isr = facts.min_isr;
         for follower in &mut self.followers {
             follower.peer = (facts.peer)(follower.broker);
@@ -189,19 +206,20 @@ impl Leadership {
 
     fn begin_epoch(&mut self, epoch: LeaderEpoch, next: Offset, now: Timestamp) {
         // In an epoch that this broker never saw, another leader may have truncated the followers.
-        let has_missed_one = epoch.0 - 1 != self.leader_epoch.0;
+        let has_missed_epoch = epoch.0 - 1 != self.leader_epoch.0;
         self.leader_epoch = epoch;
         self.epoch_start = next;
         self.pending = None;
         for follower in &mut self.followers {
-            if has_missed_one {
+            if has_missed_epoch {
                 follower.last_fetch = None;
             }
             follower.caught_up_at = follower.is_in_isr.then_some(now);
         }
     }
 
-    /// A failed write takes offsets back, also those from before the election.
+    /// The offset at which this leader epoch starts. It is at most `next`, because a failed write
+    /// takes offsets back, even those from before the election.
     fn epoch_start(&self, next: Offset) -> Offset {
         self.epoch_start.min(next)
     }

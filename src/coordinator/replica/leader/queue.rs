@@ -16,7 +16,8 @@ pub const CHANGES_PER_REQUEST_MAX: usize = 2000;
 const BACKOFF: Backoff = Backoff::from_millis(FIRST_PAUSE_MS, 1_000);
 const FIRST_PAUSE_MS: u64 = 50;
 
-/// The undecided changes. It holds at most one for each partition, apart from those in flight.
+/// The undecided changes. The queue holds at most one change for each partition, apart from those
+/// in flight.
 #[derive(Default, Debug)]
 pub struct IsrQueue {
     waiting: BTreeMap<Key, Change>,
@@ -26,12 +27,14 @@ pub struct IsrQueue {
 }
 
 impl IsrQueue {
-    /// Adds a change. It replaces one of its partition, which a newer image has made void.
+    /// Adds a change. It replaces any waiting change of the same partition, which a newer image of
+    /// the metadata has made obsolete.
     pub fn push(&mut self, change: Change) {
         self.waiting.insert(change.key, change);
     }
 
-    /// When the next request is due; `None` if nothing waits or one is in flight.
+    /// The time at which the next request is due; `None` if no change waits or a request is in
+    /// flight.
     pub fn due_ms(&self) -> Option<u64> {
         (self.in_flight.is_empty() && !self.waiting.is_empty()).then_some(self.paused_until_ms)
     }
@@ -39,14 +42,20 @@ impl IsrQueue {
     /// The request to send now, ordered by topic. [`IsrQueue::answered`] or [`IsrQueue::failed`]
     /// has to follow.
     pub fn request(&mut self, now_ms: u64) -> Option<Vec<Change>> {
-        self.due_ms().filter(|due_ms| *due_ms <= now_ms)?;
-        let waiting = std::iter::from_fn(|| self.waiting.pop_first());
-        self.in_flight = waiting.take(CHANGES_PER_REQUEST_MAX).collect();
+        let due_ms = self.due_ms()?;
+        if now_ms < due_ms {
+            return None;
+        }
+        for _ in 0..CHANGES_PER_REQUEST_MAX {
+            let Some((key, change)) = self.waiting.pop_first() else { break };
+            self.in_flight.insert(key, change);
+        }
         Some(self.in_flight.values().cloned().collect())
     }
 
-    /// Takes the partitions of a response that has no error as a whole. Returns what is decided,
-    /// for [`Leadership::settle`](super::Leadership::settle). The rest is sent again.
+    /// Takes the partitions of a response that has no error as a whole. Returns the outcomes of the
+    /// decided changes, for [`Leadership::settle`](super::Leadership::settle). The other changes
+    /// are sent again.
     pub fn answered(
         &mut self,
         rows: impl IntoIterator<Item = (Key, Result<Committed, i16>)>,
@@ -57,22 +66,26 @@ impl IsrQueue {
             if result.as_ref().is_err_and(|error| !is_decision(*error)) {
                 continue;
             }
-            let asked = self.in_flight.remove(&key);
-            outcomes.extend(asked.map(|change| Outcome { change, result }));
+            if let Some(change) = self.in_flight.remove(&key) {
+                outcomes.push(Outcome { change, result });
+            }
         }
+
         if !self.in_flight.is_empty() {
             self.failed(now_ms);
             return outcomes;
         }
         self.backoff_ms = 0;
-        // A refused follower is proposed again with its very next fetch.
-        if outcomes.iter().any(|it| it.result.is_err()) {
+        // A refused follower is proposed again with its very next fetch, so a pause prevents a busy
+        // loop.
+        if outcomes.iter().any(|outcome| outcome.result.is_err()) {
             self.paused_until_ms = now_ms + FIRST_PAUSE_MS;
         }
         outcomes
     }
 
-    /// The request got no response, or an error as a whole. Its changes are sent again.
+    /// Notes that the request got no response, or an error as a whole. Its changes are sent again,
+    /// unless their partitions have newer ones.
     pub fn failed(&mut self, now_ms: u64) {
         while let Some((key, change)) = self.in_flight.pop_first() {
             self.waiting.entry(key).or_insert(change);
@@ -82,7 +95,8 @@ impl IsrQueue {
     }
 }
 
-/// Whether sending the same change again at once would be in vain.
+/// Whether an error decides a change, so that sending the same change again at once would be in
+/// vain.
 fn is_decision(error: i16) -> bool {
     matches!(
         error,

@@ -1,11 +1,12 @@
-//! When a replica that the controller has elected may act as the leader.
+//! Decides when a replica that the controller has elected may act as the leader.
 
 use crate::replica::follower::{Follower, Key};
 
 /// The state of the broker and of a replica's log, as far as it can prevent a leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Readiness {
-    /// Whether the image has this process's broker epoch. Another process may have taken the id.
+    /// Whether the image of the metadata has this process's broker epoch. Another process may have
+    /// taken the id.
     pub is_registered: bool,
     /// Whether the log is neither damaged nor offline.
     pub is_intact: bool,

@@ -1,8 +1,9 @@
-//! Which controller an observer asks next, and when.
+//! Decides which controller an observer asks next, and when.
 //!
-//! It stays with a controller for as long as that one serves it. Otherwise it goes to the leader
-//! that a response names, or to the next address. For a while after a leader has failed the others
-//! still name it, so it is left out then: if it is only paused, each request costs a whole timeout.
+//! The observer stays with a controller for as long as that controller serves it. Otherwise it goes
+//! to the leader that a response names, or to the next address. For a while after a leader has
+//! failed, the other controllers still name it. The failed leader is avoided during that time,
+//! because if it is only paused, each request to it costs a whole timeout.
 
 use super::messages::Settings;
 use crate::backoff::Backoff;
@@ -13,28 +14,39 @@ const BACKOFF_MS_MAX: u64 = 500;
 #[derive(Debug)]
 pub(super) struct Search {
     settings: Settings,
+    /// The address of the controller that is being asked.
     current: Option<String>,
-    /// How many addresses have been taken from the list.
+    /// The number of addresses that have been taken from the list.
     tried: usize,
-    /// The controller that failed last, and until when it is left out.
-    avoided: Option<(String, u64)>,
+    /// The address of the controller that failed last.
+    avoided: Option<String>,
+    avoided_until_ms: u64,
     backoff_ms: u64,
     not_before_ms: u64,
 }
 
 impl Search {
     pub(super) fn new(settings: Settings) -> Search {
-        Search { settings, current: None, tried: 0, avoided: None, backoff_ms: 0, not_before_ms: 0 }
+        Search {
+            settings,
+            current: None,
+            tried: 0,
+            avoided: None,
+            avoided_until_ms: 0,
+            backoff_ms: 0,
+            not_before_ms: 0,
+        }
     }
 
     pub(super) fn not_before_ms(&self) -> u64 {
         self.not_before_ms
     }
 
+    /// Returns the address for the next request.
     pub(super) fn address(&mut self, addresses: &[String], now_ms: u64) -> String {
         if self.current.is_none() {
             let mut next = self.next_of(addresses);
-            if next.is_some_and(|it| self.is_avoided(it, now_ms)) {
+            if next.is_some_and(|address| self.is_avoided(address, now_ms)) {
                 next = self.next_of(addresses);
             }
             self.current = next.cloned();
@@ -42,7 +54,7 @@ impl Search {
         self.current.clone().unwrap_or_default()
     }
 
-    pub(super) fn has_asked(&self, address: &str) -> bool {
+    pub(super) fn is_asking(&self, address: &str) -> bool {
         self.current.as_deref() == Some(address)
     }
 
@@ -60,36 +72,38 @@ impl Search {
     }
 
     /// Asks the next controller after a pause.
-    pub(super) fn pass_on(&mut self, now_ms: u64) {
+    pub(super) fn try_next(&mut self, now_ms: u64) {
         self.current = None;
         self.back_off(now_ms);
     }
 
+    /// Avoids the current controller for a fetch timeout, and asks the next one after a pause.
     pub(super) fn failed(&mut self, now_ms: u64) {
-        let until_ms = now_ms.saturating_add(self.settings.fetch_timeout_ms);
-        self.avoided = self.current.take().map(|it| (it, until_ms));
+        self.avoided = self.current.take();
+        self.avoided_until_ms = now_ms.saturating_add(self.settings.fetch_timeout_ms);
         self.back_off(now_ms);
     }
 
-    /// Only the leader of a new epoch is asked at once, so two controllers that name each other
-    /// cause no busy loop.
-    pub(super) fn follow(&mut self, leader: String, is_news: bool, now_ms: u64) {
-        if !is_news && self.is_avoided(&leader, now_ms) {
-            return self.pass_on(now_ms);
-        }
-        self.current = Some(leader);
-        if !is_news {
+    /// Turns to the leader that a response has named. Only the leader of a new epoch is asked at
+    /// once, so that two controllers that name each other cause no busy loop.
+    pub(super) fn follow(&mut self, leader: String, is_new_epoch: bool, now_ms: u64) {
+        if is_new_epoch {
+            self.current = Some(leader);
+        } else if self.is_avoided(&leader, now_ms) {
+            self.try_next(now_ms);
+        } else {
+            self.current = Some(leader);
             self.back_off(now_ms);
         }
     }
 
     fn next_of<'a>(&mut self, addresses: &'a [String]) -> Option<&'a String> {
-        let place = self.tried.checked_rem(addresses.len())?;
+        let index = self.tried.checked_rem(addresses.len())?;
         self.tried += 1;
-        addresses.get(place)
+        addresses.get(index)
     }
 
     fn is_avoided(&self, address: &str, now_ms: u64) -> bool {
-        self.avoided.as_ref().is_some_and(|(it, until_ms)| it == address && now_ms < *until_ms)
+        self.avoided.as_deref() == Some(address) && now_ms < self.avoided_until_ms
     }
 }

@@ -118,7 +118,12 @@ impl Node {
     }
 
     fn done(&mut self, ticket: Ticket, now: Timestamp) {
-        if self.follower.end_task(ticket, Ok(()), &mut self.links, now) {
+        if self.follower.end_task(
+            ticket,
+            Ok::<(), std::convert::Infallible>(()),
+            &mut self.links,
+            now,
+        ) {
             self.assume_role(ticket.key, now);
         }
     }
